@@ -53,6 +53,8 @@ struct Found<'a> {
 
 /// An export by the name that the client gave; no name means the only one there is. A process of a virtual machine says which one it
 /// is: `VOLUME@VM.PROCESS`. Where none comes from, there is no such export.
+///
+/// `VOLUME=ID` matches only the volume with that id, and never a later one with the same name.
 fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<Found<'a>> {
     if name.is_empty() && exports.volumes.len() == 1 {
         return exports.volumes.iter().next().map(|(name, export)| Found { name, export, process: None });
@@ -63,8 +65,12 @@ fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<Found<'a
         Some((volume, client)) => (volume, Some(ProcessId(client.rsplit_once('.')?.1.parse().ok()?))),
         None => (name, None),
     };
+    let (volume, id) = match volume.split_once('=') {
+        Some((volume, id)) => (volume, Some(VolumeId(id.parse().ok()?))),
+        None => (volume, None),
+    };
     let (name, export) = exports.volumes.get_key_value(volume)?;
-    Some(Found { name, export, process })
+    id.is_none_or(|id| id == export.volume).then_some(Found { name, export, process })
 }
 
 /// What an option seeks that a newer map than that of `exports` may have.

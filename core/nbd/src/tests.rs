@@ -544,3 +544,12 @@ fn a_grown_volume_serves_its_new_end() {
     client.send(&command(0, 4, 1, SIZE, 512));
     client.only_submitted();
 }
+
+#[test]
+fn a_name_with_an_id_opens_only_the_volume_with_that_id() {
+    for (name, opened) in [("demo=1", Some(VolumeId(1))), ("demo=2", None), ("demo=", None), ("=1", None)] {
+        let mut client = Client::greeted();
+        client.send(&option(7, &info_request(name, &[])));
+        assert_eq!(client.logged_in, opened, "{name}");
+    }
+}

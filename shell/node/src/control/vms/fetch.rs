@@ -153,8 +153,8 @@ pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)
 /// Compares a file with what it should sum to.
 pub(super) async fn verify(file: &Path, checksum: &str) -> Result<(), String> {
     let Some((kind, wanted)) = checksum.split_once(':') else { return Ok(()) };
-    let output =
-        Command::new(format!("{kind}sum")).arg("--").arg(file).output().await.map_err(|e| e.to_string())?;
+    let mut command = Command::new(format!("{kind}sum"));
+    let output = command.arg("--").arg(file).kill_on_drop(true).output().await.map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     // A name with odd characters has a backslash before its line.
     let found = said.trim_start_matches('\\').split_whitespace().next().unwrap_or_default();

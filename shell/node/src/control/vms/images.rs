@@ -11,12 +11,12 @@ use holdfast_api::images::{AddImage, Image, Images, is_url};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, NewDisk, NewImage, TaskId};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, NewDisk, NewImage, TaskId, Volume};
 use holdfast_types::{BLOCK_BYTES, VolumeId};
 use holdfast_vm::Seed;
 use serde::Deserialize;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Child;
@@ -132,8 +132,8 @@ pub(super) async fn look_at(path: &str) -> Result<(u64, String), ApiError> {
         return Err(invalid(format!("{path}: {error}"))
             .hint("the file has to be on the host of the node that is asked"));
     }
-    let output =
-        tokio::process::Command::new(PROGRAM).args(["info", "--output=json", "--", path]).output().await;
+    let mut command = tokio::process::Command::new(PROGRAM);
+    let output = command.args(["info", "--output=json", "--", path]).kill_on_drop(true).output().await;
     let output = output.map_err(|e| not_installed(&e))?;
     if !output.status.success() {
         return Err(
@@ -183,46 +183,68 @@ enum Content {
     Seed(String),
 }
 
-/// The volumes that a task is to fill, by name, and with what. None: what it was to make is deleted.
-fn what_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Vec<(String, Content)>> {
-    let name = |volume: VolumeId| map.volumes.get(&volume).map(|v| v.name.clone());
+/// The volumes that a task is to fill, and with what. None: what it was to make is deleted.
+fn what_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Vec<(Volume, Content)>> {
+    let volume = |id: VolumeId| map.volumes.get(&id).cloned();
     if let Some(image) = map.images.values().find(|image| image.made_by == Some(task)) {
         let (source, format, checksum) = (image.source.clone(), image.format.clone(), image.checksum.clone());
-        return Some(vec![(name(image.volume)?, Content::Source { source, format, checksum })]);
+        return Some(vec![(volume(image.volume)?, Content::Source { source, format, checksum })]);
     }
     let vm = map.vms.values().find(|vm| vm.made_by == Some(task))?;
     let (disks, mut all) = (&vm.definition.disks, Vec::new());
     if !vm.seed.is_empty() {
-        all.push((name(disks.last()?.volume)?, Content::Seed(vm.seed.clone())));
+        all.push((volume(disks.last()?.volume)?, Content::Seed(vm.seed.clone())));
     }
     if !vm.definition.image.is_empty() {
         let image = map.images.get(&vm.definition.image)?;
-        let (source, format) = (url(shared, &name(image.volume)?), "raw".into());
-        all.push((name(disks.first()?.volume)?, Content::Source { source, format, checksum: String::new() }));
+        let (source, format) = (url(shared, &volume(image.volume)?), "raw".into());
+        all.push((
+            volume(disks.first()?.volume)?,
+            Content::Source { source, format, checksum: String::new() },
+        ));
     }
     for disk in disks.iter().filter(|disk| !disk.source.is_empty()) {
         let (source, format) = (disk.source.clone(), disk.format.clone());
-        all.push((name(disk.volume)?, Content::Source { source, format, checksum: String::new() }));
+        all.push((volume(disk.volume)?, Content::Source { source, format, checksum: String::new() }));
     }
     Some(all)
 }
 
-fn url(shared: &Shared, volume: &str) -> String {
-    format!("nbd://{}/{volume}", shared.config.nbd_address())
+/// Returns a URL that includes the volume's id, so that a late copy cannot open a newer volume with the same name.
+fn url(shared: &Shared, volume: &Volume) -> String {
+    format!("nbd://{}/{}={}", shared.config.nbd_address(), volume.name, volume.id.0)
 }
 
-/// Fills the new volumes that a task is for.
+/// Returns the path of the task's temporary file. [`fill`] removes the file.
+fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
+    shared.dir.vms().join(format!("task-{}.part", task.0))
+}
+
+/// Fills the new volumes that a task is for. Stops as soon as the task is cancelled or one of the volumes is deleted.
 pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
     let all = what_to_fill(shared, map, task).ok_or("what it was to copy does not exist any more")?;
-    for (volume, content) in all {
-        match content {
-            Content::Seed(seed) => write_seed(shared, task, &seed, &volume).await?,
-            Content::Source { source, format, checksum } => {
-                take(shared, task, (&source, &format, &checksum), &volume).await?;
+    let copy = async {
+        for (volume, content) in &all {
+            match content {
+                Content::Seed(seed) => write_seed(shared, task, seed, volume).await?,
+                Content::Source { source, format, checksum } => {
+                    take(shared, task, (source, format, checksum), volume).await?;
+                }
             }
         }
-    }
-    Ok(())
+        Ok(())
+    };
+    // Cancelling a task deletes its volumes in the same step.
+    let mut maps = shared.control.map();
+    let deleted = maps.wait_for(|map| all.iter().any(|(volume, _)| !map.volumes.contains_key(&volume.id)));
+    // Dropping `copy` kills its child processes.
+    let done = tokio::select! {
+        done = copy => done,
+        _ = deleted => Err("cancelled".to_owned()),
+    };
+    // The file may never have been created.
+    let _ = tokio::fs::remove_file(temporary_file(shared, task)).await;
+    done
 }
 
 /// Copies, by way of a file where the source is elsewhere.
@@ -230,41 +252,29 @@ async fn take(
     shared: &Shared,
     task: TaskId,
     (source, format, checksum): (&str, &str, &str),
-    volume: &str,
+    volume: &Volume,
 ) -> Result<(), String> {
     if !is_url(source) {
         fetch::verify(Path::new(source), checksum).await?;
         return convert(shared, task, source, format, volume).await;
     }
-    let file = shared.dir.vms().join(format!("task-{}.part", task.0));
-    let path = file.to_string_lossy().into_owned();
-    let done = async {
-        fetch::fetch(source, &file, |progress| shared.vms.tell(task, progress)).await?;
-        fetch::verify(&file, checksum).await?;
-        // Its first bytes promised a disk; this is all of it.
-        look_at(&path).await.map_err(|e| e.to_string())?;
-        convert(shared, task, &path, format, volume).await
-    };
-    let done = done.await;
-    // It may never have been made.
-    let _ = tokio::fs::remove_file(&file).await;
-    done
+    let file = temporary_file(shared, task);
+    let path = file.to_string_lossy();
+    fetch::fetch(source, &file, |progress| shared.vms.tell(task, progress)).await?;
+    fetch::verify(&file, checksum).await?;
+    // Its first bytes promised a disk; this is all of it.
+    look_at(&path).await.map_err(|e| e.to_string())?;
+    convert(shared, task, &path, format, volume).await
 }
 
 /// Writes the disk by which a guest is told who it is.
-async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &str) -> Result<(), String> {
+async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &Volume) -> Result<(), String> {
     let seed: Seed = serde_json::from_str(seed).map_err(|e| e.to_string())?;
     let image = seed.image().map_err(|e| e.to_string())?;
-    let file = shared.dir.vms().join(format!("task-{}.seed", task.0));
-    let source = file.to_string_lossy().into_owned();
-    let written = tokio::fs::write(&file, image).await.map_err(|e| format!("{source}: {e}"));
-    let done = match written {
-        Ok(()) => convert(shared, task, &source, "raw", volume).await,
-        Err(error) => Err(error),
-    };
-    // It may never have been made.
-    let _ = tokio::fs::remove_file(&file).await;
-    done
+    let file = temporary_file(shared, task);
+    let source = file.to_string_lossy();
+    tokio::fs::write(&file, image).await.map_err(|e| format!("{source}: {e}"))?;
+    convert(shared, task, &source, "raw", volume).await
 }
 
 /// Copies a file, or what is served over NBD, to a new volume.
@@ -273,7 +283,7 @@ async fn convert(
     task: TaskId,
     source: &str,
     format: &str,
-    volume: &str,
+    volume: &Volume,
 ) -> Result<(), String> {
     // A new volume reads as zeros, so only what holds data is written.
     let mut command = tokio::process::Command::new(PROGRAM);
@@ -281,7 +291,7 @@ async fn convert(
     command.arg(url(shared, volume)).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|e| not_installed(&e).to_string())?;
-    let total_bytes = shared.newest_map().await.volume_named(volume).map_or(0, |v| v.size);
+    let total_bytes = volume.size;
     if let Some(stdout) = child.stdout.take() {
         let mut parts = BufReader::new(stdout).split(b'\r');
         while let Ok(Some(part)) = parts.next_segment().await {

@@ -1,0 +1,90 @@
+//! A cancelled image download stops, and never writes into a later image with the same name.
+
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::nbd::Client;
+use holdfast_tests::process::{Started, binary};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{until, wait_for, wrong};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::mpsc::{Receiver, channel};
+
+const HALF: usize = 1 << 20;
+
+/// An `image add` whose web server has sent half of the image.
+struct Download {
+    command: Started,
+    task: String,
+    file: PathBuf,
+    connections: Receiver<TcpStream>,
+}
+
+impl Download {
+    fn start(cluster: &Cluster, first_half: u8) -> Download {
+        let listener = TcpListener::bind((cluster.address(1), 0)).expect("a port is free");
+        let url = format!("http://{}/disk.raw", listener.local_addr().expect("it listens"));
+        let (held, connections) = channel();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", 2 * HALF);
+                // Requests that only probe the format hang up early.
+                let _ = stream.write_all(&[head.into_bytes(), vec![first_half; HALF]].concat());
+                let _ = held.send(stream);
+            }
+        });
+        let command = Started::quietly(
+            Command::new(binary()).args(["image", "add", "x", &url, "--dir"]).arg(cluster.dir(1)),
+        );
+        let task = wait_for("the task", LIMIT, || {
+            let tasks = cluster.json(1, &["task", "ls"]);
+            Some(tasks.as_array()?.iter().find(|task| task.to_string().contains(&url))?["id"].to_string())
+        });
+        let file = cluster.dir(1).join(format!("vms/task-{task}.part"));
+        until("the download has begun", LIMIT, || file.exists());
+        Download { command, task, file, connections }
+    }
+
+    /// Sends the rest to any client that is still connected. Returns whether the command succeeded.
+    fn finish(mut self, second_half: u8) -> bool {
+        until("the temporary file is removed", LIMIT, || {
+            self.connections.try_iter().for_each(|mut stream| _ = stream.write_all(&vec![second_half; HALF]));
+            !self.file.exists()
+        });
+        self.command.0.wait().expect("it is our child").success()
+    }
+}
+
+fn start() -> Cluster {
+    let cluster = Cluster::start(1);
+    until("the cluster supports images", LIMIT, || !cluster.events("format-raised").is_empty());
+    cluster
+}
+
+#[test]
+fn a_cancelled_download_does_not_write_into_the_next_image_with_its_name() {
+    let cluster = start();
+    let cancelled = Download::start(&cluster, 0xaa);
+    cluster.cli(1, &["task", "cancel", &cancelled.task]);
+    let next = Download::start(&cluster, 0xbb);
+    assert!(!cancelled.finish(0xaa));
+    // Zeros are not copied, so foreign data would survive in the second half.
+    assert!(next.finish(0));
+    let mut image = Client::connect(cluster.address(1), "image-x", LIMIT).expect("the export opens");
+    if image.read(0, 2 * HALF).expect("a read") != [vec![0xbb; HALF], vec![0; HALF]].concat() {
+        wrong("the image holds data of the cancelled download");
+    }
+}
+
+#[test]
+fn cancelling_a_task_ends_its_download_and_removes_its_file() {
+    let cluster = start();
+    let download = Download::start(&cluster, 0xaa);
+    let file = download.file.to_string_lossy();
+    let is_downloading = || holdfast_tests::run("pgrep", &["-f", &format!("^curl .*{file}")]).is_ok();
+    assert!(is_downloading());
+    cluster.cli(1, &["task", "cancel", &download.task]);
+    until("curl has ended and its file is gone", LIMIT, || !is_downloading() && !download.file.exists());
+}
