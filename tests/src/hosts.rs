@@ -29,6 +29,8 @@ pub enum Cut {
     Large,
     /// All passes but what is for the port of data.
     DataPort,
+    /// Incoming packets for the control port are dropped. The host's own connections to others work.
+    IncomingControl,
     /// One packet in ten that comes in is lost, as on a bad cable. What goes out is not: the kernel would know.
     Loss,
 }
@@ -114,10 +116,11 @@ impl Hosts {
             Cut::All => "",
             Cut::Large => "meta length > 1000",
             Cut::DataPort => "tcp dport 7401",
+            Cut::IncomingControl => "tcp dport 7400",
             Cut::Loss => "numgen random mod 10 == 0",
         };
         let hooks = [("input", "saddr"), ("output", "daddr")];
-        let hooks = if cut == Cut::Loss { &hooks[..1] } else { &hooks[..] };
+        let hooks = if matches!(cut, Cut::Loss | Cut::IncomingControl) { &hooks[..1] } else { &hooks[..] };
         let mut rules = String::from("table inet cut {");
         for (hook, what) in hooks {
             rules += &format!("chain {hook} {{ type filter hook {hook} priority 0;");

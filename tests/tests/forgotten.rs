@@ -4,9 +4,9 @@
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern;
-use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{Plan, Writer};
+use holdfast_tests::{until, wrong};
 use std::path::{Path, PathBuf};
 
 const FILES: [&str; 2] = ["control.redb", "control.copy.redb"];
@@ -14,6 +14,10 @@ const FILES: [&str; 2] = ["control.redb", "control.copy.redb"];
 /// Both files of a node's control database.
 fn files(cluster: &Cluster, node: usize) -> [PathBuf; 2] {
     FILES.map(|file| cluster.dir(node).join("control").join(file))
+}
+
+fn copy(from: &[PathBuf; 2], to: &[PathBuf; 2]) {
+    from.iter().zip(to).for_each(|(from, to)| _ = std::fs::copy(from, to).expect("a copy"));
 }
 
 fn damage_both(cluster: &Cluster, node: usize, n: usize) {
@@ -99,9 +103,6 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
     let mut cluster = Cluster::start(3);
     let node = cluster.leader() % 3 + 1;
     let older = FILES.map(|file| cluster.folder().join(file));
-    let copy = |from: &[PathBuf; 2], to: &[PathBuf; 2]| {
-        from.iter().zip(to).for_each(|(from, to)| _ = std::fs::copy(from, to).expect("a copy"));
-    };
     cluster.kill(node);
     copy(&files(&cluster, node), &older);
     cluster.start_node(node);
@@ -128,6 +129,56 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
     let third = (1..=3).find(|n| *n != node && *n != cluster.leader()).expect("three nodes");
     cluster.kill(third);
     create(&cluster, "without-the-third");
+}
+
+/// Copies the leader's database, creates volumes in the same term, runs `stop`, and starts the leader from the copy.
+fn restore_leader(stop: impl Fn(&mut Cluster, usize)) {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let older = FILES.map(|file| cluster.folder().join(file));
+    let read = |paths: &[PathBuf; 2]| paths.each_ref().map(|path| std::fs::read(path).expect("a database"));
+    until("a copy during which nothing was written", LIMIT, || {
+        copy(&files(&cluster, leader), &older);
+        read(&files(&cluster, leader)) == read(&older)
+    });
+    for n in 0..5 {
+        cluster.cli(leader, &["volume", "create", &format!("v{n}"), "--size", "64M"]);
+    }
+    let volumes = |c: &Cluster, node| c.json(node, &["volume", "ls"]).as_array().cloned().unwrap_or_default();
+    until("every node has the volumes", LIMIT, || (1..=3).all(|node| volumes(&cluster, node).len() == 6));
+    stop(&mut cluster, leader);
+    copy(&older, &files(&cluster, leader));
+    cluster.start_node(leader);
+    for node in 1..=3 {
+        if !cluster.lives(node) {
+            cluster.start_node(node);
+        }
+    }
+    for node in 1..=3 {
+        until("the node has caught up", LIMIT, || {
+            // The command fails until a leader is elected, and again once the volume exists.
+            let _ = cluster.try_cli(node, &["volume", "create", "last", "--size", "64M"]);
+            volumes(&cluster, node).iter().any(|volume| volume["name"] == "last")
+        });
+        let count = volumes(&cluster, node).len();
+        if count != 7 {
+            wrong(format!("node {node} has {count} of 7 volumes after node {leader} was restored"));
+        }
+    }
+    cluster.wait_healthy();
+}
+
+#[test]
+fn a_leader_that_is_restored_from_an_older_copy_gets_the_same_map_as_the_others() {
+    restore_leader(|cluster, leader| {
+        cluster.kill(leader);
+        until("another node leads", LIMIT, || cluster.leader() != leader);
+    });
+}
+
+#[test]
+fn a_restored_leader_that_starts_first_after_all_nodes_died_gets_the_same_map_as_the_others() {
+    restore_leader(|cluster, _| cluster.kill_all());
 }
 
 /// Nobody can let it in, and a cluster that waits without a word would help nobody.

@@ -255,3 +255,34 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
         assert_kept(&cluster, &reports);
     });
 }
+
+#[test]
+fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_dead() {
+    isolated("a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_dead", || {
+        let cluster = start();
+        let deaf = cluster.leader();
+        let others: Vec<usize> = (1..=3).filter(|n| *n != deaf).collect();
+        let writers = writers_through(&cluster, others[0]);
+        wait_more(&writers, 200);
+        let decisions = || cluster.events("directed").iter().filter(|event| event["node"] == deaf).count();
+        let (before, moment) = (decisions(), Instant::now());
+        cluster.hosts().cut(deaf, &others, Cut::IncomingControl);
+        let is_led_by_another = || {
+            let nodes = cluster.json(others[0], &["node", "ls"]);
+            others.iter().any(|n| nodes[n - 1]["leader"] == true)
+        };
+        until("another node leads", LIMIT, || {
+            assert_eq!(decisions(), before, "the deaf node judged the others");
+            is_led_by_another()
+        });
+        figure("a leader that receives no heartbeats is replaced after", moment.elapsed(), 2 * GOAL);
+        cluster.wait_event("lead-passed", "receives no heartbeats", "firewall");
+        cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M"]);
+        wait_more(&writers, 200);
+        assert!(is_led_by_another());
+        assert_eq!(decisions(), before, "the deaf node judged the others");
+        cluster.hosts().heal(deaf);
+        cluster.wait_healthy();
+        assert_kept(&cluster, &stop(writers));
+    });
+}

@@ -11,9 +11,11 @@ extern crate alloc;
 
 mod decision;
 pub mod ha;
+mod hearing;
 mod leader;
 pub mod migration;
 pub mod vms;
 
 pub use decision::{Decision, Outcome};
+pub use hearing::{Hearing, Search};
 pub use leader::{Leader, STUCK_AFTER, Seen, Terms};

@@ -13,6 +13,7 @@ use crate::wire::{
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult};
+use holdfast_director::Search;
 use holdfast_types::NodeId;
 use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
@@ -72,6 +73,8 @@ pub const MAX_VOTERS: usize = 7;
 const UNWRITTEN_AFTER: Duration = Duration::from_secs(2);
 /// How long to wait before asking again who leads.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
+/// A request that finds no leader asks the voters for one after this many attempts.
+const SEARCH_AFTER_ATTEMPTS: usize = 10;
 
 /// Why control could not start.
 #[derive(Debug, Error)]
@@ -157,6 +160,11 @@ impl Control {
             let ControlConfig { node, dir, timings, returning } = config;
             let (writer, mut loaded, damage) = open(&dir, node, returning.is_some())?;
             let forgot = returning.filter(|_| loaded.is_empty());
+            // openraft would resume a stored leadership without an election. After a restore from an older copy, it would
+            // then write new entries under log ids that the other nodes already have (decision 0046).
+            if let Some(vote) = loaded.vote.as_mut().filter(|vote| vote.leader_id.node_id == raft_id(node)) {
+                vote.committed = false;
+            }
             let snapshot = loaded.snapshot.take();
             let (machine, shown) = Machine::new(writer.clone(), snapshot)
                 .map_err(|e| StoreError::Corrupt { path: dir, what: format!("snapshot: {e}") })?;
@@ -232,6 +240,11 @@ impl Control {
     pub(crate) async fn elect(&self) {
         // Only a stopped group refuses.
         let _ = self.raft.trigger().elect().await;
+    }
+
+    /// Sets whether this node stands for election when its leader is silent. It votes for others either way.
+    pub(crate) fn allow_candidacy(&self, allowed: bool) {
+        self.raft.runtime_config().elect(allowed);
     }
 
     /// Whether this node was ever let into a group: whether it has a log.
@@ -342,8 +355,9 @@ impl Control {
     ) -> Option<T> {
         let deadline = Instant::now() + wait;
         let mut request = request;
+        let mut found = None;
         for turn in 0.. {
-            if let Some(leader) = self.whom_to_ask(turn) {
+            if let Some(leader) = found.take().or_else(|| self.whom_to_ask(turn)) {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let response = if leader == self.node {
                     let copy = copy_of(&request);
@@ -364,6 +378,12 @@ impl Control {
                 }
             }
             self.leader_change(deadline).await?;
+            // The leader may be unable to announce itself, for example because this node has a new address.
+            if (turn + 1) % SEARCH_AFTER_ATTEMPTS == 0
+                && let Search::Found(leader) = timeout_at(deadline, self.search_leader()).await.ok()?
+            {
+                found = Some(leader);
+            }
         }
         None
     }

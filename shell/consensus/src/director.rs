@@ -11,7 +11,7 @@ use holdfast_cluster::{
     PathNews, Paths, Replacement, UnixSeconds, Unplaced, Verdict, Waiting,
 };
 use holdfast_director::vms::Start;
-use holdfast_director::{Decision, Leader, Outcome, Seen, Terms};
+use holdfast_director::{Decision, Hearing, Leader, Outcome, Search, Seen, Terms};
 use holdfast_types::{NodeId, PeerPath, ProcessIncarnation, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,7 +64,9 @@ pub enum DirectorEvent {
     /// Segments with too few copies in reach; said when their number changes.
     Waiting(Vec<Waiting>),
     /// This node takes long to write what is decided, and passed the lead on.
-    PassedLead,
+    PassedLeadSlow,
+    /// This node receives no heartbeats from a majority that it can reach, and passed the lead on.
+    PassedLeadDeaf,
     /// Control recorded, by this leader's proposal, that lost copies are placed anew.
     Replaced(Vec<Replacement>),
     /// Lost copies that no disk can take over; said when they change.
@@ -102,9 +104,13 @@ pub struct Director {
     heard: BTreeMap<NodeId, (ProcessIncarnation, Format)>,
     /// Other nodes that take long to write what control decides, or cannot, as they say.
     slow: BTreeSet<NodeId>,
-    /// Not before this moment is the lead passed on again; and whether it was tried since this node leads.
+    hearing: Hearing,
+    /// A deaf node's search for a leader, while it is under way.
+    search: Option<BoxFuture<'static, Search>>,
+    /// The earliest time for another attempt to pass the lead on.
     pass_again: Instant,
-    passes_lead: bool,
+    /// The event to log when such an attempt has succeeded.
+    passes_lead: Option<DirectorEvent>,
     leader: Leader,
     started: Instant,
     /// When beats were sent last.
@@ -146,8 +152,10 @@ impl Director {
             beats: 0,
             heard: BTreeMap::new(),
             slow: BTreeSet::new(),
+            hearing: Hearing::default(),
+            search: None,
             pass_again: now,
-            passes_lead: false,
+            passes_lead: None,
             leader,
             started: now,
             ticked: now,
@@ -188,6 +196,10 @@ impl Director {
                         }
                         self.watch_nodes();
                         self.dirty = true;
+                    }
+                    result = pending(&mut self.search) => {
+                        self.search = None;
+                        self.hearing.searched(self.uptime(), result);
                     }
                     (decision, took, result) = pending(&mut self.proposal) => {
                         self.proposal = None;
@@ -263,7 +275,9 @@ impl Director {
             }
         }
         self.send_beats();
-        for verdict in self.detector.tick((self.config.now)()) {
+        let verdicts = self.detector.tick((self.config.now)());
+        self.check_hearing();
+        for verdict in verdicts {
             self.judged(verdict);
             let dead_leader = self.control.leader() == Some(verdict.node);
             if verdict.liveness == Liveness::Dead && dead_leader && self.first_in_line() {
@@ -272,11 +286,16 @@ impl Director {
             }
         }
         let leads = self.control.is_leader();
-        if leads && self.control.writes_slowly() {
-            self.pass_lead();
+        if leads && self.hearing.should_resign(self.uptime()) {
+            self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
+        } else if leads && self.control.writes_slowly() {
+            // Every change of the map waits for the leader's disk.
+            let is_unfit = |n: &NodeId| self.liveness(*n) != Liveness::Alive || self.slow.contains(n);
+            let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
+            self.pass_lead(unfit, DirectorEvent::PassedLeadSlow);
         }
-        if !leads && std::mem::take(&mut self.passes_lead) {
-            self.say(DirectorEvent::PassedLead);
+        if !leads && let Some(event) = self.passes_lead.take() {
+            self.say(event);
         }
         if leads != self.led || Instant::now() >= self.look_again {
             self.led = leads;
@@ -292,35 +311,47 @@ impl Director {
         self.rest = Instant::now();
     }
 
-    /// To a voter that lives and is not slow. Each change of what control decides waits for the leader's disk.
-    fn pass_lead(&mut self) {
-        let me = self.control.node();
-        let may = |n: &NodeId| *n != me && self.detector.liveness(*n) == Some(Liveness::Alive);
-        let voters = self.control.metrics().voters;
-        let not_to: BTreeSet<NodeId> =
-            voters.iter().copied().filter(|n| !may(n) || self.slow.contains(n)).collect();
-        if Instant::now() < self.pass_again || voters.iter().all(|n| not_to.contains(n)) {
+    /// Returns the detector's verdict. A node that has never run is suspect.
+    fn liveness(&self, node: NodeId) -> Liveness {
+        match node == self.control.node() {
+            true => Liveness::Alive,
+            false => self.detector.liveness(node).unwrap_or(Liveness::Suspect),
+        }
+    }
+
+    fn check_hearing(&mut self) {
+        let (now, group) = (self.uptime(), self.control.metrics());
+        let voters: Vec<Liveness> = group.voters.iter().map(|node| self.liveness(*node)).collect();
+        self.hearing.tick(now, &voters, group.is_leader);
+        self.control.allow_candidacy(self.hearing.may_stand(now));
+        if self.search.is_none() && self.hearing.wants_search(now) {
+            let control = self.control.clone();
+            self.search = Some(async move { control.search_leader().await }.boxed());
+        }
+    }
+
+    /// Starts to hand the lead to a voter outside `not_to`, and logs `event` once this node no longer leads.
+    fn pass_lead(&mut self, not_to: BTreeSet<NodeId>, event: DirectorEvent) {
+        let is_successor = |n: &NodeId| *n != self.control.node() && !not_to.contains(n);
+        if Instant::now() < self.pass_again || !self.control.metrics().voters.iter().any(is_successor) {
             return;
         }
         self.pass_again = Instant::now() + PASS_AGAIN;
-        self.passes_lead = true;
+        tracing::info!(why = ?event, "passing the lead on");
+        self.passes_lead = Some(event);
         let control = self.control.clone();
-        tokio::spawn(async move {
-            let passed = control.hand_over_lead(&not_to).await;
-            tracing::info!(passed, "this node is slow to write what control decides: another one is to lead");
-        });
+        tokio::spawn(async move { control.hand_over_lead(&not_to).await });
     }
 
     /// Whether this node is the lowest voter that lives, so that not all call an election at once. One that is slow comes last.
     fn first_in_line(&self) -> bool {
-        let alive =
-            |n: &NodeId| *n == self.control.node() || self.detector.liveness(*n) == Some(Liveness::Alive);
+        let alive = |n: &NodeId| self.liveness(*n) == Liveness::Alive;
         let is_slow = |n: &NodeId| match *n == self.control.node() {
             true => self.control.writes_slowly(),
             false => self.slow.contains(n),
         };
         let living = self.control.metrics().voters.into_iter().filter(alive);
-        living.min_by_key(|n| (is_slow(n), *n)) == Some(self.control.node())
+        !self.hearing.is_deaf() && living.min_by_key(|n| (is_slow(n), *n)) == Some(self.control.node())
     }
 
     fn send_beats(&mut self) {
@@ -352,9 +383,13 @@ impl Director {
         if !is_due || !self.control.is_leader() {
             return;
         }
+        // An isolated leader proposes nothing either, but records which segments wait: `holdfast why` needs that.
+        if self.hearing.is_deaf() && !self.hearing.is_isolated() {
+            return;
+        }
         self.dirty = false;
         let decision = self.decide();
-        if decision.commands.is_empty() {
+        if decision.commands.is_empty() || self.hearing.is_deaf() {
             self.rest = Instant::now() + REST_FACTOR * now.elapsed();
             return;
         }
@@ -376,7 +411,7 @@ impl Director {
             }
             false => {
                 let (run, knows) = self.heard.get(node).copied().unwrap_or_default();
-                Seen { liveness: self.detector.liveness(*node).unwrap_or(Liveness::Suspect), run, knows }
+                Seen { liveness: self.hearing.verdict(self.uptime(), self.liveness(*node)), run, knows }
             }
         };
         map.nodes.keys().map(|node| (*node, seen(node))).collect()
@@ -426,11 +461,9 @@ impl Director {
     }
 }
 
-async fn pending(
-    proposal: &mut Option<Proposal>,
-) -> (Decision, Duration, Result<CommandResult, ProposeError>) {
-    match proposal {
-        Some(proposal) => proposal.await,
+async fn pending<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
+    match work {
+        Some(work) => work.await,
         None => std::future::pending().await,
     }
 }

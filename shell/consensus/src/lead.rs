@@ -1,4 +1,4 @@
-//! Handing the lead over, before a planned stop or where this node's disk is slow. openraft 0.9 has no such message; it has the parts. Voters refuse
+//! Handing the lead over, before a planned stop or where this node is slow or deaf. openraft 0.9 has no such message; it has the parts. Voters refuse
 //! every candidate until the leader's lease has run out, counted from the leader's last append. So the leader sends
 //! no more heartbeats, serves on, and once nothing was appended for the length of a lease asks the follower with the
 //! longest log to stand: that one wins at once, where a lost leader costs the lease and a random wait besides, and

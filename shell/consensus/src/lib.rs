@@ -21,6 +21,7 @@ mod members;
 mod network;
 mod raft_types;
 mod recover;
+mod search;
 mod standing;
 mod store;
 mod wire;

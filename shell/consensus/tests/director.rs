@@ -181,3 +181,43 @@ fn the_cluster_goes_on_to_a_later_format_when_its_last_host_has_been_upgraded() 
     cluster.leader();
     cluster.wait("the map as it was", |c| (1..=3).all(|n| c.map(n).format == Format::KNOWN).then_some(()));
 }
+
+#[test]
+fn a_deaf_follower_does_not_stand_for_election() {
+    let cluster = running(3);
+    let leader = cluster.leader();
+    let deaf = leader % 3 + 1;
+    cluster.wait("equal logs", |c| (c.map(deaf) == c.map(leader)).then_some(()));
+    let term = || cluster.nodes[&NodeId(deaf)].control.metrics().term;
+    let before = term();
+    cluster.deafen(deaf);
+    // Fifty of its heartbeats span several election timeouts.
+    (0..50).for_each(|_| cluster.wait_beat(leader, deaf));
+    assert_eq!(term(), before);
+}
+
+/// The node that returns sends no heartbeats until there is a leader, and its log is too short to win.
+#[test]
+fn the_last_node_alive_is_elected_when_a_node_with_a_shorter_log_returns() {
+    let mut cluster = running(3);
+    let leader = cluster.leader();
+    let (behind, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.kill(behind);
+    cluster.wait("down", |c| (c.map(survivor).nodes[&NodeId(behind)].state == NodeState::Down).then_some(()));
+    cluster.kill(leader);
+    cluster.start(behind);
+    assert_eq!(cluster.leader(), survivor);
+}
+
+/// A former leader with a new address is in this situation until it has announced the address.
+#[test]
+fn a_restarted_leader_that_nobody_can_reach_finds_its_successor() {
+    let mut cluster = Cluster::new(3, timings());
+    let former = cluster.leader();
+    cluster.kill(former);
+    cluster.propose(cluster.leader(), Command::CreatePool { name: "before".into() }).expect("a majority");
+    cluster.deafen(former);
+    cluster.start(former);
+    assert!(!cluster.nodes[&NodeId(former)].control.is_leader());
+    cluster.propose(former, Command::CreatePool { name: "after".into() }).expect("the leader is found");
+}

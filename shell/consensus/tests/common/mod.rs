@@ -29,11 +29,14 @@ struct Line {
 pub struct Net {
     lines: Mutex<BTreeMap<NodeId, Line>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// Nodes that receive only the answers to their own requests.
+    deaf: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Net {
-    fn open(&self, a: NodeId, b: NodeId) -> bool {
-        !self.cut.lock().unwrap().contains(&(a.min(b), a.max(b)))
+    fn open(&self, from: NodeId, to: NodeId) -> bool {
+        !self.cut.lock().unwrap().contains(&(from.min(to), from.max(to)))
+            && !self.deaf.lock().unwrap().contains(&to)
     }
 }
 
@@ -212,7 +215,12 @@ impl Cluster {
         self.net.cut.lock().unwrap().insert((NodeId(a.min(b)), NodeId(a.max(b))));
     }
 
+    pub fn deafen(&self, n: u16) {
+        self.net.deaf.lock().unwrap().insert(NodeId(n));
+    }
+
     pub fn heal(&self) {
+        self.net.deaf.lock().unwrap().clear();
         self.net.cut.lock().unwrap().clear();
     }
 

@@ -434,7 +434,12 @@ impl Events {
                 let why = format!("this node leads; took {} ms", took.as_millis());
                 self.append(EventLevel::Warning, "control", "directed", what, why);
             }
-            DirectorEvent::PassedLead => {
+            DirectorEvent::PassedLeadDeaf => {
+                let what = "this node receives no heartbeats from a majority: it passed the lead on";
+                let why = "the other nodes answer its requests; check that this host's firewall accepts their connections";
+                self.append(EventLevel::Warning, "control", "lead-passed", what.into(), why.into());
+            }
+            DirectorEvent::PassedLeadSlow => {
                 let what = "it takes this node long to write what control decides: it passed the lead on";
                 let why = "the disk of its data folder is slow";
                 self.append(EventLevel::Warning, "control", "lead-passed", what.into(), why.into());

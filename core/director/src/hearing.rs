@@ -1,0 +1,176 @@
+//! Rules for a deaf node: one that receives no heartbeats from a majority of the voters (decision 0047).
+//!
+//! Heartbeats arrive on connections that other nodes open, while consensus uses connections that the leader opens. A leader
+//! whose host drops incoming connections can therefore commit that all other nodes are dead. So a deaf node decides
+//! nothing, passes the lead on, and does not stand for election against a leader.
+
+use holdfast_cluster::Liveness;
+use holdfast_types::{Duration, NodeId, Time};
+
+/// Pause between a deaf node's searches for a leader.
+const SEARCH_EVERY: Duration = Duration::from_millis(500);
+/// A deaf leader resigns after a majority has answered for this long. Nodes that just started send heartbeats by then.
+const RESIGN_AFTER: Duration = Duration::from_millis(1500);
+/// Head start in an election for the nodes that are not deaf.
+const STAND_AFTER: Duration = Duration::from_secs(2);
+/// Time for the remaining nodes to reconnect once a majority is heard again.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The result of asking all other voters whether they lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Search {
+    /// The given node leads.
+    Found(NodeId),
+    /// A majority answered, counting this node, and none of the others leads.
+    NoOtherLeader,
+    /// Too few voters answered to tell.
+    NoMajority,
+}
+
+/// A node's record of whether it is deaf, and since when.
+#[derive(Clone, Debug, Default)]
+pub struct Hearing {
+    deaf: Option<Deaf>,
+    grace_until: Time,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Deaf {
+    since: Time,
+    /// The last time that this or another node was known to lead.
+    leader_seen: Time,
+    next_search: Time,
+    /// The latest result, and since when searches have returned it.
+    search: Option<(Search, Time)>,
+}
+
+impl Hearing {
+    /// Records the liveness of every voter, including this node. Called once per heartbeat.
+    pub fn tick(&mut self, now: Time, voters: &[Liveness], leads: bool) {
+        // Suspects do not count: nodes that fall silent together are not declared dead in the same tick.
+        let heard = voters.iter().filter(|liveness| **liveness == Liveness::Alive).count();
+        if 2 * heard <= voters.len() {
+            let deaf = self.deaf.get_or_insert(Deaf {
+                since: now,
+                leader_seen: now,
+                next_search: now,
+                search: None,
+            });
+            if leads {
+                deaf.leader_seen = now;
+            }
+        } else if let Some(deaf) = self.deaf.take() {
+            // A few late heartbeats must not delay a real failover by the full grace period.
+            self.grace_until = now + now.since(deaf.since).min(GRACE);
+        }
+    }
+
+    /// Returns whether this node must propose no decisions.
+    pub fn is_deaf(&self) -> bool {
+        self.deaf.is_some()
+    }
+
+    /// Returns whether the majority is unreachable in both directions.
+    pub fn is_isolated(&self) -> bool {
+        matches!(self.deaf, Some(Deaf { search: Some((Search::NoMajority, _)), .. }))
+    }
+
+    /// Returns whether it is time to ask the voters for a leader and report to [`Hearing::searched`].
+    pub fn wants_search(&self, now: Time) -> bool {
+        self.deaf.is_some_and(|deaf| now >= deaf.next_search)
+    }
+
+    /// Records the result of a search.
+    pub fn searched(&mut self, now: Time, result: Search) {
+        let Some(deaf) = &mut self.deaf else { return };
+        deaf.next_search = now + SEARCH_EVERY;
+        deaf.search = deaf.search.filter(|(before, _)| *before == result).or(Some((result, now)));
+        if let Search::Found(_) = result {
+            deaf.leader_seen = now;
+        }
+    }
+
+    /// Returns whether this node may stand for election.
+    ///
+    /// A deaf node stands only as a last resort. Restarted nodes send no heartbeats until there is a leader, and the node
+    /// that survived may be the only one whose log can win.
+    pub fn may_stand(&self, now: Time) -> bool {
+        self.deaf.is_none_or(|deaf| {
+            matches!(deaf.search, Some((Search::NoOtherLeader, _)))
+                && now.since(deaf.leader_seen) >= STAND_AFTER
+        })
+    }
+
+    /// Returns whether this node should pass the lead on: the others answer, yet their heartbeats do not arrive.
+    pub fn should_resign(&self, now: Time) -> bool {
+        let search = self.deaf.and_then(|deaf| deaf.search);
+        matches!(search, Some((Search::NoOtherLeader, since)) if now.since(since) >= RESIGN_AFTER)
+    }
+
+    /// Weakens the detector's verdict "dead" to "suspect" if this node was deaf a moment ago.
+    pub fn verdict(&self, now: Time, detected: Liveness) -> Liveness {
+        match detected {
+            Liveness::Dead if now < self.grace_until => Liveness::Suspect,
+            other => other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Liveness::{Alive, Dead, Suspect};
+
+    fn ms(n: u64) -> Time {
+        Time(n * 1_000_000)
+    }
+
+    fn hearing(voters: &[Liveness]) -> Hearing {
+        let mut hearing = Hearing::default();
+        hearing.tick(ms(0), voters, false);
+        hearing
+    }
+
+    #[test]
+    fn a_node_is_deaf_unless_most_voters_are_alive() {
+        assert!(!hearing(&[Alive]).is_deaf());
+        assert!(!hearing(&[Alive, Alive, Dead]).is_deaf());
+        assert!(hearing(&[Alive, Suspect, Dead]).is_deaf());
+        assert!(hearing(&[Alive, Alive, Dead, Dead]).is_deaf());
+    }
+
+    #[test]
+    fn a_deaf_node_stands_only_after_a_majority_had_time_to_elect_another() {
+        let mut node = hearing(&[Alive, Dead, Dead]);
+        for (at, result, stands) in [
+            (5_000, Search::NoMajority, false),
+            (6_000, Search::Found(NodeId(2)), false),
+            (7_000, Search::NoOtherLeader, false),
+            (8_000, Search::NoOtherLeader, true),
+        ] {
+            node.searched(ms(at), result);
+            assert_eq!(node.may_stand(ms(at)), stands, "at {at} ms");
+        }
+        node.tick(ms(9_000), &[Alive, Dead, Dead], true);
+        assert!(!node.may_stand(ms(9_500)), "it must not compete with its successor");
+    }
+
+    #[test]
+    fn a_deaf_leader_resigns_only_if_the_others_keep_answering() {
+        let mut node = hearing(&[Alive, Dead, Dead]);
+        node.searched(ms(100), Search::NoMajority);
+        assert!(node.is_isolated() && !node.should_resign(ms(60_000)));
+        for (at, resigns) in [(60_000, false), (61_000, false), (61_500, true)] {
+            node.searched(ms(at), Search::NoOtherLeader);
+            assert_eq!(node.should_resign(ms(at)), resigns, "at {at} ms");
+        }
+    }
+
+    #[test]
+    fn the_first_node_to_reconnect_does_not_get_the_second_declared_dead() {
+        let mut node = hearing(&[Alive, Dead, Dead]);
+        node.tick(ms(5_000), &[Alive, Alive, Dead], true);
+        assert_eq!(node.verdict(ms(5_900), Dead), Suspect);
+        assert_eq!(node.verdict(ms(6_000), Dead), Dead);
+    }
+}

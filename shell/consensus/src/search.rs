@@ -1,0 +1,32 @@
+//! Finds the leader by asking the voters, over connections that this node opens.
+//!
+//! A node normally learns of a leader from its appends. Those do not arrive at a node with a new address, or behind a
+//! firewall that drops incoming connections.
+
+use crate::Control;
+use crate::wire::{Request, Response};
+use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_director::Search;
+
+impl Control {
+    /// Asks all other voters at once whether they lead. Waits no longer than for a vote.
+    pub(crate) async fn search_leader(&self) -> Search {
+        let voters = self.metrics().voters;
+        let ask = |node| async move {
+            let address = self.peers.address(node, &self.listed_address(node));
+            // Only a leader that has a majority answers with an index.
+            (node, self.peers.call(node, address, &Request::ReadIndex, self.timings().election_min).await)
+        };
+        let mut answers: FuturesUnordered<_> =
+            voters.iter().copied().filter(|node| *node != self.node()).map(ask).collect();
+        let mut reached = usize::from(voters.contains(&self.node()));
+        while let Some((node, answer)) = answers.next().await {
+            match answer {
+                Ok(Response::ReadIndex(_)) => return Search::Found(node),
+                Ok(Response::NotLeader) => reached += 1,
+                _ => {}
+            }
+        }
+        if 2 * reached > voters.len() { Search::NoOtherLeader } else { Search::NoMajority }
+    }
+}
