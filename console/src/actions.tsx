@@ -187,7 +187,7 @@ const volumeActions: Action<Volume>[] = [
     run: (volume) =>
       pose({
         title: `Delete ${volume.name}?`, about: `Nothing brings back what it holds.`,
-        fields: [{ name: "disconnect", label: "Also while initiators are connected to it", kind: "check" }],
+        fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }],
         typed: volume.name, verb: "Delete", isDangerous: true,
         act: async ({ disconnect }) => {
           await ask("DELETE", `${volumePath(volume)}?disconnect=${disconnect}`);

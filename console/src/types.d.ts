@@ -127,7 +127,7 @@ export type InterfaceModel = "virtio" | "e1000e";
 export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format?: number; node: number; peers: Record<string, unknown>; };
 
 /** What a joining node says. The secret is the proof that it may. */
-export type JoinRequest = { address: string; name: string; node_port: number; public_key: string; secret: string; };
+export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; node_port: number; public_key: string; secret: string; };
 
 /** A virtual machine on such a node. */
 export type Leaving = { task?: number | null; to?: number | null; vm: string; why?: string | null; };

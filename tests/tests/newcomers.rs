@@ -1,10 +1,11 @@
 //! Initiators that come at once: to a volume that was made a moment ago, in crowds, and to one that is about to go.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::libiscsi::Session;
 use holdfast_tests::nbd::Client;
 use holdfast_tests::process::{Signal, Started, binary};
-use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{until, wrong};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -78,4 +79,38 @@ fn a_volume_is_not_deleted_under_who_uses_it_unless_that_is_said() {
     client.write(0, &[2; 4096]).expect("it is served as before");
     cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--disconnect"]);
     until("its session ends", LIMIT, || client.read(0, 4096).is_err());
+}
+
+#[test]
+fn a_volume_is_not_deleted_while_a_node_that_may_have_clients_is_silent_or_down() {
+    let mut cluster = Cluster::start(3);
+    let asked = cluster.leader();
+    let silent = asked % 3 + 1;
+    let assert_refused = |cluster: &Cluster, why: &str| {
+        let Err(said) = cluster.try_cli(asked, &["volume", "rm", VOLUME, "--yes"]) else {
+            wrong("a volume was deleted under its client");
+        };
+        assert!(said.contains(why) && said.contains("--disconnect"), "{said}");
+    };
+    let mut client = Client::connect(cluster.address(silent), VOLUME, LIMIT).expect("the export opens");
+    client.write(0, &[1; 4096]).expect("a write");
+    cluster.signal(silent, Signal::Stop);
+    let why = format!("node {silent} does not answer");
+    assert_refused(&cluster, &why);
+    until("the node is down", LIMIT, || cluster.json(asked, &["node", "ls"])[silent - 1]["state"] == "down");
+    assert_refused(&cluster, &why);
+    cluster.signal(silent, Signal::Cont);
+    client.write(0, &[2; 4096]).expect("the client continues");
+    drop(client);
+
+    // Only the map remembers an iSCSI session after its daemon has restarted.
+    let (portal, target) =
+        (format!("{}:3260", cluster.address(silent)), format!("iqn.2026-11.io.holdfast:{VOLUME}"));
+    let mut session = Session::login_as(&portal, &target, 1).expect("the login succeeds");
+    session.write(0, &[3; 4096], LIMIT).expect("a write");
+    cluster.kill(silent);
+    cluster.start_node(silent);
+    cluster.wait_healthy();
+    assert_refused(&cluster, &format!("holdfast.bench:1 through node {silent}"));
+    cluster.cli(asked, &["volume", "rm", VOLUME, "--yes", "--disconnect"]);
 }

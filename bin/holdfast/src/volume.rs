@@ -88,7 +88,8 @@ restore. Copies that are merely away are waited for; see `holdfast node lost`.")
   holdfast volume rm scratch
   holdfast volume rm scratch --yes
 
-Refused while initiators are connected to it, with who they are; `holdfast volume show` lists them, too.")]
+Refused while initiators are connected to it, with who they are; `holdfast volume show` lists them, too.
+Also refused while a node is down or does not answer, because its clients may be waiting for it.")]
     Rm {
         /// Its name
         #[arg(value_parser = value::name)]
@@ -96,7 +97,7 @@ Refused while initiators are connected to it, with who they are; `holdfast volum
         /// Do not ask; needed where no terminal is
         #[arg(long, short)]
         yes: bool,
-        /// Also while initiators are connected to it: their sessions end
+        /// Delete it even if initiators are connected or a node does not answer: all sessions end
         #[arg(long)]
         disconnect: bool,
     },

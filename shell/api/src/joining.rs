@@ -35,6 +35,9 @@ pub struct JoinRequest {
     pub node_port: u16,
     /// Its public key: an uncompressed P-256 point, hexadecimal.
     pub public_key: String,
+    /// Ids of the Holdfast disks that the host will wipe. The join is refused if the cluster still counts on one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disks_to_wipe: Vec<String>,
 }
 
 /// What an admitted node gets.

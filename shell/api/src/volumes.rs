@@ -155,7 +155,7 @@ pub struct ResizeVolume {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteVolume {
-    /// Also while initiators are connected to it: their sessions end.
+    /// Deletes the volume even if initiators are connected or a node does not answer: all sessions end.
     #[serde(default)]
     pub disconnect: bool,
 }

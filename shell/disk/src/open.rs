@@ -1,27 +1,31 @@
 //! Opening a disk: exclusively, with O_DIRECT, refused by name where it cannot serve.
 
 use crate::{
-    buffer::ALIGN,
+    buffer::{ALIGN, BufferPool},
     error::{DiskError, DiskErrorKind},
 };
 use holdfast_types::BLOCK_BYTES;
 use std::{
     ffi::CString,
     fs::{File, OpenOptions, TryLockError},
-    io::{Seek, SeekFrom},
+    io::{self, Seek, SeekFrom},
     mem::MaybeUninit,
     os::{
         fd::{AsRawFd, RawFd},
         unix::{
             ffi::OsStrExt,
-            fs::{FileTypeExt, OpenOptionsExt},
+            fs::{FileExt, FileTypeExt, OpenOptionsExt},
         },
     },
     path::Path,
+    time::{Duration, Instant},
 };
 
 /// The least alignment of memory that is taken as it is: less would split blocks over many small segments.
 const MEMORY_ALIGN_MIN: usize = 512;
+/// How long to wait for udev to release a device.
+const UDEV_PROBE_MAX: Duration = Duration::from_secs(1);
+const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// A disk that this process holds. Dropping it gives the disk back.
 #[derive(Debug)]
@@ -46,7 +50,7 @@ impl OpenDisk {
             return Err(fail(DiskErrorKind::ReadOnly));
         }
         let file = open_file(path, device)?;
-        match file.try_lock() {
+        match lock(&file, device) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(fail(DiskErrorKind::Busy)),
             Err(TryLockError::Error(e)) => return Err(DiskError::os(path, "lock it", e)),
@@ -59,6 +63,21 @@ impl OpenDisk {
         Ok(OpenDisk { file, size, memory_align: memory_align(path) })
     }
 
+    /// Reads the first `len` bytes, a multiple of the block size.
+    pub fn read_head(&self, len: usize) -> io::Result<Vec<u8>> {
+        let mut head = BufferPool::default().take(len);
+        self.file.read_exact_at(head.as_mut_slice(), 0)?;
+        Ok(head.as_ref().to_vec())
+    }
+
+    /// Durably overwrites the first `len` bytes, a multiple of the block size, with zeros.
+    pub fn clear_head(&self, len: usize) -> io::Result<()> {
+        let mut zeros = BufferPool::default().take(len);
+        zeros.as_mut_slice().fill(0);
+        self.file.write_all_at(zeros.as_ref(), 0)?;
+        self.file.sync_all()
+    }
+
     pub(crate) fn fd(&self) -> RawFd {
         self.file.as_raw_fd()
     }
@@ -67,7 +86,8 @@ impl OpenDisk {
         &self.file
     }
 
-    pub(crate) fn size(&self) -> u64 {
+    /// Returns the size in bytes.
+    pub fn size(&self) -> u64 {
         self.size
     }
 
@@ -82,6 +102,19 @@ impl Drop for OpenDisk {
         // The kernel may hold the open file a little longer for requests just finished; the next owner need
         // not wait for that. Closing unlocks too, should this fail.
         let _ = self.file.unlock();
+    }
+}
+
+/// Locks the disk. udev briefly locks a device whenever a writer has closed it, so a device is tried several times.
+fn lock(file: &File, device: bool) -> Result<(), TryLockError> {
+    let deadline = Instant::now() + UDEV_PROBE_MAX;
+    loop {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) if device && Instant::now() < deadline => {
+                std::thread::sleep(LOCK_RETRY)
+            }
+            result => return result,
+        }
     }
 }
 

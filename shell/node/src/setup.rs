@@ -28,7 +28,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
 
-pub use disk::{DiskSpec, DiskSpecError};
+use disk::ClaimedDisk;
+pub(crate) use disk::check_still_unused;
+pub use disk::{DiskRefused, DiskSpec, DiskSpecError};
 
 /// What `init` and `join` need to know.
 #[derive(Clone, Debug)]
@@ -96,7 +98,7 @@ pub enum SetupError {
     },
     /// A disk cannot be used.
     #[error(transparent)]
-    Disk(#[from] disk::DiskRefused),
+    Disk(#[from] DiskRefused),
     /// The cluster does not admit this node.
     #[error(transparent)]
     Refused(ApiError),
@@ -160,8 +162,8 @@ pub fn init(
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Initialized, SetupError> {
     check_name("cluster", cluster_name)?;
-    let dir = check(options)?;
-    let disks = prepare(&dir, options, progress)?;
+    let (dir, claimed) = check(options)?;
+    let disks = prepare(&dir, options, &claimed, progress)?;
     let cluster = ClusterId(random_u128());
     let authority = Authority::create(cluster)?;
     let identity = Identity::create(&dir.identity(), &authority, NodeId(1))?;
@@ -181,7 +183,7 @@ pub fn init(
     };
     let first = Member { address: config.node_address().to_string(), key: identity.key() };
     let members = Roster { version: 0, next_node: 2, members: [(NodeId(1), first)].into() };
-    finish(&dir, &config, &AdminToken { pin, secret: Secret::generate() }, &members, &bootstrap)?;
+    finish(&dir, &config, &AdminToken { pin, secret: Secret::generate() }, &members, &bootstrap, claimed)?;
     Ok(Initialized { cluster, token, token_expires_ms })
 }
 
@@ -191,8 +193,8 @@ pub async fn join(
     token: &JoinToken,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Joined, SetupError> {
-    let dir = check(options)?;
-    let disks = prepare(&dir, options, progress)?;
+    let (dir, claimed) = check(options)?;
+    let disks = prepare(&dir, options, &claimed, progress)?;
     let key = NodeKey::generate()?;
     let request = JoinRequest {
         secret: token.secret.to_hex(),
@@ -200,6 +202,7 @@ pub async fn join(
         address: options.address.to_string(),
         node_port: options.ports.node,
         public_key: to_hex(key.public()),
+        disks_to_wipe: claimed.iter().filter_map(|disk| Some(disk.formatted_as()?.to_string())).collect(),
     };
     let client = Client::for_join(token.address, token.pin);
     let answer = client.join(&request).await.map_err(SetupError::Refused)?;
@@ -225,7 +228,7 @@ pub async fn join(
     members.insert(admitted.node, this);
     let next_node = members.keys().map(|n| n.0.saturating_add(1)).max().unwrap_or(1);
     let members = Roster { version: 0, next_node, members };
-    finish(&dir, &config, &admitted.admin_token, &members, &bootstrap)?;
+    finish(&dir, &config, &admitted.admin_token, &members, &bootstrap, claimed)?;
     Ok(Joined { cluster: loaded.cluster(), cluster_name: answer.cluster_name, node: admitted.node })
 }
 
@@ -273,8 +276,8 @@ fn check_name(what: &'static str, name: &str) -> Result<(), SetupError> {
     Err(SetupError::Name { what, name: shown })
 }
 
-/// Checks what can be checked without changing anything.
-fn check(options: &SetupOptions) -> Result<DataDir, SetupError> {
+/// Checks what can be checked without changing anything, and locks the disks.
+fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupError> {
     check_name("node", &options.name)?;
     if options.address.is_unspecified() || options.address.is_multicast() {
         return Err(SetupError::Address { address: options.address });
@@ -285,16 +288,15 @@ fn check(options: &SetupOptions) -> Result<DataDir, SetupError> {
     if dir.config_file().exists() {
         return Err(SetupError::InUse { dir: dir.path().into() });
     }
-    for spec in &options.disks {
-        spec.check(options.wipe)?;
-    }
-    Ok(dir)
+    let claimed = options.disks.iter().map(|spec| spec.claim(options.wipe)).collect::<Result<_, _>>()?;
+    Ok((dir, claimed))
 }
 
 /// Makes the folders and the file disks, and draws the ids of all disks.
 fn prepare(
     dir: &DataDir,
     options: &SetupOptions,
+    claimed: &[ClaimedDisk],
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Vec<LocalDisk>, SetupError> {
     for folder in [dir.path(), &dir.identity(), &dir.control(), &dir.events(), &dir.run()] {
@@ -303,8 +305,8 @@ fn prepare(
     let total: u64 = options.disks.iter().filter_map(|d| d.size).sum();
     let mut done = 0;
     let mut disks = Vec::new();
-    for spec in &options.disks {
-        let path = spec.prepare(options.wipe, &mut |bytes| progress(done + bytes, total))?;
+    for (spec, disk) in options.disks.iter().zip(claimed) {
+        let path = disk.create_if_missing(&mut |bytes| progress(done + bytes, total))?;
         done += spec.size.unwrap_or(0);
         disks.push(LocalDisk { path, id: new_disk_id() });
     }
@@ -325,13 +327,14 @@ fn config(options: &SetupOptions) -> Config {
     Config { ports: options.ports, ..Config::new(options.name.clone(), options.address) }
 }
 
-/// Writes what makes the folder that of a node, the configuration last.
+/// Writes what makes the folder that of a node. Wipes the disks just before the configuration, which comes last.
 fn finish(
     dir: &DataDir,
     config: &Config,
     admin_token: &AdminToken,
     members: &Roster,
     bootstrap: &Bootstrap,
+    claimed: Vec<ClaimedDisk>,
 ) -> Result<(), SetupError> {
     let write = |path: PathBuf, text: String, mode| {
         atomic::write(&path, text.as_bytes(), mode).map_err(|source| SetupError::Io { path, source })
@@ -339,6 +342,7 @@ fn finish(
     dir.save_admin_token(admin_token)?;
     dir.save_members(members)?;
     dir.save_bootstrap(bootstrap)?;
+    claimed.into_iter().try_for_each(ClaimedDisk::wipe)?;
     write(dir.config_file(), render(config), atomic::PUBLIC)
 }
 

@@ -79,6 +79,12 @@ impl NodeBackend {
         }
     }
 
+    /// Returns the newest map, or an error without a majority. Checks before a destructive step use it.
+    async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, ApiError> {
+        self.is_member()?;
+        self.0.control.linearizable_map().await.ok_or_else(|| api_error(ProposeError::Unavailable))
+    }
+
     /// Logs what whoever asks has done.
     pub(super) fn did(&self, kind: &'static str, what: String) {
         self.did_about(kind, what, []);

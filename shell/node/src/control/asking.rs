@@ -54,7 +54,7 @@ pub(super) enum NodeRequest {
 }
 
 /// How long the report of another node is waited for; what it would say is left out then.
-const REPORTED_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const REPORTED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum NodeAnswer {

@@ -32,6 +32,7 @@ mod why;
 
 use crate::config::{Bootstrap, Config, DataDir, Start};
 use crate::data::{DataHandle, Order, Peers, Report, boot_time};
+use crate::setup::check_still_unused;
 use anyhow::Context;
 use bytes::Bytes;
 use disks::{LocalDisks, fresh_nonce};
@@ -274,9 +275,6 @@ async fn start_up(
         shared.events.let_in_again();
     }
     open_disks(&shared, bootstrap.as_ref(), &map).await?;
-    if bootstrap.is_some() {
-        shared.dir.remove_bootstrap()?;
-    }
     let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
     let config = DirectorConfig {
         detector: holdfast_cluster::DetectorConfig::default(),
@@ -295,7 +293,12 @@ async fn start_up(
             shared.events.director(&event);
         }
     };
-    tokio::join!(director.run(), log, abandoned::end_abandoned_sessions(shared.clone()));
+    let running = async {
+        tokio::join!(director.run(), log, abandoned::end_abandoned_sessions(shared.clone()));
+        Ok(())
+    };
+    // Preparing a disk can take a minute, and the node sends heartbeats meanwhile.
+    tokio::try_join!(add_first_disks(&shared, bootstrap.as_ref()), running)?;
     Ok(())
 }
 
@@ -353,17 +356,26 @@ async fn open_disks(
         let why = format!("{} was not added to the end, or another disk was added at its path", disk.path);
         refuse_disk(shared, disk.id, &why).await;
     }
+    Ok(())
+}
+
+/// Formats the disks that were given to `init` or `join`, which completes the first run.
+async fn add_first_disks(shared: &Shared, bootstrap: Option<&Bootstrap>) -> anyhow::Result<()> {
     let Some(bootstrap) = bootstrap else { return Ok(()) };
+    let mut disks = shared.disks.lock().await;
+    let mut listed = shared.dir.load_disks()?;
     for disk in &bootstrap.disks {
         if listed.iter().any(|d| d.id == disk.id) {
             continue;
         }
+        let (first, resumes) = (disk.clone(), shared.map().disks.contains_key(&disk.id));
+        tokio::task::spawn_blocking(move || check_still_unused(&first, resumes)).await??;
         disks.prewrite(shared, disk).await?;
         disks.add(shared, &shared.data, disk, &bootstrap.pool).await?;
         listed.push(disk.clone());
         shared.dir.save_disks(&listed)?;
     }
-    Ok(())
+    Ok(shared.dir.remove_bootstrap()?)
 }
 
 pub(super) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {

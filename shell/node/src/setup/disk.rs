@@ -1,17 +1,21 @@
 //! Disks as the operator names them, `PATH` or `PATH:SIZE`, and making sure that nothing is lost on them.
+//!
+//! Only a [`ClaimedDisk`] can be wiped, and it holds the disk's lock from before the checks until after the wipe.
 
+use crate::config::LocalDisk;
 use holdfast_api::size::{self, SizeError};
-use holdfast_types::BLOCK_BYTES;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::FileTypeExt;
+use holdfast_disk::{DiskErrorKind, OpenDisk};
+use holdfast_store::DiskIdentity;
+use holdfast_store::format::superblock::Superblock;
+use holdfast_types::{BLOCK_BYTES, DiskId};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::{fs, io};
 use thiserror::Error;
 
 /// How much of a disk's start is looked at, and cleared by wiping. Partition tables, file systems and our own
 /// superblocks all show there.
-const HEAD_BYTES: u64 = 1 << 20;
+const HEAD_BYTES: usize = 1 << 20;
 /// The smallest disk that is worth it: journal, metadata and some room.
 pub const MIN_DISK_BYTES: u64 = 1 << 30;
 
@@ -84,6 +88,23 @@ pub enum RefusedReason {
     /// Something is on it.
     #[error("holds data already; use another one, or give --wipe-disk to destroy what is on it")]
     HoldsData,
+    /// A Holdfast node formatted it.
+    #[error(
+        "holds data already, as disk {} of node {} in cluster {}; use another one, or give --wipe-disk to destroy what is on it",
+        .0.disk, .0.node, .0.cluster
+    )]
+    Owned(Box<DiskIdentity>),
+    /// Another process holds its lock, or it is mounted.
+    #[error(
+        "is in use by a Holdfast daemon or another process, or is mounted; nothing was written, use another disk"
+    )]
+    InUse,
+    /// It was written between `init` or `join` and the daemon's first run.
+    #[error(
+        "was empty when this node was set up, but holds data now and is not formatted; put an empty disk at this path and \
+         start the daemon again"
+    )]
+    UsedSinceSetup,
     /// The file exists with another size.
     #[error("exists with {have}, not {want}; leave the size away to use it as it is")]
     OtherSize {
@@ -95,79 +116,116 @@ pub enum RefusedReason {
     /// Too small to be of use.
     #[error("has {0}; the least for a disk is 1 GiB")]
     TooSmall(String),
-    /// It could not be made.
+    /// It could not be made or opened.
     #[error("{0}")]
-    Make(holdfast_disk::DiskErrorKind),
+    Unusable(DiskErrorKind),
     /// It could not be read or written.
     #[error("{0}; check the path, and the kernel's log")]
-    Io(io::Error),
+    Io(#[from] io::Error),
+}
+
+/// The content of a disk, judged by its head.
+#[derive(Debug)]
+enum Content {
+    Blank,
+    Holdfast(DiskIdentity),
+    Other,
+}
+
+/// A disk that passed the checks. If it exists, it is locked until this value is dropped.
+#[derive(Debug)]
+pub struct ClaimedDisk {
+    spec: DiskSpec,
+    /// `None` for a file that did not exist.
+    existing: Option<(OpenDisk, Content)>,
 }
 
 impl DiskSpec {
-    /// Refuses what cannot or must not be used; changes nothing.
-    pub fn check(&self, wipe: bool) -> Result<(), DiskRefused> {
-        self.refused(self.check_path(wipe))
+    /// Locks and checks the disk, and writes nothing. Accepts a disk with data only if `wipe` is set.
+    pub fn claim(&self, wipe: bool) -> Result<ClaimedDisk, DiskRefused> {
+        let existing = self.lock_and_check(wipe).map_err(|reason| self.refused(reason))?;
+        Ok(ClaimedDisk { spec: self.clone(), existing })
     }
 
-    /// Makes the file where there is none, clears the start where that is wanted. Returns the absolute path.
-    pub fn prepare(&self, wipe: bool, progress: &mut dyn FnMut(u64)) -> Result<PathBuf, DiskRefused> {
-        self.check(wipe)?;
-        self.refused(self.make(wipe, progress))
+    fn refused(&self, reason: impl Into<RefusedReason>) -> DiskRefused {
+        DiskRefused { path: self.path.clone(), reason: reason.into() }
     }
 
-    fn refused<T>(&self, result: Result<T, RefusedReason>) -> Result<T, DiskRefused> {
-        result.map_err(|reason| DiskRefused { path: self.path.clone(), reason })
-    }
-
-    fn check_path(&self, wipe: bool) -> Result<(), RefusedReason> {
-        let kind = match fs::metadata(&self.path) {
-            Ok(metadata) => metadata.file_type(),
-            Err(e) if e.kind() == io::ErrorKind::NotFound && self.size.is_some() => return Ok(()),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+    fn lock_and_check(&self, wipe: bool) -> Result<Option<(OpenDisk, Content)>, RefusedReason> {
+        let disk = match OpenDisk::open(&self.path).map_err(|error| error.kind) {
+            Ok(disk) => disk,
+            Err(DiskErrorKind::Missing) if self.size.is_some() => return Ok(None),
+            Err(DiskErrorKind::Missing) => {
                 return Err(RefusedReason::Missing { example: self.path.display().to_string() });
             }
-            Err(e) => return Err(RefusedReason::Io(e)),
+            Err(DiskErrorKind::WrongType) => return Err(RefusedReason::Kind),
+            Err(DiskErrorKind::Busy) => return Err(RefusedReason::InUse),
+            Err(other) => return Err(RefusedReason::Unusable(other)),
         };
-        if !kind.is_file() && !kind.is_block_device() {
-            return Err(RefusedReason::Kind);
-        }
-        let mut file = File::open(&self.path).map_err(RefusedReason::Io)?;
-        let have = file.seek(SeekFrom::End(0)).map_err(RefusedReason::Io)?;
+        let have = disk.size();
         if let Some(want) = self.size.filter(|s| *s != have) {
             return Err(RefusedReason::OtherSize { have: size::show(have), want: size::show(want) });
         }
         if have < MIN_DISK_BYTES {
             return Err(RefusedReason::TooSmall(size::show(have)));
         }
-        if !wipe && !is_blank(&mut file).map_err(RefusedReason::Io)? {
-            return Err(RefusedReason::HoldsData);
+        match content(&disk.read_head(HEAD_BYTES)?) {
+            Content::Holdfast(owner) if !wipe => Err(RefusedReason::Owned(Box::new(owner))),
+            Content::Other if !wipe => Err(RefusedReason::HoldsData),
+            content => Ok(Some((disk, content))),
         }
-        Ok(())
+    }
+}
+
+impl ClaimedDisk {
+    /// Returns the id in the disk's superblock, if a Holdfast node formatted it.
+    pub fn formatted_as(&self) -> Option<DiskId> {
+        match &self.existing {
+            Some((_, Content::Holdfast(identity))) => Some(identity.disk),
+            _ => None,
+        }
     }
 
-    fn make(&self, wipe: bool, progress: &mut dyn FnMut(u64)) -> Result<PathBuf, RefusedReason> {
-        let path = std::path::absolute(&self.path).map_err(RefusedReason::Io)?;
-        if let (Some(size), false) = (self.size, path.exists()) {
+    /// Creates the file if it does not exist, and returns the absolute path. `progress` receives the bytes reserved so far.
+    pub fn create_if_missing(&self, progress: &mut dyn FnMut(u64)) -> Result<PathBuf, DiskRefused> {
+        let spec = &self.spec;
+        let path = std::path::absolute(&spec.path).map_err(|e| spec.refused(e))?;
+        if let (None, Some(size)) = (&self.existing, spec.size) {
             if let Some(parent) = path.parent() {
-                fs::create_dir_all(parent).map_err(RefusedReason::Io)?;
+                fs::create_dir_all(parent).map_err(|e| spec.refused(e))?;
             }
-            holdfast_disk::create_file(&path, size, progress).map_err(|e| RefusedReason::Make(e.kind))?;
-        } else if wipe {
-            clear_head(&path).map_err(RefusedReason::Io)?;
+            holdfast_disk::create_file(&path, size, progress)
+                .map_err(|e| spec.refused(RefusedReason::Unusable(e.kind)))?;
         }
         Ok(path)
     }
+
+    /// Destroys the disk's content, if it has any, and releases the lock. Call it after every check has passed.
+    pub fn wipe(self) -> Result<(), DiskRefused> {
+        match &self.existing {
+            None | Some((_, Content::Blank)) => Ok(()),
+            Some((disk, _)) => disk.clear_head(HEAD_BYTES).map_err(|e| self.spec.refused(e)),
+        }
+    }
 }
 
-fn is_blank(file: &mut File) -> io::Result<bool> {
-    file.seek(SeekFrom::Start(0))?;
-    let mut head = Vec::new();
-    file.take(HEAD_BYTES).read_to_end(&mut head)?;
-    Ok(head.iter().all(|b| *b == 0))
+/// Refuses a disk that was written after `init` or `join` checked it: another node may have taken it, or a reboot renamed
+/// the devices. `resumes` is set if an earlier run may have begun to format it.
+pub(crate) fn check_still_unused(disk: &LocalDisk, resumes: bool) -> Result<(), DiskRefused> {
+    let spec = DiskSpec { path: disk.path.clone(), size: None };
+    match spec.claim(true)?.existing.map(|(_, content)| content) {
+        Some(Content::Blank) => Ok(()),
+        Some(Content::Holdfast(identity)) if identity.disk == disk.id => Ok(()),
+        Some(Content::Other) if resumes => Ok(()),
+        _ => Err(spec.refused(RefusedReason::UsedSinceSetup)),
+    }
 }
 
-fn clear_head(path: &Path) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).open(path)?;
-    file.write_all(&vec![0; HEAD_BYTES as usize])?;
-    file.sync_all()
+fn content(head: &[u8]) -> Content {
+    // The first two blocks each hold a copy of the superblock.
+    match head.chunks(BLOCK_BYTES).take(2).find_map(|block| Superblock::decode(block).ok()) {
+        Some(superblock) => Content::Holdfast(superblock.identity),
+        None if head.iter().all(|byte| *byte == 0) => Content::Blank,
+        None => Content::Other,
+    }
 }

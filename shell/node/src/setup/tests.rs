@@ -6,7 +6,7 @@ use holdfast_api::fake::Fake;
 use holdfast_api::server::{Access, router, serve_tls};
 use holdfast_api::token::Accepted;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::sync::Arc;
 use tempfile::TempDir;
 
@@ -92,7 +92,6 @@ fn a_disk_with_data_is_refused_and_untouched_until_it_may_be_wiped() {
     let folder = tempfile::tempdir().unwrap();
     let disk = folder.path().join("disk");
     sparse(&disk, disk::MIN_DISK_BYTES);
-    use std::os::unix::fs::FileExt;
     fs::File::options().write(true).open(&disk).unwrap().write_all_at(b"EFI PART", 512).unwrap();
     let mut options = options(&folder.path().join("one"), &[disk.to_str().unwrap()]);
     let error = init_in(&options).unwrap_err();
@@ -127,7 +126,7 @@ fn disks_that_cannot_be_used_say_why_and_what_next() {
         assert_eq!(error.exit_code(), 1);
     }
     let spec = DiskSpec { path: path("large").into(), size: Some(3 << 30) };
-    let error = spec.check(false).unwrap_err().to_string();
+    let error = spec.claim(false).unwrap_err().to_string();
     assert!(error.contains("exists with 2 GiB, not 3 GiB"), "{error}");
     assert_eq!("x:1M".parse::<DiskSpec>(), Err(DiskSpecError::TooSmall("1 MiB".into())));
     assert!(matches!("x:1Z".parse::<DiskSpec>(), Err(DiskSpecError::Size(_))));
@@ -202,5 +201,23 @@ async fn a_join_that_cannot_be_says_why_and_leaves_no_node() {
     assert!(matches!(error, SetupError::Disk(_)), "{error}");
     assert_eq!(good.address, address);
     join_with(&two, &good).await.unwrap();
+    task.abort();
+}
+
+#[tokio::test]
+async fn a_setup_that_fails_has_wiped_no_disk() {
+    let (folder, fake, _, task) = cluster().await;
+    let disk = folder.path().join("disk");
+    sparse(&disk, disk::MIN_DISK_BYTES);
+    let file = fs::File::options().read(true).write(true).open(&disk).unwrap();
+    file.write_all_at(b"EFI PART", 512).unwrap();
+    let wiping = |disks: &[&str]| SetupOptions { wipe: true, ..options(&folder.path().join("two"), disks) };
+    let (disk, huge) = (disk.to_str().unwrap(), format!("{}/huge:4096T", folder.path().display()));
+    assert!(matches!(init_in(&wiping(&[disk, &huge])), Err(SetupError::Disk(_))));
+    let unknown = JoinToken { secret: Secret::generate(), ..token_of(&fake).await };
+    assert!(matches!(join_with(&wiping(&[disk]), &unknown).await, Err(SetupError::Refused(_))));
+    let mut head = [0; 8];
+    file.read_exact_at(&mut head, 512).unwrap();
+    assert_eq!(&head, b"EFI PART");
     task.abort();
 }

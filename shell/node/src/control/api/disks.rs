@@ -4,13 +4,14 @@ use super::{NodeBackend, accepted, odd_answer};
 use crate::config::{DEFAULT_POOL, LocalDisk};
 use crate::control::preparing::NewDisk;
 use crate::control::view;
-use crate::setup::{DiskSpec, new_disk_id};
+use crate::setup::{DiskRefused, DiskSpec, new_disk_id};
 use holdfast_api::backend::Answer;
 use holdfast_api::disks::{AddDisk, Disk, Disks};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::Lose;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::Command;
+use holdfast_cluster::{ClusterMap, Command, DiskState, needed_by};
+use holdfast_types::DiskId;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -60,11 +61,18 @@ impl NodeBackend {
         let mut disks = shared.disks.lock().await;
         let adding = Arc::new(NewDisk { node: shared.node, path: spec.path.clone(), pool: pool.clone() });
         *shared.adding.lock().unwrap_or_else(|e| e.into_inner()) = Arc::downgrade(&adding);
-        let prepared = tokio::task::spawn_blocking(move || spec.prepare(wipe, &mut |_| {})).await;
-        let refused = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Refused, e.to_string());
-        let path = prepared.map_err(|e| refused(&e))?.map_err(|e| refused(&e))?;
+        let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
+        let map = self.confirmed_map().await?;
+        if let Some(id) = claimed.formatted_as() {
+            check_may_wipe(&map, id)?;
+        }
+        let path = on_disk_thread(move || {
+            let path = claimed.create_if_missing(&mut |_| {})?;
+            claimed.wipe().map(|()| path)
+        });
+        let path = path.await?;
         let disk = LocalDisk { path, id: new_disk_id() };
-        disks.prewrite(shared, &disk).await.map_err(|e| refused(&format!("{e:#}")))?;
+        disks.prewrite(shared, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
         let added = async {
             disks.add(shared, &shared.data, &disk, &pool).await?;
             let mut listed = shared.dir.load_disks()?;
@@ -76,13 +84,42 @@ impl NodeBackend {
         if let Err(error) = added.await {
             let why = format!("{error:#}");
             disks.give_up(shared, &disk, &why).await;
-            return Err(refused(&why));
+            return Err(refused(why));
         }
         disks.supersede(shared, &disk).await;
         self.did("disk-added", format!("disk {} at {}", disk.id, disk.path.display()));
         let map = self.newest_map().await;
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(odd_answer)
     }
+}
+
+fn refused(why: impl ToString) -> ApiError {
+    ApiError::new(ErrorKind::Refused, why.to_string())
+}
+
+/// Runs work that may block on a disk outside the control thread.
+async fn on_disk_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, DiskRefused> + Send + 'static,
+) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(refused)?.map_err(refused)
+}
+
+/// Refuses to wipe a disk that the cluster still counts on. The lock alone is not enough: the disk's daemon may be stopped.
+pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiError> {
+    let Some(disk) = map.disks.get(&id) else { return Ok(()) };
+    let (why, next) = match disk.state {
+        DiskState::Failed if needed_by(map, id) == 0 => return Ok(()),
+        DiskState::Failed => (
+            "may hold the only copy of acknowledged writes",
+            "`holdfast status` names the volumes and the next step".to_owned(),
+        ),
+        _ => (
+            "is still part of this cluster",
+            format!("use another disk, or give up its content first with `holdfast disk lost {id}`"),
+        ),
+    };
+    Err(refused(format!("disk {id} ({} on node {}) {why} and was not wiped", disk.path, disk.node))
+        .hint(next))
 }
 
 impl Disks for NodeBackend {

@@ -1,5 +1,6 @@
 //! Hosts that join the cluster, and the account of initiators.
 
+use super::disks::check_may_wipe;
 use super::{NodeBackend, odd_answer};
 use crate::control::{admin, unix_seconds};
 use holdfast_api::backend::Answer;
@@ -10,6 +11,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Chap, Command, CommandError, CommandResult, NewNode, Node, TokenHash, UnixSeconds};
 use holdfast_net::roster::key_hash;
 use holdfast_net::{Authority, CaPin};
+use std::collections::BTreeSet;
 
 impl NodeBackend {
     async fn join_node(&self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
@@ -30,6 +32,14 @@ impl NodeBackend {
         // Control lets the node that spent it try again; not for ever.
         if before.tokens.get(&hash).is_some_and(|t| t.expires <= unix_seconds()) {
             return Err(CommandError::TokenExpired.into());
+        }
+        if !request.disks_to_wipe.is_empty() {
+            let map = self.confirmed_map().await?;
+            // A caller without a token learns nothing about the disks.
+            map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
+            let ids: BTreeSet<&String> = request.disks_to_wipe.iter().collect();
+            let mut known = map.disks.keys().filter(|id| ids.contains(&id.to_string()));
+            known.try_for_each(|id| check_may_wipe(&map, *id))?;
         }
         let new = NewNode { name: request.name.clone(), address, key: key_hash(&key) };
         let command = Command::UseToken { hash, now: unix_seconds(), node: new };

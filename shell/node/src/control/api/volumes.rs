@@ -2,9 +2,8 @@
 
 use super::{NodeBackend, default_copies, odd_answer};
 use crate::config::DEFAULT_POOL;
-use crate::control::asking::NodeReport;
+use crate::control::asking::{NodeAnswer, NodeReport, NodeRequest, REPORTED_WITHIN};
 use crate::control::{unix_seconds, view};
-use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::pools::{Pool, Pools};
@@ -12,7 +11,9 @@ use holdfast_api::tasks::Task;
 use holdfast_api::volumes::{
     CreateVolume, DeleteVolume, ResizeVolume, Session, Volume, VolumeDetail, Volumes,
 };
-use holdfast_cluster::{ClusterMap, Command, CommandResult, NewTask, Single, Work};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, NewTask, Single, Work};
+use holdfast_types::{NodeId, VolumeId};
 
 impl NodeBackend {
     fn find_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
@@ -20,17 +21,60 @@ impl NodeBackend {
         map.volume_named(name).cloned().ok_or_else(|| ApiError::not_found("volume", name))
     }
 
-    async fn reports(&self) -> Vec<NodeReport> {
-        let map = view::seen(&self.0);
-        // Who does not answer is not asked.
-        let asked = map.nodes.values().filter(|n| n.state.answers()).map(|n| self.report_of(n.id));
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
+    /// Collects the reports of all nodes that have ever run. Also returns the nodes that are down or did not answer.
+    async fn reports(&self, map: &ClusterMap) -> (Vec<NodeReport>, Vec<NodeId>) {
+        let nodes = || map.nodes.values().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
+        let asked = nodes().map(|node| self.ask_if_up(map, node, &NodeRequest::Report, REPORTED_WITHIN));
+        let (mut reports, mut silent) = (Vec::new(), Vec::new());
+        let answers = futures::future::join_all(asked).await;
+        for (node, answer) in nodes().zip(answers) {
+            match answer {
+                Some(NodeAnswer::Report(report)) => reports.push(report),
+                _ => silent.push(node),
+            }
+        }
+        (reports, silent)
     }
 
-    /// Who uses a volume, as far as nodes answer.
-    async fn sessions_of(&self, volume: &str) -> Vec<Session> {
-        sessions_to(volume, self.reports().await)
+    /// Refuses unless the volume is known to have no clients. Clients of a silent node wait for it, and then continue.
+    async fn check_no_clients(&self, volume: VolumeId, name: &str) -> Result<(), ApiError> {
+        let map = self.confirmed_map().await?;
+        if let Some(used_by) = map.used_by(volume) {
+            return Err(CommandError::VolumeUsed { name: name.into(), used_by }.into());
+        }
+        let (reports, silent) = self.reports(&map).await;
+        let mut sessions = sessions_to(name, reports);
+        if sessions.is_empty() {
+            // Initiators may have logged in or out while the nodes were asked.
+            sessions = recorded_sessions(&*self.confirmed_map().await?, volume, name);
+        }
+        if !sessions.is_empty() {
+            return Err(ApiError::in_use(name, &sessions));
+        }
+        let silent: Vec<String> = silent.iter().map(NodeId::to_string).collect();
+        let why = match &silent[..] {
+            [] => return Ok(()),
+            [node] => format!("node {node} does not answer"),
+            nodes => format!("nodes {} do not answer", nodes.join(", ")),
+        };
+        Err(ApiError::new(
+            ErrorKind::Conflict,
+            format!("volume {name:?} may be in use: {why} and may have clients"),
+        )
+        .hint("try again when every node answers, or add --disconnect if no client needs the volume"))
     }
+}
+
+/// Returns the iSCSI sessions that are open according to the map. Their initiators may be about to reconnect.
+fn recorded_sessions(map: &ClusterMap, volume: VolumeId, name: &str) -> Vec<Session> {
+    let open = map.sessions.iter().filter(|(key, session)| key.volume == volume && !session.ended);
+    open.map(|(key, session)| Session {
+        protocol: "iscsi".into(),
+        initiator: key.initiator().into(),
+        volume: Some(name.into()),
+        node: session.gateway.node.0,
+    })
+    .collect()
 }
 
 fn sessions_to(volume: &str, reports: Vec<NodeReport>) -> Vec<Session> {
@@ -50,7 +94,7 @@ impl Volumes for NodeBackend {
         Box::pin(async move {
             let volume = self.find_volume(&name)?;
             let map = view::seen(&self.0);
-            let reports = self.reports().await;
+            let (reports, _) = self.reports(&map).await;
             let mut segments: Vec<_> = map.segments_of(volume.id).map(|s| view::segment(&map, s)).collect();
             for resync in reports.iter().flat_map(|r| &r.resyncs) {
                 let index = resync.segment.segment.index as usize;
@@ -102,11 +146,8 @@ impl Volumes for NodeBackend {
     fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, ()> {
         Box::pin(async move {
             let volume = self.find_volume(&name)?.id;
-            // Control refuses to delete the disk of a machine, and says whose it is.
-            let is_free = request.disconnect || self.0.map().used_by(volume).is_some();
-            let sessions = if is_free { Vec::new() } else { self.sessions_of(&name).await };
-            if !sessions.is_empty() {
-                return Err(ApiError::in_use(&name, &sessions));
+            if !request.disconnect {
+                self.check_no_clients(volume, &name).await?;
             }
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
             self.propose_seen(revision, Single::DeleteVolume { volume }).await?;
