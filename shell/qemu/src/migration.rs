@@ -7,12 +7,15 @@ use holdfast_vm::{MigrationEnd, Sending, capabilities, parameters};
 use serde_json::{Value, json};
 use std::io;
 use tokio::net::UnixStream;
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, Instant, sleep, timeout};
 
 /// The socket that the memory goes through.
 const SOCKET: &str = "memory.sock";
 /// How long QEMU may take to connect with a socket beside it.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(10);
+/// How long QEMU may take to cancel a migration.
+const CANCELS_WITHIN: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 impl Process {
     /// Has the guest's memory sent; it comes over this connection. The guest runs meanwhile, and stands still at the end until
@@ -47,6 +50,13 @@ impl Process {
     /// Has the guest go on here: a move of it came to nothing. One that runs is left alone.
     pub async fn stay(&self) -> Result<(), CommandError> {
         self.execute("migrate_cancel", Value::Null).await?;
+        // QEMU cancels in another thread, and refuses to resume the guest until that thread has finished.
+        let deadline = Instant::now() + CANCELS_WITHIN;
+        while self.execute("query-status", Value::Null).await?["status"] == "finish-migrate"
+            && Instant::now() < deadline
+        {
+            sleep(POLL_EVERY).await;
+        }
         self.resume().await
     }
 }
