@@ -1,6 +1,7 @@
 //! One daemon as a process: started, signalled, waited for, and measured from /proc.
 
 use crate::hosts;
+use crate::wait::{LIMIT, until};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -138,7 +139,7 @@ impl Daemon {
         self.process.0.try_wait().expect("it is our child")
     }
 
-    /// Sends a signal.
+    /// Sends a signal. After [`Signal::Stop`], waits until the daemon has stopped.
     pub fn signal(&mut self, signal: Signal) {
         let name = match signal {
             Signal::Kill => "KILL",
@@ -147,6 +148,20 @@ impl Daemon {
             Signal::Cont => "CONT",
         };
         crate::succeed("kill", &["-s", name, &self.pid().to_string()]);
+        // The other threads keep answering until the thread that received the signal is scheduled.
+        if signal == Signal::Stop {
+            until("the daemon has stopped", LIMIT, || self.is_stopped());
+        }
+    }
+
+    /// Returns whether a thread has stopped and none is running. A thread that waits for a hanging disk stops later.
+    fn is_stopped(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("it is our child");
+        let state = |thread: std::fs::DirEntry| {
+            std::fs::read_to_string(thread.path().join("stat")).ok()?.rsplit_once(") ")?.1.chars().next()
+        };
+        let states: String = threads.flatten().filter_map(state).collect();
+        states.contains('T') && !states.contains('R')
     }
 
     /// SIGKILL, and waits until it is gone.
