@@ -6,7 +6,7 @@ use crate::pattern::BLOCK;
 use crate::process::{Daemon, Signal, Usage, binary, clusters_dir};
 use crate::record::wrong;
 use crate::wait::LIMIT;
-use crate::{command, preload, until, vms, wait_for};
+use crate::{command, preload, socket, until, vms, wait_for};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -325,8 +325,11 @@ impl Cluster {
         }
     }
 
-    /// Runs `holdfast --json` against a node, if it succeeds.
+    /// Returns what `holdfast --json` prints for a node, if it succeeds. The most frequent queries go to the API directly.
     pub fn try_json(&self, n: usize, arguments: &[&str]) -> Option<Value> {
+        if let Some(path) = socket::path_of(arguments) {
+            return socket::get(self.dir(n), &path);
+        }
         let said = self.try_cli(n, &[arguments, &["--json"]].concat()).ok()?;
         Some(command::parse_json(arguments, &said))
     }

@@ -2,6 +2,8 @@
 //! the journal, and what an extent's page begins with; it finds blocks by their content.
 
 use crate::pattern::BLOCK;
+use rustix::fs::{Advice, SeekFrom, fadvise, seek};
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -27,6 +29,8 @@ impl DiskImage {
     pub fn open(path: &Path) -> DiskImage {
         let file = File::options().read(true).write(true).open(path).expect("the disk file can be opened");
         let size = file.metadata().expect("a file has a size").len();
+        // Without this, read-ahead caches unwritten ranges, and `SEEK_DATA` then reports them as data.
+        fadvise(&file, 0, None, Advice::Random).expect("the disk is a regular file");
         DiskImage { file, size }
     }
 
@@ -144,6 +148,12 @@ impl DiskImage {
     fn each_block(&self, from: u64, mut see: impl FnMut(u64, &[u8])) {
         let (mut buffer, zeros) = (vec![0; STEP as usize], [0; BLOCK]);
         for start in (from..self.size).step_by(STEP as usize) {
+            // Most of a disk was never written.
+            match seek(&self.file, SeekFrom::Data(start)) {
+                Ok(data) if data >= start + STEP => continue,
+                Err(Errno::NXIO) => return,
+                _ => {}
+            }
             let len = (self.size - start).min(STEP) as usize;
             self.file.read_exact_at(&mut buffer[..len], start).expect("the disk file can be read");
             for (i, block) in buffer[..len].chunks(BLOCK).enumerate() {

@@ -21,6 +21,7 @@ pub mod process;
 pub mod qemu_io;
 pub mod record;
 pub mod small_fs;
+mod socket;
 pub mod vms;
 pub mod wait;
 pub mod writer;

@@ -10,12 +10,12 @@ use crate::control::{
     rpc::Caller,
     scrub::Scrubbed,
 };
-use crate::data::{self, DataOptions, FrontDoor, Portal};
 use crate::files;
 use anyhow::Context;
 use holdfast_api::EventLog;
 use holdfast_api::token::Accepted;
 use holdfast_consensus::{Control, ControlConfig, Timings};
+use holdfast_data::{DataOptions, FrontDoor, Portal};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
 use holdfast_net::activation::Activated;
@@ -101,7 +101,7 @@ async fn run_node(options: &RunOptions, activated: &mut Activated) -> anyhow::Re
         backend,
         busy_poll: config.busy_poll,
     };
-    let (data, reports) = data::start(data_options)?;
+    let (data, reports) = holdfast_data::start(data_options)?;
     let caller = Caller::new(identity.clone());
     let control = start_control(&dir, node, &caller).await?;
     let heartbeats = control::heartbeat::Heartbeats::new(identity.clone(), events.clone());

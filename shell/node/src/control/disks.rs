@@ -7,9 +7,9 @@
 
 use super::{Shared, refuse_disk};
 use crate::config::LocalDisk;
-use crate::data::{DataHandle, boot_time};
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, DiskState, needed_by};
+use holdfast_data::{DataHandle, boot_time};
 use holdfast_engine::{DiskOpen, EngineEvent};
 use holdfast_store::{DiskIdentity, OpenReport, SILENT_AFTER, StoreEvent};
 use holdfast_types::{DiskId, DiskIncarnation, Time};

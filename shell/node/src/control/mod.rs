@@ -31,7 +31,6 @@ pub mod watch;
 mod why;
 
 use crate::config::{Bootstrap, Config, DataDir, Start};
-use crate::data::{DataHandle, Order, Peers, Report, boot_time};
 use crate::setup::check_still_unused;
 use anyhow::Context;
 use bytes::Bytes;
@@ -45,6 +44,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandResult, Disk, DiskState, Format, NewNode, TokenHash, UnixSeconds,
 };
 use holdfast_consensus::{Control, Director, DirectorConfig, ProposeError};
+use holdfast_data::{DataHandle, Order, Peers, Report, boot_time};
 use holdfast_director::{STUCK_AFTER, Terms};
 use holdfast_engine::{EngineConfig, EngineEvent, Input};
 use holdfast_net::{Identity, Listener, Purpose, Refusals};

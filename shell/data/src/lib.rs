@@ -15,10 +15,10 @@ mod stream;
 pub use clock::boot_time;
 pub use polling::POLL_MOST;
 
-use crate::data::inbox::Inbox;
-use crate::data::links::Links;
-use crate::data::polling::{CORE_TAKEN, Polling, WaitFor};
-use crate::data::sessions::Listening;
+use crate::inbox::Inbox;
+use crate::links::Links;
+use crate::polling::{CORE_TAKEN, Polling, WaitFor};
+use crate::sessions::Listening;
 use anyhow::Context;
 use holdfast_disk::{Backend, DiskSlot, Disks, OpenDisk};
 use holdfast_engine::status::EngineStatus;

@@ -2,9 +2,9 @@
 //! is read only while its session wants input, so that what an initiator has under way is bounded; what it does
 //! not take of our answers is bounded by that as well.
 
-use super::Portal;
-use super::inbox::Inbox;
-use super::stream::{Accepting, Stream};
+use crate::Portal;
+use crate::inbox::Inbox;
+use crate::stream::{Accepting, Stream};
 use bytes::{Buf, Bytes, BytesMut};
 use holdfast_engine::{FrontEndKind, Input, Opening};
 use holdfast_net::{Refusal, Refusals};

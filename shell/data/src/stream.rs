@@ -1,6 +1,6 @@
 //! What an initiator is connected by: TCP, or the Unix socket for this host's virtual machines.
 
-use super::FrontDoor;
+use crate::FrontDoor;
 use holdfast_net::acknowledged;
 use holdfast_net::stream::configure_initiator;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -9,14 +9,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 /// A listener that can be awaited.
-pub(super) enum Accepting {
+pub(crate) enum Accepting {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
 impl Accepting {
     /// To be called on the runtime that awaits it.
-    pub(super) fn new(listener: FrontDoor) -> io::Result<Self> {
+    pub(crate) fn new(listener: FrontDoor) -> io::Result<Self> {
         match listener {
             FrontDoor::Tcp(listener) => {
                 listener.set_nonblocking(true)?;
@@ -29,7 +29,7 @@ impl Accepting {
         }
     }
 
-    pub(super) async fn accept(&self) -> io::Result<Stream> {
+    pub(crate) async fn accept(&self) -> io::Result<Stream> {
         match self {
             Accepting::Tcp(listener) => listener.accept().await.map(|(stream, _)| Stream::Tcp(stream)),
             Accepting::Unix(listener) => listener.accept().await.map(|(stream, _)| Stream::Unix(stream)),
@@ -38,14 +38,14 @@ impl Accepting {
 }
 
 /// A connection.
-pub(super) enum Stream {
+pub(crate) enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
 impl Stream {
     /// Sees to it that a host which lost its power is noticed. That of a Unix socket is this one.
-    pub(super) fn configure(&self) -> io::Result<()> {
+    pub(crate) fn configure(&self) -> io::Result<()> {
         match self {
             Stream::Tcp(stream) => configure_initiator(stream),
             Stream::Unix(_) => Ok(()),
@@ -53,7 +53,7 @@ impl Stream {
     }
 
     /// Where the initiator is, and the address that it connected to.
-    pub(super) fn ends(&self) -> io::Result<(SocketAddr, SocketAddr)> {
+    pub(crate) fn ends(&self) -> io::Result<(SocketAddr, SocketAddr)> {
         match self {
             // An initiator over IPv4 is told an IPv4 address, also where one socket serves both.
             Stream::Tcp(stream) => {
@@ -64,11 +64,11 @@ impl Stream {
         }
     }
 
-    pub(super) fn is_unix(&self) -> bool {
+    pub(crate) fn is_unix(&self) -> bool {
         matches!(self, Stream::Unix(_))
     }
 
-    pub(super) fn hung_up(&self) -> bool {
+    pub(crate) fn hung_up(&self) -> bool {
         let look = |stream| {
             let mut look = [stream];
             poll(&mut look, Some(&Timespec::default())).is_ok_and(|found| found > 0)
@@ -80,35 +80,35 @@ impl Stream {
     }
 
     /// Whether the other end has acknowledged more than so many bytes. One on this host is there for as long as it has not hung up.
-    pub(super) fn acknowledges_more(&self, than: u64) -> bool {
+    pub(crate) fn acknowledges_more(&self, than: u64) -> bool {
         match self {
             Stream::Tcp(stream) => acknowledged(stream).is_ok_and(|bytes| bytes > than),
             Stream::Unix(_) => true,
         }
     }
 
-    pub(super) async fn readable(&self) -> io::Result<()> {
+    pub(crate) async fn readable(&self) -> io::Result<()> {
         match self {
             Stream::Tcp(stream) => stream.readable().await,
             Stream::Unix(stream) => stream.readable().await,
         }
     }
 
-    pub(super) async fn writable(&self) -> io::Result<()> {
+    pub(crate) async fn writable(&self) -> io::Result<()> {
         match self {
             Stream::Tcp(stream) => stream.writable().await,
             Stream::Unix(stream) => stream.writable().await,
         }
     }
 
-    pub(super) fn try_read_buf(&self, buffer: &mut bytes::BytesMut) -> io::Result<usize> {
+    pub(crate) fn try_read_buf(&self, buffer: &mut bytes::BytesMut) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.try_read_buf(buffer),
             Stream::Unix(stream) => stream.try_read_buf(buffer),
         }
     }
 
-    pub(super) fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub(crate) fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.try_write_vectored(slices),
             Stream::Unix(stream) => stream.try_write_vectored(slices),

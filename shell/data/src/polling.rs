@@ -8,7 +8,7 @@ use holdfast_types::Duration;
 /// The longest that a configuration may ask for.
 pub const POLL_MOST: Duration = Duration::from_micros(1000);
 /// A call to sched_yield(2) that takes longer has given the core to somebody else.
-pub(super) const CORE_TAKEN: Duration = Duration::from_micros(10);
+pub(crate) const CORE_TAKEN: Duration = Duration::from_micros(10);
 /// While polling does not pay, one in so many short waits tries it.
 const TRY_EVERY: u32 = 16;
 /// The highest that a kind of wait is trusted, and from where on it is polled for: as a processor predicts a branch, it
@@ -18,7 +18,7 @@ const TRUST_FROM: u32 = 4;
 
 /// What is waited for: waits of one kind end alike, those of another do not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WaitFor {
+pub(crate) enum WaitFor {
     /// A disk of this node has something under way, a flush mostly.
     Disk,
     /// Only others can bring something: initiators, and copies that acknowledge.
@@ -33,32 +33,32 @@ struct Kind {
 }
 
 /// For how long to poll, by what came of it before.
-pub(super) struct Polling {
+pub(crate) struct Polling {
     most: Duration,
     kinds: [Kind; 2],
 }
 
 impl Polling {
     /// Polls for up to `most` at a time; zero: never.
-    pub(super) fn new(most: Duration) -> Self {
+    pub(crate) fn new(most: Duration) -> Self {
         Self { most, kinds: Default::default() }
     }
 
     /// For how long to poll now; zero: sleep at once.
-    pub(super) fn window(&self, wait: WaitFor) -> Duration {
+    pub(crate) fn window(&self, wait: WaitFor) -> Duration {
         let kind = &self.kinds[wait as usize];
         if kind.trust >= TRUST_FROM || kind.slept >= TRY_EVERY { self.most } else { Duration::ZERO }
     }
 
     /// Polling was over after a while, because it had found something or in vain.
-    pub(super) fn polled(&mut self, wait: WaitFor, found: bool) {
+    pub(crate) fn polled(&mut self, wait: WaitFor, found: bool) {
         let kind = &mut self.kinds[wait as usize];
         kind.trust = if found { (kind.trust + 1).min(TRUST_MOST) } else { kind.trust.saturating_sub(1) };
         kind.slept = 0;
     }
 
     /// A wait was slept through. Only one that polling nearly covers is worth a try: a host without I/O does not poll.
-    pub(super) fn slept(&mut self, wait: WaitFor, took: Duration) {
+    pub(crate) fn slept(&mut self, wait: WaitFor, took: Duration) {
         if took.0 <= self.most.0 * 2 {
             self.kinds[wait as usize].slept += 1;
         }

@@ -3,7 +3,7 @@
 //! sends; what it receives comes over what the peers dialled. A link is up while both connections are, and is made anew
 //! when the heartbeats find that another way leads to the peer.
 
-use super::{Peers, inbox::Inbox};
+use crate::{Peers, inbox::Inbox};
 use bytes::Bytes;
 use holdfast_engine::{Input, Lane};
 use holdfast_net::{

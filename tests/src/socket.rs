@@ -1,0 +1,31 @@
+//! Reads a daemon's state from its API socket. Tests poll constantly, and starting `holdfast` each time is much slower.
+
+use serde_json::Value;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+/// The same timeout as the command line's.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Returns the API path for a command whose `--json` output is the API's answer unchanged.
+pub(crate) fn path_of(arguments: &[&str]) -> Option<String> {
+    match arguments {
+        ["status"] => Some("/v1/status".into()),
+        [noun @ ("volume" | "vm"), "show", name] => Some(format!("/v1/{noun}s/{name}")),
+        _ => None,
+    }
+}
+
+/// Sends a GET request to the daemon of the data folder `dir`. Returns `None` unless it answers with success.
+pub(crate) fn get(dir: &Path, path: &str) -> Option<Value> {
+    let mut socket = UnixStream::connect(dir.join("run/api.sock")).ok()?;
+    socket.set_read_timeout(Some(TIMEOUT)).ok()?;
+    // With HTTP/1.0 the body is never chunked, and ends with the connection.
+    socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: holdfast\r\n\r\n").as_bytes()).ok()?;
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).ok()?;
+    let (_, body) = answer.strip_prefix("HTTP/1.0 200 ")?.split_once("\r\n\r\n")?;
+    serde_json::from_str(body).ok()
+}
