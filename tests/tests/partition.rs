@@ -277,7 +277,10 @@ fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_d
         });
         figure("a leader that receives no heartbeats is replaced after", moment.elapsed(), 2 * GOAL);
         cluster.wait_event("lead-passed", "receives no heartbeats", "firewall");
-        cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M"]);
+        until("the deaf node is down", LIMIT, || {
+            cluster.json(others[0], &["node", "ls"])[deaf - 1]["state"] == "down"
+        });
+        cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M", "--copies", "2"]);
         wait_more(&writers, 200);
         assert!(is_led_by_another());
         assert_eq!(decisions(), before, "the deaf node judged the others");

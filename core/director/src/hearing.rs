@@ -107,6 +107,14 @@ impl Hearing {
         matches!(search, Some((Search::NoOtherLeader, since)) if now.since(since) >= RESIGN_AFTER)
     }
 
+    /// Returns whether this node should stop its heartbeats, so that the leader fails over its segments and machines.
+    ///
+    /// A node that hears the leader keeps sending. Otherwise silent nodes could keep each other deaf for good.
+    pub fn should_fall_silent(&self, liveness: impl Fn(NodeId) -> Liveness) -> bool {
+        let search = self.deaf.and_then(|deaf| deaf.search);
+        matches!(search, Some((Search::Found(leader), _)) if liveness(leader) == Liveness::Dead)
+    }
+
     /// Weakens the detector's verdict "dead" to "suspect" if this node was deaf a moment ago.
     pub fn verdict(&self, now: Time, detected: Liveness) -> Liveness {
         match detected {
@@ -164,6 +172,14 @@ mod tests {
             node.searched(ms(at), Search::NoOtherLeader);
             assert_eq!(node.should_resign(ms(at)), resigns, "at {at} ms");
         }
+    }
+
+    #[test]
+    fn a_deaf_node_falls_silent_only_under_a_leader_that_it_does_not_hear() {
+        let mut node = hearing(&[Alive, Dead, Dead]);
+        assert!(!node.should_fall_silent(|_| Dead));
+        node.searched(ms(100), Search::Found(NodeId(2)));
+        assert!(node.should_fall_silent(|_| Dead) && !node.should_fall_silent(|_| Alive));
     }
 
     #[test]

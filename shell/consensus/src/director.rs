@@ -274,7 +274,9 @@ impl Director {
                 self.say(DirectorEvent::Path(news));
             }
         }
-        self.send_beats();
+        if !self.hearing.should_fall_silent(|node| self.liveness(node)) {
+            self.send_beats();
+        }
         let verdicts = self.detector.tick((self.config.now)());
         self.check_hearing();
         for verdict in verdicts {

@@ -191,8 +191,8 @@ fn a_deaf_follower_does_not_stand_for_election() {
     let term = || cluster.nodes[&NodeId(deaf)].control.metrics().term;
     let before = term();
     cluster.deafen(deaf);
-    // Fifty of its heartbeats span several election timeouts.
-    (0..50).for_each(|_| cluster.wait_beat(leader, deaf));
+    // Fifty heartbeats span several election timeouts.
+    (0..50).for_each(|_| cluster.wait_beat(leader, deaf % 3 + 1));
     assert_eq!(term(), before);
 }
 
