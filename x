@@ -582,7 +582,7 @@ run_tests() {
     log=$(mktemp)
     if cargo nextest --version >/dev/null 2>&1; then
         cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-            --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|disasters|told|console_rules)$/)' 2>&1 | tee "$log" || failed=1
+            --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|disasters|alarm_faults|console_rules)$/)' 2>&1 | tee "$log" || failed=1
     else
         cargo test --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --lib --bins --tests \
             -- --show-output "${rest[@]}" 2>&1 | tee "$log" || failed=1
@@ -616,7 +616,7 @@ stalls() {
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN
     cargo nextest run --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads 1 --retries 0 -p holdfast-tests \
-        -E 'binary(/^(failover|idle|partition|quorum|silent|slow|unwritten)$/)' || say "Some tests failed; their figures may be missing."
+        -E 'binary(/^(failover|idle|partition|quorum|silent|slow|unwritable)$/)' || say "Some tests failed; their figures may be missing."
     say "" "Figures:"
     sort -u "$HOLDFAST_RECORD/figures"
     ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "what begins with 'over' missed its goal"
@@ -638,7 +638,7 @@ alarms() {
     [ $# = 0 ] || bad "alarms takes no arguments"
     build_tests
     cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads $(($(nproc) * 3)) --retries 0 \
-        --run-ignored only --success-output final -E 'binary(told)'
+        --run-ignored only --success-output final -E 'binary(alarm_faults)'
 }
 
 console() {

@@ -16,8 +16,8 @@ pub const VOLUME: &str = "bench";
 /// Node i has this network's address i: not the demo's.
 const NETWORK: &str = "127.0.7";
 /// How long anything of a fresh cluster may take.
-const READY: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Lines of a daemon's log that are shown when it ended.
 const LOG_LINES: usize = 8;
 
@@ -113,16 +113,19 @@ impl Cluster {
     }
 
     fn wait(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<(), BenchError> {
-        let end = Instant::now() + READY;
+        let end = Instant::now() + STARTUP_TIMEOUT;
         while !holds(self) {
-            if interrupt::asked() {
+            if interrupt::is_requested() {
                 return Err(BenchError::Interrupted);
             }
             self.check_alive()?;
             if Instant::now() > end {
-                return Err(BenchError::Late { what: what.to_owned(), seconds: READY.as_secs() });
+                return Err(BenchError::Timeout {
+                    what: what.to_owned(),
+                    seconds: STARTUP_TIMEOUT.as_secs(),
+                });
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }

@@ -9,9 +9,9 @@ use std::thread;
 use std::time::Duration;
 
 /// How often a running program is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How much of an error is shown.
-const SAID_CHARS: usize = 600;
+const MAX_ERROR_CHARS: usize = 600;
 
 /// Runs a program; its standard output.
 pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
@@ -20,29 +20,29 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(start)?;
     let (out, errors) = (child.stdout.take(), child.stderr.take());
-    let (out, errors) = (thread::spawn(|| all(out)), thread::spawn(|| all(errors)));
+    let (out, errors) = (thread::spawn(|| read_output(out)), thread::spawn(|| read_output(errors)));
     let status = loop {
         if let Some(status) = child.try_wait().map_err(start)? {
             break status;
         }
-        if interrupt::asked() {
+        if interrupt::is_requested() {
             let _ = child.kill();
             let _ = child.wait();
             return Err(BenchError::Interrupted);
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     };
     let (out, errors) = (out.join().unwrap_or_default(), errors.join().unwrap_or_default());
     if status.success() {
         return Ok(out);
     }
     let said = if errors.trim().is_empty() { out } else { errors };
-    let skipped = said.trim().chars().count().saturating_sub(SAID_CHARS);
+    let skipped = said.trim().chars().count().saturating_sub(MAX_ERROR_CHARS);
     let said = said.trim().chars().skip(skipped).collect();
     Err(BenchError::Failed { program: format!("{program} {}", arguments.join(" ")), said })
 }
 
-fn all(from: Option<impl Read>) -> String {
+fn read_output(from: Option<impl Read>) -> String {
     let mut bytes = Vec::new();
     if let Some(mut from) = from {
         // What could be read until then is what there is to show.

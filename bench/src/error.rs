@@ -40,7 +40,7 @@ pub enum BenchError {
     },
     /// The cluster did not get there in time.
     #[error("{what}: not within {seconds} s")]
-    Late {
+    Timeout {
         /// What was waited for.
         what: String,
         /// How long.

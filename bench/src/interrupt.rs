@@ -7,26 +7,26 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-static ASKED: AtomicBool = AtomicBool::new(false);
+static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-extern "C" fn ask(signal: libc::c_int) {
-    ASKED.store(true, Ordering::Relaxed);
+extern "C" fn handle_signal(signal: libc::c_int) {
+    INTERRUPTED.store(true, Ordering::Relaxed);
     // SAFETY: signal() is async-signal-safe, and the default action is a valid one for both signals.
     unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
 /// From here on SIGINT and SIGTERM ask for an end.
-pub fn listen() {
+pub fn install_handlers() {
     for signal in [libc::SIGINT, libc::SIGTERM] {
-        let handler = ask as extern "C" fn(libc::c_int);
+        let handler = handle_signal as extern "C" fn(libc::c_int);
         // SAFETY: the handler only stores an atomic and calls signal(), both async-signal-safe.
         unsafe { libc::signal(signal, handler as libc::sighandler_t) };
     }
 }
 
 /// Whether the end was asked for.
-pub fn asked() -> bool {
-    ASKED.load(Ordering::Relaxed)
+pub fn is_requested() -> bool {
+    INTERRUPTED.load(Ordering::Relaxed)
 }
 
 /// A child that Ctrl-C on the terminal does not reach, and that dies when this process does.

@@ -5,7 +5,7 @@
 
 use crate::command::{json, run};
 use crate::error::BenchError;
-use crate::row::{Measured, Row, Scale};
+use crate::row::{Measurement, Row, Scale};
 use holdfast_tests::libiscsi::{Load, Session};
 use serde_json::Value;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn fill(more: &[&str], scale: Scale) -> Result<(), BenchError> {
 }
 
 /// A round on the raw file.
-pub fn raw(file: &str, row: Row, scale: Scale) -> Result<Measured, BenchError> {
+pub fn raw(file: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let file = format!("--filename={file}");
     let depth = format!("--iodepth={}", row.depth);
     let engine: &[&str] = match row.write && row.depth == 1 {
@@ -37,36 +37,36 @@ pub fn raw(file: &str, row: Row, scale: Scale) -> Result<Measured, BenchError> {
 }
 
 /// A round on the raw file by as many writers as the row is deep, each of which flushes after each write.
-pub fn raw_flushed(file: &str, row: Row, scale: Scale) -> Result<Measured, BenchError> {
+pub fn raw_flushed(file: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let (file, jobs) = (format!("--filename={file}"), format!("--numjobs={}", row.depth));
     let more = ["--direct=1", "--ioengine=psync", "--fdatasync=1", "--group_reporting", &jobs, &file];
     fio(row, scale.raw_seconds, scale, &more)
 }
 
 /// A row over NBD.
-pub fn nbd(url: &str, row: Row, scale: Scale) -> Result<Measured, BenchError> {
+pub fn nbd(url: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let (uri, depth) = (format!("--uri={url}"), format!("--iodepth={}", row.depth));
     fio(row, scale.seconds, scale, &["--ioengine=nbd", &uri, &depth])
 }
 
-fn fio(row: Row, seconds: u64, scale: Scale, more: &[&str]) -> Result<Measured, BenchError> {
+fn fio(row: Row, seconds: u64, scale: Scale, more: &[&str]) -> Result<Measurement, BenchError> {
     let (size, block) = (format!("--size={}M", scale.span_mib), format!("--bs={}k", row.kib));
     let time = format!("--runtime={seconds}");
     let job = ["--name=row", row.pattern(), &block, &size, &time, "--time_based", "--output-format=json"];
     let report = json("fio", &[&job[..], more].concat())?;
-    measured(&report, row.write, more.contains(&"--fdatasync=1"))
+    parse_fio_report(&report, row.write, more.contains(&"--fdatasync=1"))
         .ok_or_else(|| BenchError::Output { program: "fio".to_owned() })
 }
 
 /// Reads fio's report. The time of a flushed write is that of the write and of its flush.
-fn measured(report: &Value, write: bool, flushed: bool) -> Option<Measured> {
+fn parse_fio_report(report: &Value, write: bool, flushed: bool) -> Option<Measurement> {
     let job = report["jobs"].get(0)?;
     let side = &job[if write { "write" } else { "read" }];
     let at = |times: &Value, share: &str| times["percentile"][share].as_f64().unwrap_or(0.0) / 1e3;
     let (done, flush) = (&side["clat_ns"], &job["sync"]["lat_ns"]);
     let flush_time = |of: f64| if flushed { of } else { 0.0 };
     let mean = |times: &Value| times["mean"].as_f64().unwrap_or(0.0) / 1e3;
-    Some(Measured {
+    Some(Measurement {
         iops: side["iops"].as_f64()?,
         bytes_per_second: side["bw_bytes"].as_f64()?,
         mean_us: mean(done) + flush_time(mean(flush)),
@@ -83,7 +83,7 @@ pub fn login(address: &str, volume: &str) -> Result<Session, BenchError> {
 }
 
 /// A row over iSCSI.
-pub fn iscsi(session: &mut Session, row: Row, scale: Scale) -> Result<Measured, BenchError> {
+pub fn iscsi(session: &mut Session, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let load = Load {
         write: row.write,
         random: row.random,
@@ -96,12 +96,12 @@ pub fn iscsi(session: &mut Session, row: Row, scale: Scale) -> Result<Measured, 
     Ok(summary(times, load.bytes, load.time))
 }
 
-fn summary(mut times: Vec<Duration>, bytes: u32, time: Duration) -> Measured {
+fn summary(mut times: Vec<Duration>, bytes: u32, time: Duration) -> Measurement {
     times.sort_unstable();
     let micros = |t: &Duration| t.as_secs_f64() * 1e6;
     let at = |share: usize| times.get(times.len() * share / 100).map_or(0.0, micros);
     let iops = times.len() as f64 / time.as_secs_f64();
-    Measured {
+    Measurement {
         iops,
         bytes_per_second: iops * f64::from(bytes),
         mean_us: times.iter().map(micros).sum::<f64>() / times.len().max(1) as f64,
@@ -124,10 +124,10 @@ mod tests {
             "sync": {"lat_ns": times(80e3)},
         });
         let report = json!({ "jobs": [job] });
-        let flushed = measured(&report, true, true).expect("it is a report");
+        let flushed = parse_fio_report(&report, true, true).expect("it is a report");
         assert_eq!((flushed.mean_us, flushed.p50_us, flushed.p99_us), (100.0, 100.0, 200.0));
-        assert_eq!(measured(&report, true, false).expect("it is a report").p50_us, 20.0);
-        assert_eq!(measured(&report, false, false), None);
+        assert_eq!(parse_fio_report(&report, true, false).expect("it is a report").p50_us, 20.0);
+        assert_eq!(parse_fio_report(&report, false, false), None);
     }
 
     #[test]

@@ -19,8 +19,8 @@ use error::BenchError;
 use holdfast_tests::libiscsi::Session;
 use holdfast_tests::process::target_dir;
 use indicatif::{ProgressBar, ProgressStyle};
-use report::{Line, Section};
-use row::{Measured, Row, Scale, median, spread};
+use report::{RowResult, Section};
+use row::{Measurement, Row, Scale, median, spread};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -63,7 +63,7 @@ fn parse_row(key: &str) -> Result<Row, String> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    interrupt::listen();
+    interrupt::install_handlers();
     match measure(&arguments) {
         Ok(sections) => {
             println!("{}", if arguments.json { report::json(&sections) } else { report::table(&sections) });
@@ -115,7 +115,7 @@ fn measure(arguments: &Arguments) -> Result<Vec<Section>, BenchError> {
     for nodes in [1, usize::from(arguments.nodes)] {
         let place = folder.path().join(format!("cluster-of-{nodes}"));
         std::fs::create_dir(&place).map_err(|source| BenchError::Io { path: place.clone(), source })?;
-        sections.extend(run.cluster(&binary, &place, nodes)?);
+        sections.extend(run.measure_cluster(&binary, &place, nodes)?);
         // The next cluster needs the room.
         std::fs::remove_dir_all(&place).map_err(|source| BenchError::Io { path: place.clone(), source })?;
     }
@@ -130,7 +130,7 @@ impl Run {
     }
 
     /// Every row over NBD and over iSCSI on one cluster.
-    fn cluster(&self, binary: &Path, place: &Path, nodes: usize) -> Result<[Section; 2], BenchError> {
+    fn measure_cluster(&self, binary: &Path, place: &Path, nodes: usize) -> Result<[Section; 2], BenchError> {
         let name = match nodes {
             1 => "one copy, one node".to_owned(),
             n => format!("{} copies, {n} nodes", n.min(3)),
@@ -147,13 +147,13 @@ impl Run {
         };
         let (mut nbd, mut iscsi) = (section("NBD"), section("iSCSI"));
         for row in &self.rows {
-            self.row(*row, &mut cluster, &mut nbd, &mut iscsi, &mut session)?;
+            self.measure_row(*row, &mut cluster, &mut nbd, &mut iscsi, &mut session)?;
         }
         Ok([nbd, iscsi])
     }
 
     /// raw, NBD, raw, iSCSI, raw.
-    fn row(
+    fn measure_row(
         &self,
         row: Row,
         cluster: &mut Cluster,
@@ -164,9 +164,9 @@ impl Run {
         let (scale, url) = (self.scale, cluster.nbd(1));
         let raw = || load::raw(&self.raw, row, scale);
         let mut around = vec![raw()?];
-        self.one(row, cluster, nbd, || load::nbd(&url, row, scale))?;
+        self.measure_protocol(row, cluster, nbd, || load::nbd(&url, row, scale))?;
         around.push(raw()?);
-        self.one(row, cluster, iscsi, || load::iscsi(session, row, scale))?;
+        self.measure_protocol(row, cluster, iscsi, || load::iscsi(session, row, scale))?;
         around.push(raw()?);
         let flushed = match row.write && row.depth > 1 {
             true => Some(load::raw_flushed(&self.raw, row, scale)?),
@@ -180,15 +180,15 @@ impl Run {
     }
 
     /// One row over one protocol, with what the daemons used for it.
-    fn one(
+    fn measure_protocol(
         &self,
         row: Row,
         cluster: &mut Cluster,
         section: &mut Section,
-        load: impl FnOnce() -> Result<Measured, BenchError>,
+        load: impl FnOnce() -> Result<Measurement, BenchError>,
     ) -> Result<(), BenchError> {
         self.step(&format!("{}: {}", section.name, row.name));
-        if interrupt::asked() {
+        if interrupt::is_requested() {
             return Err(BenchError::Interrupted);
         }
         let (page, used) = (metrics::read(cluster), cluster.cpu());
@@ -199,8 +199,16 @@ impl Run {
             *most = now.resident.max(*most);
         }
         let cpu_us = spent.as_secs_f64() * 1e6 / measured.count.max(1) as f64;
-        let raw = Measured::default();
-        section.lines.push(Line { row, measured, raw, raw_spread: 1.0, raw_flushed: None, cpu_us, stages });
+        let raw = Measurement::default();
+        section.lines.push(RowResult {
+            row,
+            measured,
+            raw,
+            raw_spread: 1.0,
+            raw_flushed: None,
+            cpu_us,
+            stages,
+        });
         Ok(())
     }
 }

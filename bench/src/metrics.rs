@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 const PORT: u16 = 7403;
-const PATIENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest page that is read.
 const PAGE_BYTES: u64 = 4 << 20;
 
@@ -28,12 +28,12 @@ pub struct Stages {
     /// One batch of a journal at the disk, over all copies.
     pub flush: f64,
     /// The other copies; None when there are none.
-    pub others: Option<Others>,
+    pub others: Option<RemoteStages>,
 }
 
 /// How the other copies got a record, on average, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Others {
+pub struct RemoteStages {
     /// There and back.
     pub network: f64,
     /// From the record's arrival until it was stable there.
@@ -52,14 +52,14 @@ impl Stages {
             own_journal: us("write_own_journal") / writes,
             quorum: us("write_quorum") / writes,
             flush: us("journal_flush") / grown("holdfast_journal_batches_total").max(1.0),
-            others: Others::between(writes, us("write_own_journal"), grown),
+            others: RemoteStages::between(writes, us("write_own_journal"), grown),
         })
     }
 }
 
-impl Others {
+impl RemoteStages {
     /// A copy's journal tells of all records, those of its own node's writes included: these are taken off.
-    fn between(writes: f64, own_journal_us: f64, grown: impl Fn(&str) -> f64) -> Option<Others> {
+    fn between(writes: f64, own_journal_us: f64, grown: impl Fn(&str) -> f64) -> Option<RemoteStages> {
         let acknowledged = grown("holdfast_write_acknowledgements_total");
         let (records, journal_us) =
             (grown("holdfast_records_total"), grown("holdfast_record_journal_seconds_total") * 1e6);
@@ -68,7 +68,7 @@ impl Others {
         }
         let journal = ((journal_us - own_journal_us) / (records - writes)).max(0.0);
         let whole = grown("holdfast_write_acknowledgement_seconds_total") * 1e6 / acknowledged;
-        Some(Others { network: (whole - journal).max(0.0), journal })
+        Some(RemoteStages { network: (whole - journal).max(0.0), journal })
     }
 }
 
@@ -90,7 +90,7 @@ fn add(sums: &mut Counters, page: &str) {
 
 fn page(address: &str) -> std::io::Result<String> {
     let mut socket = TcpStream::connect((address, PORT))?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(READ_TIMEOUT))?;
     write!(socket, "GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
     socket.take(PAGE_BYTES).read_to_string(&mut text)?;

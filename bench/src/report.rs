@@ -1,37 +1,37 @@
 //! What the benchmark prints: a table with ratios to the raw file, or the same as JSON.
 
-use crate::metrics::{Others, Stages};
-use crate::row::{Measured, Row};
+use crate::metrics::{RemoteStages, Stages};
+use crate::row::{Measurement, Row};
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::{Value, json};
 use std::fmt::Write;
 
 /// One row of one setup.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct RowResult {
     /// Which row.
     pub row: Row,
     /// What came of it.
-    pub measured: Measured,
+    pub measured: Measurement,
     /// The raw file around it.
-    pub raw: Measured,
+    pub raw: Measurement,
     /// How many times faster the fastest raw round was than the slowest.
     pub raw_spread: f64,
     /// The raw file with a flush after each write, where the row's own raw rounds have none.
-    pub raw_flushed: Option<Measured>,
+    pub raw_flushed: Option<Measurement>,
     /// Processor time of all daemons for each request, in microseconds.
     pub cpu_us: f64,
     /// Where the time of a write went.
     pub stages: Option<Stages>,
 }
 
-impl Line {
+impl RowResult {
     /// Requests a second as a part of the raw file's.
-    fn of_raw(&self) -> f64 {
+    fn ratio_to_raw(&self) -> f64 {
         self.measured.iops / self.raw.iops.max(1.0)
     }
     /// What the disk writes and flushes for all copies, as a part of what it flushes of the raw file.
-    fn of_flushed(&self, copies: usize) -> Option<f64> {
+    fn ratio_to_flushed(&self, copies: usize) -> Option<f64> {
         self.raw_flushed.map(|raw| self.measured.iops * copies as f64 / raw.iops.max(1.0))
     }
 }
@@ -44,13 +44,13 @@ pub struct Section {
     /// How often each write is kept, all on the one disk.
     pub copies: usize,
     /// Its rows.
-    pub lines: Vec<Line>,
+    pub lines: Vec<RowResult>,
     /// The most resident bytes that each daemon had at the end of any row.
     pub resident: Vec<u64>,
 }
 
 /// Raw rounds that differ by more than this make a ratio to them doubtful.
-const SPREAD_MOST: f64 = 1.5;
+const MAX_SPREAD: f64 = 1.5;
 
 const NOTE: &str = "of raw: against the median of three rounds on the raw file (O_DIRECT) before and after the row; \
 its writes are flushed one by one at depth 1 and not at all at greater depth. Holdfast's are always flushed on a \
@@ -87,7 +87,7 @@ pub fn table(sections: &[Section]) -> String {
         // Writing to a String has nothing that can fail.
         let _ = writeln!(text, "{}\n{table}", section.name);
         let _ = writeln!(text, " resident, each daemon: {} MB", resident.join(", "));
-        for line in section.lines.iter().filter(|l| l.raw_spread > SPREAD_MOST) {
+        for line in section.lines.iter().filter(|l| l.raw_spread > MAX_SPREAD) {
             let _ = writeln!(
                 text,
                 " {}: raw rounds differ by a factor of {:.1}; the machine was busy, the ratio is doubtful",
@@ -96,7 +96,7 @@ pub fn table(sections: &[Section]) -> String {
         }
         for line in section.lines.iter() {
             if let Some(s) = line.stages {
-                let _ = writeln!(text, " {}", where_time_went(line, s));
+                let _ = writeln!(text, " {}", latency_breakdown(line, s));
             }
         }
         text.push('\n');
@@ -105,7 +105,7 @@ pub fn table(sections: &[Section]) -> String {
     text
 }
 
-fn cells(line: &Line, copies: usize) -> [String; 10] {
+fn cells(line: &RowResult, copies: usize) -> [String; 10] {
     let m = &line.measured;
     [
         line.row.name.to_owned(),
@@ -116,13 +116,13 @@ fn cells(line: &Line, copies: usize) -> [String; 10] {
         format!("{:.1}", line.cpu_us),
         format!("{:.0}", line.raw.iops),
         line.raw_flushed.map_or_else(String::new, |r| format!("{:.0}", r.iops)),
-        format!("{:.2}", line.of_raw()),
-        line.of_flushed(copies).map_or_else(String::new, |part| format!("{part:.2}")),
+        format!("{:.2}", line.ratio_to_raw()),
+        line.ratio_to_flushed(copies).map_or_else(String::new, |part| format!("{part:.2}")),
     ]
 }
 
 /// The rest is the client, its sockets, and the way from the gateway to the owner and back.
-fn where_time_went(line: &Line, s: Stages) -> String {
+fn latency_breakdown(line: &RowResult, s: Stages) -> String {
     let mean = line.measured.mean_us;
     let rest = mean - s.queue - s.quorum;
     let mut text = format!(
@@ -131,7 +131,7 @@ fn where_time_went(line: &Line, s: Stages) -> String {
         line.row.name, s.queue, s.quorum, s.own_journal
     );
     // Writing to a String has nothing that can fail.
-    if let Some(Others { network, journal }) = s.others {
+    if let Some(RemoteStages { network, journal }) = s.others {
         let _ =
             write!(text, ", another {:.0} (network {network:.0}, journal {journal:.0})", network + journal);
     }
@@ -141,7 +141,7 @@ fn where_time_went(line: &Line, s: Stages) -> String {
 
 /// The same as JSON.
 pub fn json(sections: &[Section]) -> String {
-    let round = |m: &Measured| {
+    let round = |m: &Measurement| {
         json!({
             "iops": m.iops, "bytes_per_second": m.bytes_per_second, "mean_us": m.mean_us, "p50_us": m.p50_us,
             "p99_us": m.p99_us, "count": m.count,
@@ -153,10 +153,10 @@ pub fn json(sections: &[Section]) -> String {
             "flush_us": s.flush, "network_us": s.others.map(|o| o.network), "other_journal_us": s.others.map(|o| o.journal),
         })
     };
-    let line = |l: &Line, copies| {
+    let line = |l: &RowResult, copies| {
         json!({
             "row": l.row.key, "name": l.row.name, "measured": round(&l.measured), "raw": round(&l.raw), "raw_spread": l.raw_spread,
-            "raw_flushed": l.raw_flushed.as_ref().map(round), "of_raw": l.of_raw(), "of_flushed": l.of_flushed(copies),
+            "raw_flushed": l.raw_flushed.as_ref().map(round), "of_raw": l.ratio_to_raw(), "of_flushed": l.ratio_to_flushed(copies),
             "cpu_us_per_io": l.cpu_us,
             "write_time": l.stages.map(stages),
         })
@@ -174,16 +174,16 @@ mod tests {
     use super::*;
 
     fn example() -> Section {
-        let m = |iops| Measured { iops, mean_us: 400.0, ..Measured::default() };
+        let m = |iops| Measurement { iops, mean_us: 400.0, ..Measurement::default() };
         let stages = Stages {
             writes: 9.0,
             queue: 5.0,
             own_journal: 150.0,
             quorum: 250.0,
             flush: 120.0,
-            others: Some(Others { network: 90.0, journal: 140.0 }),
+            others: Some(RemoteStages { network: 90.0, journal: 140.0 }),
         };
-        let line = Line {
+        let line = RowResult {
             row: Row::ALL[0],
             measured: m(2500.0),
             raw: m(5000.0),

@@ -68,7 +68,7 @@ pub struct Scale {
 
 /// What one round came to.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Measured {
+pub struct Measurement {
     /// Requests a second.
     pub iops: f64,
     /// Bytes a second.
@@ -84,13 +84,13 @@ pub struct Measured {
 }
 
 /// The round in the middle by requests a second.
-pub fn median(mut rounds: Vec<Measured>) -> Measured {
+pub fn median(mut rounds: Vec<Measurement>) -> Measurement {
     rounds.sort_by(|a, b| a.iops.total_cmp(&b.iops));
     rounds.get(rounds.len() / 2).copied().unwrap_or_default()
 }
 
 /// How many times faster the fastest round was than the slowest: how noisy the machine is.
-pub fn spread(rounds: &[Measured]) -> f64 {
+pub fn spread(rounds: &[Measurement]) -> f64 {
     let iops = || rounds.iter().map(|r| r.iops);
     iops().fold(0.0, f64::max) / iops().fold(f64::INFINITY, f64::min).max(1.0)
 }
@@ -101,14 +101,14 @@ mod tests {
 
     #[test]
     fn the_median_of_three_rounds_is_neither_the_fastest_nor_the_slowest() {
-        let round = |iops| Measured { iops, ..Measured::default() };
+        let round = |iops| Measurement { iops, ..Measurement::default() };
         assert_eq!(median(vec![round(900.0), round(20.0), round(500.0)]).iops, 500.0);
-        assert_eq!(median(vec![]), Measured::default());
+        assert_eq!(median(vec![]), Measurement::default());
     }
 
     #[test]
     fn the_spread_is_that_of_the_fastest_round_over_the_slowest() {
-        let round = |iops| Measured { iops, ..Measured::default() };
+        let round = |iops| Measurement { iops, ..Measurement::default() };
         assert_eq!(spread(&[round(900.0), round(300.0), round(500.0)]), 3.0);
         assert_eq!(spread(&[]), 0.0);
     }

@@ -42,14 +42,14 @@ export const frozen = computed(() => {
   return cluster.value?.control_quorum === false ? "the control plane has no majority" : "";
 });
 
-interface Change {
+interface WatchEvent {
   set?: { noun: Noun; id: string; object: object };
   gone?: { noun: Noun; id: string };
   current?: object;
 }
 
 /** Takes over what was said together, so that no page ever shows half of it. */
-function take(said: Change[], isFirst: boolean) {
+function take(said: WatchEvent[], isFirst: boolean) {
   // What belongs to which noun, the node has seen to.
   const known = tables as unknown as Record<Noun, Signal<Map<string, object>>>;
   const fresh = new Map<Noun, Map<string, object>>();
@@ -90,7 +90,7 @@ export async function listen(): Promise<void> {
     return;
   }
   const stream = new EventSource("/v1/watch");
-  let [said, isFirst, last] = [[] as Change[], true, Date.now()];
+  let [said, isFirst, last] = [[] as WatchEvent[], true, Date.now()];
   const again = () => {
     clearInterval(watch);
     stream.close();
@@ -101,7 +101,7 @@ export async function listen(): Promise<void> {
   stream.onerror = again;
   stream.onmessage = ({ data }) => {
     last = Date.now();
-    const change: Change = JSON.parse(data);
+    const change: WatchEvent = JSON.parse(data);
     if (!change.current) return said.push(change);
     take(said, isFirst);
     [said, isFirst] = [[], false];

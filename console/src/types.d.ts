@@ -21,6 +21,9 @@ export type AddVmDisk = { copies?: number | null; pool?: string | null; size?: n
 /** An alarm. */
 export type Alarm = { acknowledged?: Acknowledged | null; advice: string; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; told_ms?: number | null; };
 
+/** Somebody, or something, that is told of alarms. */
+export type AlarmTarget = { kind: string; least: Severity; name: string; to: string; };
+
 /** An error of the API. */
 export type ApiError = { detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
 
@@ -29,9 +32,6 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; name: s
 
 /** Something that a virtual machine can boot from. */
 export type BootDevice = "disk" | "cdrom" | "network";
-
-/** A line of the stream. */
-export type Change = { set: { id: string; noun: Noun; object: unknown; }; } | { gone: { id: string; noun: Noun; }; } | { current: { revision: number; }; };
 
 /** A change of a virtual machine. What is not given stays. */
 export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; };
@@ -115,7 +115,7 @@ export type HaStatus = { disarmed_until_ms?: number | null; without_a_place: (Ho
 export type Health = "healthy" | "degraded" | "stalled";
 
 /** What the death of a host would mean. */
-export type HostLoss = { node: number; vms: (Leaving)[]; };
+export type HostLoss = { node: number; vms: (VmRelocation)[]; };
 
 /** An image. */
 export type Image = { checksum?: string | null; created_ms: number; name: string; size: number; source: string; task?: number | null; volume: string; };
@@ -129,9 +129,6 @@ export type JoinAnswer = { admin_token: string; authority: string; authority_key
 /** What a joining node says. The secret is the proof that it may. */
 export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; node_port: number; public_key: string; secret: string; };
 
-/** A virtual machine on such a node. */
-export type Leaving = { task?: number | null; to?: number | null; vm: string; why?: string | null; };
-
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
 
@@ -142,7 +139,7 @@ export type List = { items: (Node)[]; next?: string | null; revision: number; to
 export type List10 = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
 
 /** A page of a list. */
-export type List11 = { items: (Target)[]; next?: string | null; revision: number; total: number; };
+export type List11 = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
 
 /** A page of a list. */
 export type List12 = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
@@ -181,7 +178,7 @@ export type Lose = { accept_loss?: boolean; };
 export type Maintain = { on: boolean; };
 
 /** A node's maintenance: as it is, or as it would be. */
-export type Maintenance = { is_needed: boolean; node: number; since_ms?: number | null; vms: (Leaving)[]; };
+export type Maintenance = { is_needed: boolean; node: number; since_ms?: number | null; vms: (VmRelocation)[]; };
 
 /** Who asks. */
 export type Me = { role: Role; until_ms?: number | null; who: string; };
@@ -270,9 +267,6 @@ export type Status = { answered_by: number; cluster: string; control_quorum: boo
 /** What a problem is about. */
 export type Subject = { id: string; noun: Noun; };
 
-/** Somebody, or something, that is told of alarms. */
-export type Target = { kind: string; least: Severity; name: string; to: string; };
-
 /** A task. */
 export type Task = { began_ms: number; ended_ms?: number | null; error?: string | null; id: number; node: number; progress?: Progress | null; result?: unknown; state: TaskState; what: string; who?: string | null; };
 
@@ -306,6 +300,9 @@ export type VmInterface = { addresses: (string)[]; leaves: boolean; mac: string;
 /** What a virtual machine has from its next start on. */
 export type VmNext = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; };
 
+/** A virtual machine on such a node. */
+export type VmRelocation = { task?: number | null; to?: number | null; vm: string; why?: string | null; };
+
 /** What a virtual machine does now. */
 export type VmState = "creating" | "stopped" | "waiting" | "starting" | "running" | "paused" | "shutting-down" | "unknown";
 
@@ -317,3 +314,6 @@ export type VolumeDetail = { copies: number; created_ms: number; health: Health;
 
 /** Where a node serves a volume. */
 export type VolumeUrls = { iscsi: string; nbd: string; node: number; };
+
+/** A line of the stream. */
+export type WatchEvent = { set: { id: string; noun: Noun; object: unknown; }; } | { gone: { id: string; noun: Noun; }; } | { current: { revision: number; }; };

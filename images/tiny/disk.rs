@@ -165,7 +165,7 @@ fn first_line(status: &[u8]) -> String {
 }
 
 /// A line on the consoles. It begins with a new one, as a prompt may stand there; who does not listen is no reason to end.
-fn tell(text: &str) {
+fn log(text: &str) {
     let _ = io::stdout().write_all(format!("\n{text}\n").as_bytes());
 }
 
@@ -207,7 +207,7 @@ fn insist<T>(what: &str, mut operation: impl FnMut() -> io::Result<T>) -> T {
     loop {
         match operation() {
             Ok(done) => return done,
-            Err(error) if !is_told => tell(&format!("disk: {what}: {error}; trying again")),
+            Err(error) if !is_told => log(&format!("disk: {what}: {error}; trying again")),
             Err(_) => {}
         }
         is_told = true;
@@ -241,13 +241,13 @@ impl Witness {
             Witness { disk, layout, generation, name, count: 0, wrong, held, status, is_status_wrong };
         match count {
             Ok(count) => witness.count = count,
-            Err(how) => witness.tell_wrong("status", &how),
+            Err(how) => witness.log_mismatch("status", &how),
         }
         witness.write_status("");
         for (slot, at) in (0..SLOTS).filter_map(|slot| Some((slot, layout.place(slot)?))) {
             match layout.judge(slot, witness.count, witness.disk.read(at)) {
                 Ok(record) => witness.held[slot as usize] = record,
-                Err(how) => witness.tell_wrong(&format!("slot {slot}"), &how),
+                Err(how) => witness.log_mismatch(&format!("slot {slot}"), &how),
             }
         }
         witness
@@ -273,7 +273,7 @@ impl Witness {
         let found = self.layout.decode(slot, self.disk.read(at));
         if found.as_ref() != Ok(&expected) {
             let found = found.map_or_else(|other| other, |record| record.to_string());
-            self.tell_wrong(&format!("slot {slot}"), &format!("expected {expected}, found {found}"));
+            self.log_mismatch(&format!("slot {slot}"), &format!("expected {expected}, found {found}"));
         }
     }
 
@@ -288,7 +288,7 @@ impl Witness {
         if self.is_status_wrong {
             self.wrong += 1;
         } else {
-            self.tell_wrong("status", &how);
+            self.log_mismatch("status", &how);
         }
         self.is_status_wrong = true;
     }
@@ -300,9 +300,9 @@ impl Witness {
         self.disk.write(self.layout.status_at(), &self.status);
     }
 
-    fn tell_wrong(&mut self, place: &str, how: &str) {
+    fn log_mismatch(&mut self, place: &str, how: &str) {
         self.wrong += 1;
-        tell(&format!("WRONG {place}: {how}"));
+        log(&format!("WRONG {place}: {how}"));
     }
 }
 
@@ -326,7 +326,7 @@ fn watch(path: &Path, name: String, generation: String) -> ! {
         sleep(TICK.saturating_sub(began.elapsed()));
         let took = began.elapsed();
         if took > STILL {
-            tell(&format!("disk: stood still for {} ms", took.as_millis()));
+            log(&format!("disk: stood still for {} ms", took.as_millis()));
         }
         began += took;
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 /// Only the windows of machines load what lies there.
-const LATER: &str = "dist/machine/";
+const LAZY_LOADED_DIR: &str = "dist/machine/";
 
 fn main() -> io::Result<()> {
     let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
@@ -24,7 +24,7 @@ fn main() -> io::Result<()> {
     paths.sort();
     let (mut hasher, mut files, mut preload) = (DefaultHasher::new(), String::new(), String::new());
     for (number, path) in paths.iter().enumerate() {
-        let Some(kind) = kind(path) else { continue };
+        let Some(kind) = content_type(path) else { continue };
         let content = fs::read(console.join(path))?;
         hasher.write(path.as_bytes());
         hasher.write(&content);
@@ -33,7 +33,7 @@ fn main() -> io::Result<()> {
         fs::write(out.join(format!("{number}.gz")), packer.finish()?)?;
         let packed = format!("include_bytes!(concat!(env!(\"OUT_DIR\"), \"/{number}.gz\"))");
         let _ = writeln!(files, "    File {{ path: {path:?}, kind: {kind:?}, packed: {packed} }},");
-        if path.starts_with("dist/") && !path.starts_with(LATER) {
+        if path.starts_with("dist/") && !path.starts_with(LAZY_LOADED_DIR) {
             let _ = writeln!(preload, "<link rel=\"modulepreload\" href=\"{{base}}/{path}\">");
         }
     }
@@ -48,7 +48,7 @@ fn main() -> io::Result<()> {
 }
 
 /// None: nothing for browsers, as licences.
-fn kind(path: &str) -> Option<&'static str> {
+fn content_type(path: &str) -> Option<&'static str> {
     Some(match path.rsplit_once('.')?.1 {
         "js" | "mjs" => "text/javascript; charset=utf-8",
         "css" => "text/css; charset=utf-8",

@@ -21,9 +21,9 @@ pub struct Browser {
     page: String,
     last: u64,
     /// What it asked for.
-    asked: Vec<String>,
+    requested_urls: Vec<String>,
     /// What it complained of.
-    complaints: Vec<String>,
+    errors: Vec<String>,
     received: u64,
     _profile: TempDir,
 }
@@ -52,8 +52,16 @@ impl Browser {
         stream.set_read_timeout(Some(LIMIT)).expect("a socket takes a limit");
         let (socket, _) = client(&url, stream).expect("it speaks WebSocket");
         let (page, last, asked, complaints, received) = Default::default();
-        let mut browser =
-            Self { process, socket, page, last, asked, complaints, received, _profile: profile };
+        let mut browser = Self {
+            process,
+            socket,
+            page,
+            last,
+            requested_urls: asked,
+            errors: complaints,
+            received,
+            _profile: profile,
+        };
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let session = browser.call("Target.attachToTarget", attach);
@@ -78,23 +86,23 @@ impl Browser {
                 assert!(said["error"].is_null(), "{method}: {}", said["error"]);
                 return said["result"].take();
             }
-            self.note(&said);
+            self.record_event(&said);
         }
     }
 
-    fn note(&mut self, said: &Value) {
+    fn record_event(&mut self, said: &Value) {
         let params = &said["params"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         match said["method"].as_str().unwrap_or_default() {
-            "Network.requestWillBeSent" => self.asked.push(text(&params["request"]["url"])),
-            "Network.webSocketCreated" => self.asked.push(text(&params["url"])),
+            "Network.requestWillBeSent" => self.requested_urls.push(text(&params["request"]["url"])),
+            "Network.webSocketCreated" => self.requested_urls.push(text(&params["url"])),
             "Network.dataReceived" => {
                 self.received += params["encodedDataLength"].as_u64().unwrap_or_default()
             }
-            "Runtime.exceptionThrown" => self.complaints.push(params["exceptionDetails"].to_string()),
+            "Runtime.exceptionThrown" => self.errors.push(params["exceptionDetails"].to_string()),
             "Log.entryAdded" => {
                 let entry = &params["entry"];
-                self.complaints.push(format!("{}: {}", text(&entry["source"]), text(&entry["text"])));
+                self.errors.push(format!("{}: {}", text(&entry["source"]), text(&entry["text"])));
             }
             _ => {}
         }
@@ -149,7 +157,7 @@ impl Browser {
     }
 
     /// Gives it a screen of that size, of a system that is dark or not.
-    pub fn show_on(&mut self, width: u32, height: u32, is_dark: bool) {
+    pub fn emulate_screen(&mut self, width: u32, height: u32, is_dark: bool) {
         let screen = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", screen);
         let scheme = if is_dark { "dark" } else { "light" };
@@ -172,13 +180,13 @@ impl Browser {
     }
 
     /// Everything that it asked for so far.
-    pub fn asked(&self) -> &[String] {
-        &self.asked
+    pub fn requested_urls(&self) -> &[String] {
+        &self.requested_urls
     }
 
     /// Everything that it complained of so far.
-    pub fn complaints(&self) -> &[String] {
-        &self.complaints
+    pub fn errors(&self) -> &[String] {
+        &self.errors
     }
 }
 

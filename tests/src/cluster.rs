@@ -4,7 +4,7 @@ use crate::hosts::{self, Hosts};
 use crate::nbd::Client;
 use crate::pattern::BLOCK;
 use crate::process::{Daemon, Signal, Usage, binary, clusters_dir};
-use crate::record::wrong;
+use crate::record::fail_run;
 use crate::wait::LIMIT;
 use crate::{command, preload, socket, until, vms, wait_for};
 use serde_json::Value;
@@ -143,7 +143,7 @@ impl Cluster {
         // The second host joins with the token that `init` printed, as an operator's would.
         let token = (n > 1).then(|| match self.init_token.take() {
             Some(token) => token,
-            None => text(&self.json(self.first_living(), &["token", "create"])["token"]),
+            None => text(&self.json(self.first_running(), &["token", "create"])["token"]),
         });
         let verb = match &token {
             None => vec!["init", "--name", "test"],
@@ -226,7 +226,7 @@ impl Cluster {
     /// Starts a node's daemon and waits until it answers.
     pub fn start_node(&mut self, n: usize) {
         self.spawn(n);
-        self.wait_answers(n);
+        self.wait_responsive(n);
     }
 
     /// Starts a node's daemon.
@@ -246,22 +246,22 @@ impl Cluster {
     }
 
     /// Waits until a node answers.
-    pub fn wait_answers(&mut self, n: usize) {
+    pub fn wait_responsive(&mut self, n: usize) {
         until(&format!("node {n} answers"), LIMIT, || {
-            assert!(self.lives(n), "node {n}'s daemon ended:\n{}", self.log_tail(n));
+            assert!(self.is_running(n), "node {n}'s daemon ended:\n{}", self.log_tail(n));
             self.try_json(n, &["status"]).is_some()
         });
     }
 
     /// Whether a node's daemon runs.
-    pub fn lives(&mut self, n: usize) -> bool {
-        self.nodes[n - 1].daemon.as_mut().is_some_and(Daemon::lives)
+    pub fn is_running(&mut self, n: usize) -> bool {
+        self.nodes[n - 1].daemon.as_mut().is_some_and(Daemon::is_running)
     }
 
     /// Waits until a node's daemon has ended by itself; how it did.
-    pub fn wait_ended(&mut self, n: usize) -> ExitStatus {
+    pub fn wait_exit(&mut self, n: usize) -> ExitStatus {
         let daemon = self.nodes[n - 1].daemon.as_mut().expect("the daemon was started");
-        wait_for(&format!("node {n}'s daemon ends"), LIMIT, || daemon.ended())
+        wait_for(&format!("node {n}'s daemon ends"), LIMIT, || daemon.exit_status())
     }
 
     /// SIGKILLs a node's daemon.
@@ -340,7 +340,7 @@ impl Cluster {
     }
 
     /// The first node that answers a question.
-    pub fn ask(&self, arguments: &[&str]) -> Value {
+    pub fn query_any(&self, arguments: &[&str]) -> Value {
         wait_for(&format!("an answer to {arguments:?}"), LIMIT, || {
             (1..=self.size())
                 .filter(|n| self.node(*n).daemon.is_some())
@@ -350,7 +350,7 @@ impl Cluster {
 
     /// The node that owns a segment of the volume.
     pub fn owner(&self, segment: usize) -> usize {
-        number(&self.ask(&["volume", "show", VOLUME])["segments"][segment]["owner"])
+        number(&self.query_any(&["volume", "show", VOLUME])["segments"][segment]["owner"])
     }
 
     /// Has a node own the first segment: ownership follows the I/O, here reads of the volume's last block there.
@@ -373,14 +373,14 @@ impl Cluster {
 
     /// The node that leads the control plane.
     pub fn leader(&self) -> usize {
-        wait_for("a control leader", LIMIT, || match number(&self.ask(&["status"])["leader"]) {
+        wait_for("a control leader", LIMIT, || match number(&self.query_any(&["status"])["leader"]) {
             0 => None,
             n => Some(n),
         })
     }
 
     fn first_copies(&self) -> Vec<Value> {
-        let detail = self.ask(&["volume", "show", VOLUME]);
+        let detail = self.query_any(&["volume", "show", VOLUME]);
         detail["segments"][0]["copies"].as_array().cloned().unwrap_or_default()
     }
 
@@ -393,16 +393,16 @@ impl Cluster {
 
     /// Whether every node is up and every copy in sync, as the answering node sees it.
     pub fn is_healthy(&self) -> bool {
-        self.has("healthy")
+        self.has_health("healthy")
     }
 
     /// Whether it says this of its health, and every copy is in sync.
-    pub fn has(&self, health: &str) -> bool {
-        let status = self.ask(&["status"]);
+    pub fn has_health(&self, health: &str) -> bool {
+        let status = self.query_any(&["status"]);
         if status["health"] != health || status["control_quorum"] != true {
             return false;
         }
-        let detail = self.ask(&["volume", "show", VOLUME]);
+        let detail = self.query_any(&["volume", "show", VOLUME]);
         let Some(segments) = detail["segments"].as_array() else { return false };
         segments.iter().all(|s| {
             s["active_epoch"] == s["granted_epoch"]
@@ -416,7 +416,7 @@ impl Cluster {
     }
 
     /// Whether every node complains of that.
-    pub fn all_complain(&self, of: &str) -> bool {
+    pub fn all_report_problem(&self, of: &str) -> bool {
         (1..=self.size()).all(|n| self.json(n, &["status"])["problems"].to_string().contains(of))
     }
 
@@ -453,7 +453,7 @@ impl Cluster {
 
     /// `volume check`: the report, whatever it found.
     pub fn check(&self) -> Value {
-        let dir = self.dir(self.first_living()).to_string_lossy().into_owned();
+        let dir = self.dir(self.first_running()).to_string_lossy().into_owned();
         let bin = binary().to_string_lossy();
         let output = command::output_of(&bin, &["volume", "check", VOLUME, "--json", "--dir", &dir]);
         let text = String::from_utf8_lossy(&output.stdout);
@@ -475,11 +475,11 @@ impl Cluster {
         let report = self.full_check();
         let findings = report["findings"].as_array().expect("findings are a list");
         if !findings.is_empty() {
-            wrong(format!("copies differ in {} places, such as {}", findings.len(), findings[0]));
+            fail_run(format!("copies differ in {} places, such as {}", findings.len(), findings[0]));
         }
     }
 
-    fn first_living(&self) -> usize {
+    fn first_running(&self) -> usize {
         (1..=self.size()).find(|n| self.node(*n).daemon.is_some()).expect("a daemon runs")
     }
 

@@ -2,7 +2,7 @@
 //! its package: nothing is skipped in silence.
 
 use crate::process::binary;
-use crate::record::keep_wrong_data;
+use crate::record::record_if_corrupt;
 use serde_json::Value;
 use std::process::{Command, Output, Stdio};
 
@@ -47,7 +47,7 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let line = arguments.join(" ");
     let said =
         format!("{program} {line}: {}\n{text}{}", output.status, String::from_utf8_lossy(&output.stderr));
-    keep_wrong_data(&said);
+    record_if_corrupt(&said);
     Err(said)
 }
 

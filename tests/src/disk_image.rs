@@ -40,27 +40,27 @@ impl DiskImage {
 
     /// Whether a block of this content is in its place, behind the journal. The daemon may run.
     pub fn holds(&self, content: &[u8]) -> bool {
-        !self.places(self.journal_end(), content).is_empty()
+        !self.find_offsets(self.journal_end(), content).is_empty()
     }
 
     /// Flips a bit in the last place that holds this content: the block itself, behind its journal record.
     pub fn flip_bit_of(&self, content: &[u8]) {
-        let places = self.places(0, content);
+        let places = self.find_offsets(0, content);
         let offset = *places.last().expect("the disk holds the block");
         assert!(offset >= self.journal_end(), "the block lies in the journal only: it was not written back");
         self.flip_bit_at(offset, content);
     }
 
     /// Where this content is in the journal, where alone it is.
-    pub fn place_in_journal(&self, content: &[u8]) -> u64 {
-        let places = self.places(0, content);
+    pub fn offset_in_journal(&self, content: &[u8]) -> u64 {
+        let places = self.find_offsets(0, content);
         assert!(matches!(places[..], [at] if at < self.journal_end()), "it is at {places:?}");
         places[0]
     }
 
     /// Flips a bit of this content in the journal, where alone it is.
     pub fn flip_bit_in_journal(&self, content: &[u8]) {
-        self.flip_bit_at(self.place_in_journal(content), content);
+        self.flip_bit_at(self.offset_in_journal(content), content);
     }
 
     /// Flips a bit in the newest page of an extent of the first segment, wherever it is. The daemon may run, as long as it has no
@@ -95,7 +95,7 @@ impl DiskImage {
     }
 
     /// Where blocks of this content are, from byte `from` on.
-    fn places(&self, from: u64, content: &[u8]) -> Vec<u64> {
+    fn find_offsets(&self, from: u64, content: &[u8]) -> Vec<u64> {
         let mut places = Vec::new();
         self.each_block(from, |offset, block| {
             if block == content {
@@ -119,7 +119,7 @@ impl DiskImage {
     }
 
     /// Puts every block behind the journal back that differs from the snapshot.
-    pub fn put_back_behind_the_journal(&self, snapshot: &Snapshot) {
+    pub fn restore_data_area(&self, snapshot: &Snapshot) {
         let mut changed = Vec::new();
         self.each_block(self.journal_end(), |offset, block| {
             match snapshot.0.get(&offset) {

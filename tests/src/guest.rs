@@ -4,7 +4,7 @@
 //! The host's loopback is 10.0.2.2 to it. Two guests have a network of their own between them, 10.78.0.0/24.
 
 use crate::hosts;
-use crate::process::{Started, target_dir};
+use crate::process::{ChildGuard, target_dir};
 use crate::until;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -13,12 +13,12 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 /// How long a guest may take for one thing. Its processor is emulated, and on a busy machine both guests share what is left of one.
-const BOOT: Duration = Duration::from_secs(400);
+const GUEST_TIMEOUT: Duration = Duration::from_secs(400);
 const MARK: &str = "-- ended with ";
 
 /// A machine, and the shell on its first serial port. What its kernel says goes to `kernelN.log`. Gone when dropped.
 pub struct Guest {
-    qemu: Started,
+    qemu: ChildGuard,
     input: ChildStdin,
     lines: Receiver<String>,
 }
@@ -65,17 +65,17 @@ impl Guest {
             // Who connects too early is never connected. The flags are those of a socket that accepts.
             let sockets = format!("/proc/{}/net/unix", qemu.id());
             let accepts = |line: &str| line.contains(" 00010000 ") && line.ends_with("/link");
-            until("the first guest listens for the second", BOOT, || {
+            until("the first guest listens for the second", GUEST_TIMEOUT, || {
                 std::fs::read_to_string(&sockets).is_ok_and(|text| text.lines().any(accepts))
             });
         }
-        Guest { qemu: Started(qemu), input, lines }
+        Guest { qemu: ChildGuard(qemu), input, lines }
     }
 
     /// Waits until its shell answers, and gives it its addresses.
-    pub fn booted(&mut self, host: usize) {
-        let ready =
-            std::iter::from_fn(|| self.lines.recv_timeout(BOOT).ok()).any(|line| line.trim_end() == "ready");
+    pub fn wait_booted(&mut self, host: usize) {
+        let ready = std::iter::from_fn(|| self.lines.recv_timeout(GUEST_TIMEOUT).ok())
+            .any(|line| line.trim_end() == "ready");
         assert!(ready, "guest {host} does not boot");
         self.run(&format!(
             "ip link set eth0 up && ip addr add 10.0.2.15/24 dev eth0 && \
@@ -90,7 +90,7 @@ impl Guest {
             .write_all(line.as_bytes())
             .and_then(|()| self.input.flush())
             .expect("the guest still runs; else its kernel rebooted, and said why in kernelN.log");
-        let (mut said, end) = (String::new(), Instant::now() + BOOT);
+        let (mut said, end) = (String::new(), Instant::now() + GUEST_TIMEOUT);
         loop {
             let limit = end.saturating_duration_since(Instant::now());
             let line = self.lines.recv_timeout(limit);
@@ -104,7 +104,7 @@ impl Guest {
     }
 
     /// Whether it runs: a kernel that reboots ends it.
-    pub fn lives(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         self.qemu.0.try_wait().expect("it is our child").is_none()
     }
 }

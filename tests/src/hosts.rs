@@ -59,7 +59,7 @@ pub fn isolated(name: &str, test: impl FnOnce()) {
 }
 
 /// From here on whoever looks finds that the host has booted anew. Within [`isolated`]: others see nothing of it.
-pub fn boots_anew(folder: &Path) {
+pub fn simulate_reboot(folder: &Path) {
     let id = folder.join("boot_id");
     std::fs::write(&id, "0f0f0f0f-0000-4000-8000-000000000000\n").expect("the folder can be written");
     succeed("mount", &["--bind", &id.to_string_lossy(), "/proc/sys/kernel/random/boot_id"]);

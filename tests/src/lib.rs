@@ -28,6 +28,6 @@ pub mod writer;
 
 pub use cluster::{Cluster, Options};
 pub use command::{output_of, run, succeed};
-pub use record::{figure, wrong};
+pub use record::{fail_run, record_measurement};
 pub use wait::{until, wait_for};
 pub use writer::{Report, Writer};

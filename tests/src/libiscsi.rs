@@ -112,15 +112,15 @@ pub struct Task(*mut c_void);
 #[derive(Clone, Copy)]
 enum Slot {
     Idle,
-    Flying { start: Instant },
+    InFlight { start: Instant },
     Done { status: c_int, took: Duration },
 }
 
-extern "C" fn finished(_: *mut c_void, status: c_int, task: *mut c_void, slot: *mut c_void) {
+extern "C" fn on_command_done(_: *mut c_void, status: c_int, task: *mut c_void, slot: *mut c_void) {
     // SAFETY: `slot` is the pointer given with the task; its Slot lives in the session, at an address that
     // does not change while requests fly, longer than the context, and the one thread there is holds no reference to it inside of libiscsi.
     let slot = unsafe { &mut *slot.cast::<Slot>() };
-    if let Slot::Flying { start } = *slot {
+    if let Slot::InFlight { start } = *slot {
         *slot = Slot::Done { status, took: start.elapsed() };
     }
     if !task.is_null() {
@@ -129,13 +129,18 @@ extern "C" fn finished(_: *mut c_void, status: c_int, task: *mut c_void, slot: *
     }
 }
 
-extern "C" fn answered(_: *mut c_void, status: c_int, _: *mut c_void, answer: *mut c_void) {
+extern "C" fn on_response(_: *mut c_void, status: c_int, _: *mut c_void, answer: *mut c_void) {
     // SAFETY: `answer` is the pointer given with the request; what it points to lives as long as the session's
     // slots do, and as they do.
     unsafe { *answer.cast::<Option<c_int>>() = Some(status) };
 }
 
-extern "C" fn managed(_: *mut c_void, status: c_int, response: *mut c_void, answer: *mut c_void) {
+extern "C" fn on_task_management_response(
+    _: *mut c_void,
+    status: c_int,
+    response: *mut c_void,
+    answer: *mut c_void,
+) {
     // SAFETY: as above; libiscsi gives an uint32_t with the answer to a task management request.
     unsafe {
         let response = if response.is_null() { status } else { *response.cast::<u32>() as c_int };
@@ -185,7 +190,7 @@ impl Session {
 
     /// Runs a load; the time that each request took.
     pub fn run(&mut self, load: Load) -> Result<Vec<Duration>, String> {
-        self.take_slots(load.depth)?;
+        self.allocate_slots(load.depth)?;
         self.data = vec![0xa5; load.bytes as usize];
         let mut times = Vec::new();
         let (mut random, mut count) = (0x9e37_79b9_7f4a_7c15, 0);
@@ -208,7 +213,7 @@ impl Session {
                     let place = if load.random { random } else { count } % places;
                     self.submit(load, place * u64::from(load.bytes) / SECTOR, i)?;
                 }
-                flying += usize::from(matches!(self.slots[i], Slot::Flying { .. }));
+                flying += usize::from(matches!(self.slots[i], Slot::InFlight { .. }));
             }
             if flying == 0 && !going {
                 return Ok(times);
@@ -218,7 +223,7 @@ impl Session {
     }
 
     /// Makes room for so many requests at once.
-    fn take_slots(&mut self, count: usize) -> Result<(), String> {
+    fn allocate_slots(&mut self, count: usize) -> Result<(), String> {
         if self.slots.iter().any(|s| !matches!(s, Slot::Idle)) {
             return Err("the session failed before, or an answer is not taken".to_owned());
         }
@@ -229,12 +234,12 @@ impl Session {
     /// Writes, and waits for the answer.
     pub fn write(&mut self, offset: u64, data: &[u8], limit: Duration) -> Result<(), String> {
         self.begin_write(offset, data)?;
-        self.end(limit)
+        self.wait_response(limit)
     }
 
     /// Reads.
     pub fn read(&mut self, offset: u64, len: usize, limit: Duration) -> Result<Vec<u8>, String> {
-        self.take_slots(1)?;
+        self.allocate_slots(1)?;
         self.data = vec![0; len];
         let (bytes, span) = (len as u32, len as u64);
         let load = Load { write: false, random: false, bytes, depth: 1, span, time: Duration::ZERO };
@@ -243,13 +248,13 @@ impl Session {
         if unsafe { scsi_task_add_data_in_buffer(task.0, len as c_int, self.data.as_mut_ptr()) } != 0 {
             return Err("libiscsi has no memory".to_owned());
         }
-        self.end(limit)?;
+        self.wait_response(limit)?;
         Ok(std::mem::take(&mut self.data))
     }
 
     /// Sends a write, as far as the socket takes it.
     pub fn begin_write(&mut self, offset: u64, data: &[u8]) -> Result<Task, String> {
-        self.take_slots(1)?;
+        self.allocate_slots(1)?;
         self.data = data.to_vec();
         let (bytes, span) = (data.len() as u32, data.len() as u64);
         let load = Load { write: true, random: false, bytes, depth: 1, span, time: Duration::ZERO };
@@ -261,8 +266,8 @@ impl Session {
     /// Aborts the write that was begun, and waits for the target's word.
     pub fn abort(&mut self, task: Task, limit: Duration) -> Result<(), String> {
         // SAFETY: the context is not null, and the task is not answered: its slot flies, or `ask` has returned.
-        self.ask(limit, |context, answer| unsafe {
-            iscsi_task_mgmt_abort_task_async(context, task.0, managed, answer)
+        self.request(limit, |context, answer| unsafe {
+            iscsi_task_mgmt_abort_task_async(context, task.0, on_task_management_response, answer)
         })?;
         // An aborted task is not answered. SAFETY: as before; this ends the task.
         let failed = unsafe { iscsi_scsi_cancel_task(self.context, task.0) } != 0;
@@ -273,19 +278,19 @@ impl Session {
     /// Sends a NOP, and waits for its answer.
     pub fn nop(&mut self, limit: Duration) -> Result<(), String> {
         // SAFETY: the context is not null; a NOP without data takes none.
-        self.ask(limit, |context, answer| unsafe {
-            iscsi_nop_out_async(context, answered, std::ptr::null_mut(), 0, answer)
+        self.request(limit, |context, answer| unsafe {
+            iscsi_nop_out_async(context, on_response, std::ptr::null_mut(), 0, answer)
         })
     }
 
     /// Logs out, whatever is under way, and waits for the answer.
     pub fn logout(&mut self, limit: Duration) -> Result<(), String> {
         // SAFETY: the context is not null.
-        self.ask(limit, |context, answer| unsafe { iscsi_logout_async(context, answered, answer) })
+        self.request(limit, |context, answer| unsafe { iscsi_logout_async(context, on_response, answer) })
     }
 
     /// Sends a request that is no command, and waits for its answer.
-    fn ask(
+    fn request(
         &mut self,
         limit: Duration,
         send: impl FnOnce(*mut c_void, *mut c_void) -> c_int,
@@ -306,7 +311,7 @@ impl Session {
     }
 
     /// Waits for the answer to the command that was begun.
-    pub fn end(&mut self, limit: Duration) -> Result<(), String> {
+    pub fn wait_response(&mut self, limit: Duration) -> Result<(), String> {
         let end = Instant::now() + limit;
         loop {
             match self.slots[..] {
@@ -324,7 +329,7 @@ impl Session {
     }
 
     fn submit(&mut self, load: Load, lba: u64, slot: usize) -> Result<Task, String> {
-        self.slots[slot] = Slot::Flying { start: Instant::now() };
+        self.slots[slot] = Slot::InFlight { start: Instant::now() };
         let private = std::ptr::from_mut(&mut self.slots[slot]).cast::<c_void>();
         let block = SECTOR as c_int;
         // SAFETY: data and slot live in the session, at addresses that do not change while requests fly: `run`
@@ -344,11 +349,24 @@ impl Session {
                     0,
                     0,
                     0,
-                    finished,
+                    on_command_done,
                     private,
                 )
             } else {
-                iscsi_read16_task(self.context, 0, lba, load.bytes, block, 0, 0, 0, 0, 0, finished, private)
+                iscsi_read16_task(
+                    self.context,
+                    0,
+                    lba,
+                    load.bytes,
+                    block,
+                    0,
+                    0,
+                    0,
+                    0,
+                    0,
+                    on_command_done,
+                    private,
+                )
             }
         };
         if task.is_null() { Err(self.error()) } else { Ok(Task(task)) }
@@ -356,7 +374,7 @@ impl Session {
 
     /// Asks for the first bytes of the unit, many times at once, and takes no answer.
     pub fn begin_reads(&mut self, count: usize, bytes: u32) -> Result<(), String> {
-        self.take_slots(count)?;
+        self.allocate_slots(count)?;
         let (depth, span) = (count, u64::from(bytes));
         let load = Load { write: false, random: false, bytes, depth, span, time: Duration::ZERO };
         (0..count).try_for_each(|slot| self.submit(load, 0, slot).map(drop))?;
@@ -366,7 +384,7 @@ impl Session {
     /// Takes the answers to the reads that were begun. Each must come within the limit.
     pub fn end_reads(&mut self, limit: Duration) -> Result<(), String> {
         let end = Instant::now() + limit;
-        while self.slots.iter().any(|s| matches!(s, Slot::Flying { .. })) {
+        while self.slots.iter().any(|s| matches!(s, Slot::InFlight { .. })) {
             if Instant::now() >= end {
                 return Err(format!("no answer within {limit:?}"));
             }

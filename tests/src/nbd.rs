@@ -141,7 +141,7 @@ impl Client {
     }
 
     /// Takes the replies to so many reads of `len` bytes, in any order.
-    pub fn take_any(&mut self, count: usize, len: usize) -> io::Result<()> {
+    pub fn drain_replies(&mut self, count: usize, len: usize) -> io::Result<()> {
         let mut data = vec![0; len];
         for _ in 0..count {
             let mut head = [0; 16];

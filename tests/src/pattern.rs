@@ -1,7 +1,7 @@
 //! The content of a test's blocks: it tells which block it is and which of its writes, and every byte of it
 //! follows from that.
 
-use crate::record::wrong;
+use crate::record::fail_run;
 use zerocopy::IntoBytes;
 
 /// Bytes in a block of the writer.
@@ -50,8 +50,8 @@ pub fn version_of(block: u64, bytes: &[u8]) -> Result<u64, String> {
 pub fn assert_version(block: u64, bytes: &[u8], version: u64) {
     match version_of(block, bytes) {
         Ok(found) if found == version => {}
-        Ok(found) => wrong(format!("block {block} holds write {found}, not write {version}")),
-        Err(said) => wrong(said),
+        Ok(found) => fail_run(format!("block {block} holds write {found}, not write {version}")),
+        Err(said) => fail_run(said),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Where messages arrive: a mail server that strangers wrote, with a Maildir, and a web server that keeps what is posted to it.
 
-use crate::process::Started;
+use crate::process::ChildGuard;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 pub struct MailServer {
     folder: PathBuf,
     address: String,
-    _server: Started,
+    _server: ChildGuard,
 }
 
 impl MailServer {
@@ -21,7 +21,7 @@ impl MailServer {
         let folder = folder.join("mail");
         let mut program = Command::new("/usr/bin/aiosmtpd");
         program.args(["-n", "-l", &address, "-c", "aiosmtpd.handlers.Mailbox"]).arg(&folder);
-        let server = Started::quietly(&mut program);
+        let server = ChildGuard::spawn_quiet(&mut program);
         crate::until("the mail server listens", crate::wait::LIMIT, || TcpStream::connect(&address).is_ok());
         Self { folder, address, _server: server }
     }
@@ -30,7 +30,7 @@ impl MailServer {
         format!("smtp://{}", self.address)
     }
     /// What arrived, in that order.
-    pub fn letters(&self) -> Vec<String> {
+    pub fn messages(&self) -> Vec<String> {
         let Ok(files) = std::fs::read_dir(self.folder.join("new")) else { return Vec::new() };
         let mut paths: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
         paths.sort_by_key(|path| std::fs::metadata(path).and_then(|m| m.modified()).ok());
@@ -41,7 +41,7 @@ impl MailServer {
         let subject = |letter: &String| {
             letter.lines().find_map(|line| line.strip_prefix("Subject: ")).unwrap_or_default().to_owned()
         };
-        self.letters().iter().map(subject).collect()
+        self.messages().iter().map(subject).collect()
     }
 }
 
@@ -77,7 +77,7 @@ impl WebServer {
             let listener = TcpListener::bind((crate::hosts::enter(&ip), 0)).expect("the address is ours");
             tell.send(listener.local_addr().expect("it listens").to_string()).expect("somebody waits for it");
             for stream in listener.incoming().flatten() {
-                let post = take(stream);
+                let post = receive_post(stream);
                 kept.lock().expect("nobody panics with it").extend(post);
             }
         });
@@ -93,7 +93,7 @@ impl WebServer {
     }
 }
 
-fn take(mut stream: TcpStream) -> Option<Post> {
+fn receive_post(mut stream: TcpStream) -> Option<Post> {
     let mut reader = BufReader::new(stream.try_clone().ok()?);
     let (mut first, mut head) = (String::new(), String::new());
     reader.read_line(&mut first).ok()?;

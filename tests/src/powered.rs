@@ -4,24 +4,24 @@ use crate::cluster::Options;
 use crate::process::clusters_dir;
 use crate::wait::LIMIT;
 use crate::wait_for;
-use holdfast_powercut::{Hung, PowerCut};
+use holdfast_powercut::{HangGuard, PowerCut};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
 /// Writes that are not flushed when the power goes. Each is kept by one chance in three: of so many some are lost.
-const AT_STAKE: usize = 16;
+const MIN_UNFLUSHED: usize = 16;
 
 /// See the module's text.
-pub struct Powered {
+pub struct FaultyDisks {
     powers: Vec<PowerCut>,
     folder: TempDir,
 }
 
-impl Powered {
+impl FaultyDisks {
     /// Mounts them.
     #[allow(clippy::new_without_default, reason = "it mounts file systems")]
-    pub fn new() -> Powered {
+    pub fn new() -> FaultyDisks {
         let folder =
             TempDir::with_prefix_in("power", clusters_dir()).expect("the target folder can be written");
         let power = |n: usize| {
@@ -32,7 +32,7 @@ impl Powered {
                 .expect("folders can be made");
             PowerCut::mount(&mount, &backing).expect("FUSE mounts (package fuse3, as root)")
         };
-        Powered { powers: (1..=3).map(power).collect(), folder }
+        FaultyDisks { powers: (1..=3).map(power).collect(), folder }
     }
 
     /// A folder that is there as long as this.
@@ -49,10 +49,10 @@ impl Powered {
 
     /// All three lose their power at a moment at which much is not flushed, thus under writers. `stop` stops their hosts,
     /// which see nothing of it.
-    pub fn cut(&self, seed: u64, stop: impl FnOnce()) {
+    pub fn cut_power(&self, seed: u64, stop: impl FnOnce()) {
         let hung = wait_for("writes that are not flushed", LIMIT, || {
-            let hung: Vec<Hung> = self.powers.iter().map(PowerCut::hang).collect();
-            (hung.iter().map(Hung::unflushed).sum::<usize>() >= AT_STAKE).then_some(hung)
+            let hung: Vec<HangGuard> = self.powers.iter().map(PowerCut::hang).collect();
+            (hung.iter().map(HangGuard::unflushed).sum::<usize>() >= MIN_UNFLUSHED).then_some(hung)
         });
         stop();
         let mut lost = 0;
@@ -65,7 +65,7 @@ impl Powered {
     }
 
     /// They have power again.
-    pub fn on(&self) {
+    pub fn power_on(&self) {
         self.powers.iter().for_each(PowerCut::power_on);
     }
 
@@ -86,7 +86,7 @@ impl Powered {
     }
 
     /// Node `n`'s disk answers nothing until what is given back is dropped.
-    pub fn hang(&self, n: usize) -> Hung<'_> {
+    pub fn hang(&self, n: usize) -> HangGuard<'_> {
         self.powers[n - 1].hang()
     }
 }

@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::Duration;
 
 /// Builds `tests/lies/NAME.c` in `folder`: what is to be in the daemons' environment.
-pub fn built(name: &str, folder: &Path) -> (String, String) {
+pub fn build_library(name: &str, folder: &Path) -> (String, String) {
     let library = folder.join(name).with_extension("so");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("lies").join(name).with_extension("c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("preload").join(name).with_extension("c");
     let built = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
     assert!(built.is_ok_and(|s| s.success()), "the library {name} does not build");
     let path = library.to_str().expect("the target folder's name is text").to_owned();
@@ -34,15 +34,15 @@ pub fn clock(file: &Path) -> Vec<(String, String)> {
 }
 
 /// What the C library flushes in daemons, which is what they keep in their data folders, and how that does.
-pub struct Flushes(PathBuf);
+pub struct FlushFaults(PathBuf);
 
-impl Flushes {
+impl FlushFaults {
     /// And what is to be in the daemons' environment.
-    pub fn new(folder: &Path) -> (Flushes, Vec<(String, String)>) {
+    pub fn new(folder: &Path) -> (FlushFaults, Vec<(String, String)>) {
         let flag = folder.join("flushes");
         let path = flag.to_str().expect("the target folder's name is text").to_owned();
-        let environment = vec![built("hang", folder), ("HOLDFAST_HANG".to_owned(), path)];
-        (Flushes(flag), environment)
+        let environment = vec![build_library("hang", folder), ("HOLDFAST_HANG".to_owned(), path)];
+        (FlushFaults(flag), environment)
     }
 
     /// Of that process none comes back.
@@ -56,7 +56,7 @@ impl Flushes {
     }
 
     /// They do as they did.
-    pub fn do_well(&self, pid: u32) {
+    pub fn restore(&self, pid: u32) {
         fs::remove_file(self.flag(pid)).expect("the flag is set");
     }
 

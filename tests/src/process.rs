@@ -61,13 +61,13 @@ pub enum Signal {
 }
 
 /// A process that a test started. Killed when dropped.
-pub struct Started(pub Child);
+pub struct ChildGuard(pub Child);
 
-impl Started {
+impl ChildGuard {
     /// Starts it, without a terminal.
-    pub fn quietly(command: &mut Command) -> Started {
+    pub fn spawn_quiet(command: &mut Command) -> ChildGuard {
         let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Started(command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}")))
+        ChildGuard(command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}")))
     }
 
     /// SIGKILL, and waits until it is gone.
@@ -77,7 +77,7 @@ impl Started {
     }
 }
 
-impl Drop for Started {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         self.kill();
     }
@@ -85,7 +85,7 @@ impl Drop for Started {
 
 /// A daemon that runs. Killed when dropped.
 pub struct Daemon {
-    process: Started,
+    process: ChildGuard,
 }
 
 /// What a process used so far.
@@ -121,7 +121,7 @@ impl Daemon {
         // The consensus library tells at every lost connection what it will do: too much to read a failure in.
         command.env("HOLDFAST_LOG", "info,openraft=off");
         command.envs(environment.iter().map(|(k, v)| (k, v)));
-        Daemon { process: Started(command.spawn().expect("the daemon starts")) }
+        Daemon { process: ChildGuard(command.spawn().expect("the daemon starts")) }
     }
 
     /// Its process id.
@@ -130,12 +130,12 @@ impl Daemon {
     }
 
     /// Whether it runs.
-    pub fn lives(&mut self) -> bool {
-        self.ended().is_none()
+    pub fn is_running(&mut self) -> bool {
+        self.exit_status().is_none()
     }
 
     /// How it ended, if it did.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.process.0.try_wait().expect("it is our child")
     }
 

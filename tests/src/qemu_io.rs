@@ -1,20 +1,20 @@
 //! A qemu-io that stays open: QEMU's block layer as an initiator, over NBD or over iSCSI (libiscsi), with its
 //! own reconnect.
 
-use crate::process::Started;
-use crate::record::keep_wrong_data;
+use crate::process::ChildGuard;
+use crate::record::record_if_corrupt;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// How long nothing is heard before it is asked for.
-const NUDGE: Duration = Duration::from_millis(100);
+const NUDGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An open image.
 pub struct QemuIo {
     /// Killed with this.
-    _process: Started,
+    _process: ChildGuard,
     input: ChildStdin,
     lines: Receiver<String>,
 }
@@ -38,7 +38,7 @@ impl QemuIo {
         std::thread::spawn(move || {
             BufReader::new(errors).lines().map_while(Result::ok).for_each(|l| drop(other.send(l)))
         });
-        QemuIo { _process: Started(child), input, lines }
+        QemuIo { _process: ChildGuard(child), input, lines }
     }
 
     /// Gives a command without waiting for what comes of it.
@@ -51,7 +51,7 @@ impl QemuIo {
     pub fn end(&mut self, limit: Duration) -> Result<(), String> {
         let end = Instant::now() + limit;
         loop {
-            let line = match self.lines.recv_timeout(NUDGE) {
+            let line = match self.lines.recv_timeout(NUDGE_INTERVAL) {
                 Ok(line) => line,
                 Err(RecvTimeoutError::Timeout) if Instant::now() < end => {
                     self.nudge();
@@ -63,7 +63,7 @@ impl QemuIo {
                 return Ok(());
             }
             if ["failed", "error", "Pattern", "can't", "Invalid"].iter().any(|word| line.contains(word)) {
-                keep_wrong_data(&line);
+                record_if_corrupt(&line);
                 return Err(line);
             }
         }

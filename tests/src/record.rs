@@ -10,20 +10,20 @@ use std::fmt::{Debug, Display};
 use std::io::Write;
 
 /// The folder for both lists; without it they are only printed.
-const FOLDER: &str = "HOLDFAST_RECORD";
+const RECORD_DIR_ENV: &str = "HOLDFAST_RECORD";
 
 /// Prints a figure beside its goal: the most that it should be.
-pub fn figure<T: PartialOrd + Debug>(what: impl Display, measured: T, goal: T) {
+pub fn record_measurement<T: PartialOrd + Debug>(what: impl Display, measured: T, goal: T) {
     let verdict = if measured <= goal { "ok" } else { "over" };
     let line = format!("{verdict:<4}  {what}: {measured:.3?} (goal {goal:?})");
     println!("{line}");
-    keep("figures", &line);
+    append("figures", &line);
 }
 
 /// Fails the test, and the run, for a wrong result.
-pub fn wrong(what: impl Display) -> ! {
+pub fn fail_run(what: impl Display) -> ! {
     let test = std::thread::current().name().unwrap_or("a test").to_owned();
-    keep("wrong", &format!("{test}: {what}"));
+    append("wrong", &format!("{test}: {what}"));
     panic!("{what}");
 }
 
@@ -31,15 +31,15 @@ pub fn wrong(what: impl Display) -> ! {
 const WRONG_DATA: [&str; 3] = ["verify: bad ", "Pattern verification failed", "Content mismatch"];
 
 /// Keeps what such a program said, if it is that: the test fails by itself.
-pub fn keep_wrong_data(said: &str) {
+pub fn record_if_corrupt(said: &str) {
     if WRONG_DATA.iter().any(|words| said.contains(words)) {
-        keep("wrong", said);
+        append("wrong", said);
     }
 }
 
 /// Appends a line to a list. One write each: tests in many processes share the file.
-fn keep(list: &str, line: &str) {
-    let Some(folder) = std::env::var_os(FOLDER) else { return };
+fn append(list: &str, line: &str) {
+    let Some(folder) = std::env::var_os(RECORD_DIR_ENV) else { return };
     let path = std::path::Path::new(&folder).join(list);
     let line = format!("{}\n", line.replace('\n', " "));
     let file = std::fs::File::options().create(true).append(true).open(&path);

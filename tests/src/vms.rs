@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::nbd::Client;
-use crate::process::{Signal, Started, binary, target_dir};
+use crate::process::{ChildGuard, Signal, binary, target_dir};
 use crate::wait::LIMIT;
 use crate::{command, until, wait_for};
 use serde_json::Value;
@@ -17,45 +17,47 @@ pub const IMAGE: &str = "tiny";
 
 /// What the guest writes into the last block of its first disk, ten times a second.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Beat {
+pub struct GuestHeartbeat {
     /// The generation that the guest was started as: two copies of one machine differ in it.
     pub generation: u64,
     /// Rises by one each time, also over restarts.
     pub count: u64,
     /// Blocks of its disk that the guest found wrong.
-    pub wrong: u64,
+    pub corrupt_blocks: u64,
 }
 
-impl Beat {
-    fn of(block: &[u8]) -> Option<Beat> {
+impl GuestHeartbeat {
+    fn parse(block: &[u8]) -> Option<GuestHeartbeat> {
         let text = String::from_utf8_lossy(block);
         let mut lines = text.lines();
         let mut first = lines.next()?.split(' ').skip(1).map(str::parse);
         let (generation, count) = (first.next()?.ok()?, first.next()?.ok()?);
         let wrong = lines.next()?.strip_prefix("wrong ")?.trim().parse().ok()?;
-        Some(Beat { generation, count, wrong })
+        Some(GuestHeartbeat { generation, count, corrupt_blocks: wrong })
     }
 }
 
 /// Reads the beats of a machine's guest from outside.
-pub struct Pulse(Client);
+pub struct HeartbeatReader(Client);
 
-impl Pulse {
+impl HeartbeatReader {
     /// By way of a node.
-    pub fn of(cluster: &Cluster, node: usize, vm: &str) -> Pulse {
-        Pulse(Client::connect(cluster.address(node), vm, LIMIT).expect("whoever has no name may read"))
+    pub fn connect(cluster: &Cluster, node: usize, vm: &str) -> HeartbeatReader {
+        HeartbeatReader(
+            Client::connect(cluster.address(node), vm, LIMIT).expect("whoever has no name may read"),
+        )
     }
 
     /// The last beat; None: the guest has written none.
-    pub fn beat(&mut self) -> Option<Beat> {
+    pub fn latest(&mut self) -> Option<GuestHeartbeat> {
         let last = self.0.size() - 4096;
-        Beat::of(&self.0.read(last, 4096).expect("a read"))
+        GuestHeartbeat::parse(&self.0.read(last, 4096).expect("a read"))
     }
 
     /// Waits for a beat of a guest that was started as a later generation than that.
-    pub fn after(&mut self, generation: u64) -> Beat {
+    pub fn wait_newer_than(&mut self, generation: u64) -> GuestHeartbeat {
         wait_for("a beat of a later process", LIMIT, || {
-            self.beat().filter(|beat| beat.generation > generation)
+            self.latest().filter(|beat| beat.generation > generation)
         })
     }
 }
@@ -89,7 +91,7 @@ impl Cluster {
         let mut command = Command::new(binary());
         command.args(["vm", "console", vm, "--dir"]).arg(self.dir(node));
         let mut console =
-            Started(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs"));
+            ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs"));
         let mut input = console.0.stdin.take().expect("it is piped");
         let mut output = console.0.stdout.take().expect("it is piped");
         // A console begins with what was shown last. One that has moved has shown nothing: the shell is to say that it is there.
@@ -123,7 +125,7 @@ impl Cluster {
 
     /// What a machine is, by the first node that answers.
     pub fn vm(&self, name: &str) -> Value {
-        self.ask(&["vm", "show", name])
+        self.query_any(&["vm", "show", name])
     }
 
     /// Waits until a machine runs, on another node than that; on which.

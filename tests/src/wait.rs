@@ -9,7 +9,7 @@ const LAST_POLL: Duration = Duration::from_millis(500);
 pub const LIMIT: Duration = Duration::from_secs(180);
 
 /// Looks until `look` finds something, or `limit` has passed.
-fn look_for<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+fn poll<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let (start, mut pause) = (Instant::now(), FIRST_POLL);
     loop {
         if let Some(found) = look() {
@@ -25,12 +25,12 @@ fn look_for<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T
 
 /// Looks until `look` finds something, and returns it. Panics with `what` when `limit` has passed.
 pub fn wait_for<T>(what: &str, limit: Duration, look: impl FnMut() -> Option<T>) -> T {
-    look_for(limit, look).unwrap_or_else(|| panic!("waited {limit:?} in vain for: {what}"))
+    poll(limit, look).unwrap_or_else(|| panic!("waited {limit:?} in vain for: {what}"))
 }
 
 /// Whether `look` says so before `limit` has passed: for what may have missed its chance and can be tried again.
-pub fn comes(limit: Duration, mut look: impl FnMut() -> bool) -> bool {
-    look_for(limit, || look().then_some(())).is_some()
+pub fn holds_within(limit: Duration, mut look: impl FnMut() -> bool) -> bool {
+    poll(limit, || look().then_some(())).is_some()
 }
 
 /// Looks until `look` says so. Panics with `what` when `limit` has passed.

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, VOLUME};
 use crate::initiator::{Initiator, Protocol};
 use crate::nbd::{Client, is_refusal};
 use crate::pattern::{BLOCK, content, next, version_of};
-use crate::record::wrong;
+use crate::record::fail_run;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -25,18 +25,18 @@ const READ_EVERY: u64 = 4;
 /// One of so many writes of runs is of a single block.
 const SINGLE_EVERY: u64 = 8;
 /// Blocks that are read at once when all are compared.
-const RUN_MOST: u64 = 128;
+const MAX_VERIFY_BLOCKS: u64 = 128;
 /// How long one request may wait: quorum may be away, and no limit of the product ends it.
-const PATIENCE: Duration = Duration::from_secs(120);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// What a writer asks for as fast as it can, it takes from all the tests beside it.
-const REST: Duration = Duration::from_millis(10);
-const BLOCKS_PER_REST: u64 = 8;
+const PAUSE: Duration = Duration::from_millis(10);
+const BLOCKS_PER_PAUSE: u64 = 8;
 /// How soon a connection is tried again.
-const RETRY: Duration = Duration::from_millis(20);
+const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 
 /// Where and how to write.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct WritePlan {
     /// Addresses of gateways. A connection that breaks is made again to the next one.
     pub addresses: Vec<String>,
     /// Whether a broken connection is made again. If not, it is an error that the initiator saw.
@@ -47,37 +47,45 @@ pub struct Plan {
     pub stride: u64,
     /// Blocks of a write. With more than one, each worker writes through blocks that lie together, from their front again
     /// and again, and now and then a single one of them.
-    pub run: u64,
+    pub blocks_per_write: u64,
     /// How it speaks to the gateways.
     pub protocol: Protocol,
     /// How long a connection rests after a request, and again for each further [`BLOCKS_PER_REST`] blocks of it.
-    pub rest: Duration,
+    pub pause: Duration,
 }
 
-impl Plan {
+impl WritePlan {
     /// Through one node; a broken connection is an error.
-    pub fn through(cluster: &Cluster, node: usize) -> Plan {
-        Plan {
+    pub fn through(cluster: &Cluster, node: usize) -> WritePlan {
+        WritePlan {
             addresses: vec![cluster.address(node).to_owned()],
             reconnect: false,
             first: 0,
             stride: 1,
-            run: 1,
+            blocks_per_write: 1,
             protocol: Protocol::Nbd,
-            rest: REST,
+            pause: PAUSE,
         }
     }
 
     /// Through the nodes in that order, the next one whenever a connection breaks.
-    pub fn through_any(cluster: &Cluster, nodes: &[usize]) -> Plan {
+    pub fn through_any(cluster: &Cluster, nodes: &[usize]) -> WritePlan {
         let addresses = nodes.iter().map(|n| cluster.address(*n).to_owned()).collect();
-        Plan { addresses, reconnect: true, first: 0, stride: 1, run: 1, protocol: Protocol::Nbd, rest: REST }
+        WritePlan {
+            addresses,
+            reconnect: true,
+            first: 0,
+            stride: 1,
+            blocks_per_write: 1,
+            protocol: Protocol::Nbd,
+            pause: PAUSE,
+        }
     }
 }
 
 /// What a block may hold.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct ExpectedVersions {
     acknowledged: u64,
     sent: u64,
 }
@@ -93,13 +101,13 @@ struct Shared {
 /// A writer at work.
 pub struct Writer {
     shared: Arc<Shared>,
-    workers: Vec<JoinHandle<BTreeMap<u64, Known>>>,
+    workers: Vec<JoinHandle<BTreeMap<u64, ExpectedVersions>>>,
     start: Instant,
 }
 
 /// What a writer saw.
 pub struct Report {
-    blocks: BTreeMap<u64, Known>,
+    blocks: BTreeMap<u64, ExpectedVersions>,
     waits: Vec<(Instant, Duration)>,
     start: Instant,
     /// Errors that the initiator saw.
@@ -108,7 +116,7 @@ pub struct Report {
 
 impl Writer {
     /// Starts to write.
-    pub fn start(plan: Plan) -> Writer {
+    pub fn start(plan: WritePlan) -> Writer {
         let shared = Arc::new(Shared::default());
         let spawn = |w| {
             let (plan, shared) = (plan.clone(), shared.clone());
@@ -120,7 +128,7 @@ impl Writer {
     /// One through each of three nodes, with blocks of its own; one of them speaks iSCSI.
     pub fn through_each(cluster: &Cluster) -> [(usize, Writer); 3] {
         [1, 2, 3].map(|through| {
-            let mut plan = Plan::through(cluster, through);
+            let mut plan = WritePlan::through(cluster, through);
             plan.first = (through as u64) << 15;
             plan.protocol = if through == 2 { Protocol::Iscsi } else { Protocol::Nbd };
             (through, Writer::start(plan))
@@ -138,7 +146,7 @@ impl Writer {
         crate::until(&format!("{count} more answers to the writer"), limit, || {
             let errors = self.shared.errors.lock().expect("no worker panicked");
             if !errors.is_empty() {
-                wrong(format!("an initiator saw errors: {errors:?}"));
+                fail_run(format!("an initiator saw errors: {errors:?}"));
             }
             self.done() >= goal
         });
@@ -156,32 +164,32 @@ impl Writer {
 }
 
 struct Worker {
-    plan: Plan,
+    plan: WritePlan,
     shared: Arc<Shared>,
     number: u64,
     random: u64,
     /// Where the next run begins.
-    at: u64,
+    next_block: u64,
     turn: usize,
     client: Option<Initiator>,
-    blocks: BTreeMap<u64, Known>,
+    blocks: BTreeMap<u64, ExpectedVersions>,
 }
 
 impl Worker {
-    fn new(number: u64, plan: Plan, shared: Arc<Shared>) -> Worker {
+    fn new(number: u64, plan: WritePlan, shared: Arc<Shared>) -> Worker {
         Worker {
             plan,
             shared,
             number,
             random: number * 7919 + 1,
-            at: 0,
+            next_block: 0,
             turn: 0,
             client: None,
             blocks: BTreeMap::new(),
         }
     }
 
-    fn run(mut self) -> BTreeMap<u64, Known> {
+    fn run(mut self) -> BTreeMap<u64, ExpectedVersions> {
         let mut count = 0u64;
         while !self.shared.stop.load(Ordering::Relaxed) {
             let block = self.any_block();
@@ -189,10 +197,10 @@ impl Worker {
             let start = Instant::now();
             let worked = if count.is_multiple_of(READ_EVERY) {
                 self.read(block)
-            } else if self.plan.run == 1 || self.random.is_multiple_of(SINGLE_EVERY) {
+            } else if self.plan.blocks_per_write == 1 || self.random.is_multiple_of(SINGLE_EVERY) {
                 self.write(block, 1)
             } else {
-                self.write_on()
+                self.write_sequential()
             };
             if let Err(error) = worked {
                 // After a stop is asked for, an unanswered write is allowed to stay unanswered.
@@ -207,7 +215,9 @@ impl Worker {
             }
             self.shared.done.fetch_add(1, Ordering::Relaxed);
             self.shared.waits.lock().expect("no worker panicked").push((start, start.elapsed()));
-            std::thread::sleep(self.plan.rest * self.plan.run.div_ceil(BLOCKS_PER_REST) as u32);
+            std::thread::sleep(
+                self.plan.pause * self.plan.blocks_per_write.div_ceil(BLOCKS_PER_PAUSE) as u32,
+            );
         }
         self.blocks
     }
@@ -217,17 +227,17 @@ impl Worker {
         self.random = next(self.random);
         let slot = self.random / SINGLE_EVERY % BLOCKS_PER_WORKER;
         self.plan.first
-            + match self.plan.run {
+            + match self.plan.blocks_per_write {
                 1 => (slot * WORKERS + self.number) * self.plan.stride,
                 _ => self.number * BLOCKS_PER_WORKER + slot,
             }
     }
 
     /// Writes the next run.
-    fn write_on(&mut self) -> Result<(), String> {
-        let first = self.plan.first + self.number * BLOCKS_PER_WORKER + self.at;
-        self.at = (self.at + self.plan.run) % BLOCKS_PER_WORKER;
-        self.write(first, self.plan.run)
+    fn write_sequential(&mut self) -> Result<(), String> {
+        let first = self.plan.first + self.number * BLOCKS_PER_WORKER + self.next_block;
+        self.next_block = (self.next_block + self.plan.blocks_per_write) % BLOCKS_PER_WORKER;
+        self.write(first, self.plan.blocks_per_write)
     }
 
     fn write(&mut self, first: u64, count: u64) -> Result<(), String> {
@@ -237,7 +247,7 @@ impl Worker {
             known.sent += 1;
             data.extend(content(block, known.sent));
         }
-        self.repeat(|client| client.write(first * BLOCK as u64, &data))?;
+        self.with_retry(|client| client.write(first * BLOCK as u64, &data))?;
         for known in self.blocks.range_mut(first..first + count) {
             known.1.acknowledged = known.1.sent;
         }
@@ -245,12 +255,12 @@ impl Worker {
     }
 
     fn read(&mut self, block: u64) -> Result<(), String> {
-        let bytes = self.repeat(|client| client.read(block * BLOCK as u64, BLOCK))?;
-        judge(block, self.blocks.get(&block).copied().unwrap_or_default(), &bytes)
+        let bytes = self.with_retry(|client| client.read(block * BLOCK as u64, BLOCK))?;
+        check_block(block, self.blocks.get(&block).copied().unwrap_or_default(), &bytes)
     }
 
     /// Carries out a request, on a new connection as often as the old one breaks, as an initiator does.
-    fn repeat<T>(
+    fn with_retry<T>(
         &mut self,
         mut request: impl FnMut(&mut Initiator) -> std::io::Result<T>,
     ) -> Result<T, String> {
@@ -260,7 +270,7 @@ impl Worker {
                 Some(client) => Ok(client),
                 None => {
                     let address = &self.plan.addresses[self.turn % self.plan.addresses.len()];
-                    Initiator::connect(self.plan.protocol, address, PATIENCE)
+                    Initiator::connect(self.plan.protocol, address, REQUEST_TIMEOUT)
                 }
             };
             let error = match tried.and_then(|mut client| request(&mut client).map(|answer| (client, answer)))
@@ -271,17 +281,17 @@ impl Worker {
                 }
                 Err(error) => error,
             };
-            let over = start.elapsed() > PATIENCE || self.shared.stop.load(Ordering::Relaxed);
+            let over = start.elapsed() > REQUEST_TIMEOUT || self.shared.stop.load(Ordering::Relaxed);
             if is_refusal(&error) || !self.plan.reconnect || over {
                 return Err(error.to_string());
             }
             self.turn += 1;
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RECONNECT_DELAY);
         }
     }
 }
 
-fn judge(block: u64, known: Known, bytes: &[u8]) -> Result<(), String> {
+fn check_block(block: u64, known: ExpectedVersions, bytes: &[u8]) -> Result<(), String> {
     let version = version_of(block, bytes)?;
     if (known.acknowledged..=known.sent).contains(&version) {
         return Ok(());
@@ -323,7 +333,7 @@ impl Report {
     }
 
     /// Answers per second outside of the longest wait.
-    pub fn rate_otherwise(&self) -> f64 {
+    pub fn rate_excluding_stall(&self) -> f64 {
         let end = self.waits.iter().map(|(start, wait)| *start + *wait).max().unwrap_or(self.start);
         let time = end.duration_since(self.start).saturating_sub(self.longest_wait());
         self.answered() as f64 / time.as_secs_f64().max(0.001)
@@ -332,25 +342,26 @@ impl Report {
     /// Reads every block that was written through a node, and compares it with what was acknowledged.
     pub fn verify(&self, address: &str) {
         if let Some(lost) = self.find_lost(address) {
-            wrong(lost);
+            fail_run(lost);
         }
     }
 
     /// The same; what is wrong with the first block that does not hold what was acknowledged. Each has to be read.
     pub fn find_lost(&self, address: &str) -> Option<String> {
-        let mut client = Client::connect(address, VOLUME, PATIENCE).expect("the export can be opened");
+        let mut client = Client::connect(address, VOLUME, REQUEST_TIMEOUT).expect("the export can be opened");
         let mut left = self.blocks.iter().peekable();
         while let Some((first, known)) = left.next() {
             // Blocks that lie near each other are read together, with what lies between them.
             let mut near = vec![(*first, *known)];
-            while let Some((block, known)) = left.next_if(|(b, _)| **b < first + RUN_MOST) {
+            while let Some((block, known)) = left.next_if(|(b, _)| **b < first + MAX_VERIFY_BLOCKS) {
                 near.push((*block, *known));
             }
             let count = (near[near.len() - 1].0 - first + 1) as usize;
             let bytes = client.read(first * BLOCK as u64, count * BLOCK);
             let bytes = bytes.unwrap_or_else(|e| panic!("{count} blocks from {first} on: {e}"));
             let held = |block: u64| &bytes[(block - first) as usize * BLOCK..][..BLOCK];
-            let lost = near.into_iter().find_map(|(block, known)| judge(block, known, held(block)).err());
+            let lost =
+                near.into_iter().find_map(|(block, known)| check_block(block, known, held(block)).err());
             if lost.is_some() {
                 return lost;
             }
@@ -359,9 +370,9 @@ impl Report {
     }
 
     /// No initiator saw an error; what was acknowledged is there, through every node given.
-    pub fn assert_kept(&self, cluster: &Cluster, nodes: &[usize]) {
+    pub fn assert_intact(&self, cluster: &Cluster, nodes: &[usize]) {
         if !self.errors.is_empty() {
-            wrong(format!("an initiator saw errors: {:?}", self.errors));
+            fail_run(format!("an initiator saw errors: {:?}", self.errors));
         }
         assert!(self.answered() > 0, "nothing was written");
         nodes.iter().for_each(|n| self.verify(cluster.address(*n)));

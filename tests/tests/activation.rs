@@ -4,7 +4,7 @@ use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::hosts::{self, isolated};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
-use holdfast_tests::process::{Signal, Started, binary};
+use holdfast_tests::process::{ChildGuard, Signal, binary};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{output_of, succeed, until};
 use std::net::TcpStream;
@@ -16,11 +16,11 @@ const IQN: &str = "iqn.2026-11.io.holdfast";
 const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging");
 
 /// Starts the daemon by systemd-socket-activate(1), which listens, and runs it at the first connection.
-fn activate(mut command: Command, cluster: &Cluster, address: &str) -> Started {
+fn activate(mut command: Command, cluster: &Cluster, address: &str) -> ChildGuard {
     for port in [3260, 10809] {
         command.arg("-l").arg(format!("{address}:{port}"));
     }
-    Started::quietly(command.arg(binary()).args(["node", "run", "--dir"]).arg(cluster.dir(1)))
+    ChildGuard::spawn_quiet(command.arg(binary()).args(["node", "run", "--dir"]).arg(cluster.dir(1)))
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn clients_wait_for_a_restarted_node_without_a_majority_and_are_told_nothing_unt
 }
 
 /// Whether systemd starts a daemon anew that ended so: the table of `Restart=` in systemd.service(5).
-fn is_started_anew(service: &str, ended: ExitStatus) -> bool {
+fn is_restarted(service: &str, ended: ExitStatus) -> bool {
     // SIGHUP, SIGINT, SIGPIPE and SIGTERM.
     let clean = ended.success() || matches!(ended.signal(), Some(1 | 2 | 13 | 15));
     match service.lines().find_map(|l| l.strip_prefix("Restart=")) {
@@ -91,20 +91,20 @@ fn is_started_anew(service: &str, ended: ExitStatus) -> bool {
 }
 
 #[test]
-fn a_daemon_that_was_told_to_stop_stays_stopped_and_one_that_died_or_failed_is_started_anew() {
+fn systemd_restarts_a_killed_or_failed_daemon_but_not_a_stopped_one() {
     let service = std::fs::read_to_string(format!("{UNITS}/holdfast.service")).expect("the unit is there");
     let mut cluster = Cluster::start(1);
     cluster.cli(1, &["node", "stop"]);
-    let stopped = cluster.wait_ended(1);
-    assert!(!is_started_anew(&service, stopped), "systemd starts it again after {stopped}");
+    let stopped = cluster.wait_exit(1);
+    assert!(!is_restarted(&service, stopped), "systemd starts it again after {stopped}");
     assert!(service.contains("\nPropagatesStopTo=holdfast.socket\n"), "the next initiator starts it again");
     cluster.start_node(1);
     cluster.signal(1, Signal::Kill);
-    let died = cluster.wait_ended(1);
+    let died = cluster.wait_exit(1);
     let nowhere = cluster.folder().join("nowhere").to_string_lossy().into_owned();
     let failed = output_of(&binary().to_string_lossy(), &["node", "run", "--dir", &nowhere]).status;
     for ended in [died, failed] {
-        assert!(is_started_anew(&service, ended), "systemd leaves it alone after {ended}");
+        assert!(is_restarted(&service, ended), "systemd leaves it alone after {ended}");
     }
 }
 

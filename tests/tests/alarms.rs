@@ -7,7 +7,7 @@ use holdfast_tests::{until, wait_for};
 use std::time::Duration;
 
 /// A host that is silent for 20 s is an alarm; what else happens within 10 s is told with it.
-const TOLD_WITHIN: Duration = Duration::from_secs(90);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
 fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
@@ -62,8 +62,8 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
             .as_array()
             .is_some_and(|all| all.iter().any(|p| p["code"] == "node-down" && p["severity"] == "critical"))
     });
-    until("somebody is told", TOLD_WITHIN, || mail.letters().len() > 1);
-    let letter = mail.letters().pop().expect("it came");
+    until("somebody is told", NOTIFY_TIMEOUT, || mail.messages().len() > 1);
+    let letter = mail.messages().pop().expect("it came");
     assert!(
         letter.contains("CRITICAL")
             && letter.contains(&format!("node {victim} "))
@@ -84,7 +84,7 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
     )));
 
     cluster.start_node(victim);
-    until("they hear that it is over", TOLD_WITHIN, || mail.letters().len() > 2);
+    until("they hear that it is over", NOTIFY_TIMEOUT, || mail.messages().len() > 2);
     let subjects = mail.subjects();
     assert!(subjects.len() == 3 && subjects[2].contains("over: node"), "one message for each: {subjects:?}");
     // To each target the test, the alarm, and its end.
@@ -111,7 +111,7 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
 }
 
 #[test]
-fn without_a_majority_the_one_that_is_left_tells_by_itself() {
+fn the_last_node_sends_alarms_without_a_majority() {
     let mut cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
@@ -120,7 +120,7 @@ fn without_a_majority_the_one_that_is_left_tells_by_itself() {
         !cluster.json(3, &["alarm", "target", "ls"]).as_array().is_none_or(Vec::is_empty)
     });
     (1..=2).for_each(|node| cluster.kill(node));
-    until("somebody is told", TOLD_WITHIN, || !web.posts().is_empty());
+    until("somebody is told", NOTIFY_TIMEOUT, || !web.posts().is_empty());
     let first = serde_json::from_str::<serde_json::Value>(&web.posts()[0].body).expect("JSON");
     assert_eq!((&first["alarms"][0]["code"], &first["node"]), (&"no-quorum".into(), &3.into()), "{first:#}");
     (1..=2).for_each(|node| cluster.start_node(node));
@@ -129,5 +129,5 @@ fn without_a_majority_the_one_that_is_left_tells_by_itself() {
             .iter()
             .any(|post| post.body.contains("\"about\":\"ended\"") && post.body.contains("no-quorum"))
     };
-    until("they hear that it is over", TOLD_WITHIN, ended);
+    until("they hear that it is over", NOTIFY_TIMEOUT, ended);
 }

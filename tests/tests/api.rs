@@ -14,7 +14,7 @@ struct Script<'a> {
 
 impl Script<'_> {
     /// Asks a node; the status, and the answer.
-    fn ask(&self, node: usize, method: &str, path: &str, more: &[&str]) -> (u16, Value) {
+    fn request(&self, node: usize, method: &str, path: &str, more: &[&str]) -> (u16, Value) {
         let url = format!("https://{}:7402{path}", self.cluster.address(node));
         let token = format!("Authorization: Bearer {}", self.token);
         let mut arguments = vec![
@@ -41,7 +41,7 @@ impl Script<'_> {
 }
 
 #[test]
-fn scripts_have_roles_can_repeat_try_out_and_change_only_what_they_saw() {
+fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let cluster = Cluster::start(3);
     let script = |name: &str, role: &str| {
         let made = cluster.json(1, &["api-token", "create", name, "--role", role, "--days", "30"]);
@@ -50,26 +50,26 @@ fn scripts_have_roles_can_repeat_try_out_and_change_only_what_they_saw() {
     let (viewer, admin) = (script("graphs", "viewer"), script("deploy", "admin"));
     until("every node takes them", LIMIT, || {
         (1..=3).all(|node| {
-            viewer.ask(node, "GET", "/v1/nodes", &[]).0 == 200
-                && admin.ask(node, "GET", "/v1/nodes", &[]).0 == 200
+            viewer.request(node, "GET", "/v1/nodes", &[]).0 == 200
+                && admin.request(node, "GET", "/v1/nodes", &[]).0 == 200
         })
     });
     let body = r#"{"name":"db","size":1073741824}"#;
-    let (status, refused) = viewer.ask(1, "POST", "/v1/volumes", &["-d", body]);
+    let (status, refused) = viewer.request(1, "POST", "/v1/volumes", &["-d", body]);
     assert_eq!((status, &refused["kind"]), (403, &json!("forbidden")), "{refused}");
 
     // Tried out: the same answer, and nothing is done.
-    let (status, tried) = admin.ask(2, "POST", "/v1/volumes?dry_run=true", &["-d", body]);
+    let (status, tried) = admin.request(2, "POST", "/v1/volumes?dry_run=true", &["-d", body]);
     assert_eq!((status, &tried["name"]), (200, &json!("db")), "{tried}");
     let (status, wrong) =
-        admin.ask(2, "POST", "/v1/volumes?dry_run=true", &["-d", r#"{"name":"d b","size":4096}"#]);
+        admin.request(2, "POST", "/v1/volumes?dry_run=true", &["-d", r#"{"name":"d b","size":4096}"#]);
     assert_eq!((status, &wrong["field"]), (400, &json!("name")), "{wrong}");
-    assert_eq!(admin.ask(1, "GET", "/v1/volumes/db", &[]).0, 404);
+    assert_eq!(admin.request(1, "GET", "/v1/volumes/db", &[]).0, 404);
 
     // Sent twice under one key, to two nodes: made once.
     let key = "Idempotency-Key: 2f0c1d";
-    let first = admin.ask(1, "POST", "/v1/volumes", &["-d", body, "-H", key]);
-    let again = admin.ask(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
+    let first = admin.request(1, "POST", "/v1/volumes", &["-d", body, "-H", key]);
+    let again = admin.request(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
     assert_eq!((first.0, &first), (200, &again));
     let events = cluster.events("volume-created");
     let by = events.iter().filter(|event| event["who"] == "deploy").count();
@@ -78,7 +78,7 @@ fn scripts_have_roles_can_repeat_try_out_and_change_only_what_they_saw() {
     // Changed only by who has seen what it is like.
     let seen = format!("If-Match: \"{}\"", first.1["revision"].as_str().expect("it has one"));
     let resize = |size: u64| {
-        admin.ask(
+        admin.request(
             3,
             "POST",
             "/v1/volumes/db/resize",
@@ -90,21 +90,21 @@ fn scripts_have_roles_can_repeat_try_out_and_change_only_what_they_saw() {
     assert_eq!((status, &changed["kind"]), (412, &json!("changed")), "{changed}");
 
     // What takes longer is a task, with what came of it.
-    let (status, task) = admin.ask(1, "POST", "/v1/volumes/db/check", &[]);
+    let (status, task) = admin.request(1, "POST", "/v1/volumes/db/check", &[]);
     assert_eq!((status, &task["who"]), (202, &json!("deploy")), "{task}");
     let path = format!("/v1/tasks/{}?wait_ms=30000", task["id"]);
-    let (_, ended) = admin.ask(2, "GET", &path, &[]);
+    let (_, ended) = admin.request(2, "GET", &path, &[]);
     assert_eq!((&ended["state"], &ended["result"]["findings"]), (&json!("done"), &json!([])), "{ended}");
 
-    let (_, list) = viewer.ask(3, "GET", "/v1/volumes?sort=-size&limit=1&pool=default", &[]);
+    let (_, list) = viewer.request(3, "GET", "/v1/volumes?sort=-size&limit=1&pool=default", &[]);
     assert_eq!((&list["items"][0]["name"], &list["total"]), (&json!("db"), &json!(2)), "{list}");
-    let (_, events) = viewer.ask(3, "GET", "/v1/events?last=1000", &[]);
+    let (_, events) = viewer.request(3, "GET", "/v1/events?last=1000", &[]);
     let of_nodes: std::collections::BTreeSet<u64> =
         events["items"].as_array().expect("a list").iter().filter_map(|e| e["node"].as_u64()).collect();
     assert_eq!(of_nodes, [1, 2, 3].into(), "the events of every node");
 
     cluster.cli(2, &["api-token", "rm", "deploy"]);
     until("it is taken no more", LIMIT, || {
-        (1..=3).all(|node| admin.ask(node, "GET", "/v1/nodes", &[]).0 == 401)
+        (1..=3).all(|node| admin.request(node, "GET", "/v1/nodes", &[]).0 == 401)
     });
 }

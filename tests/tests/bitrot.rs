@@ -5,8 +5,8 @@ use holdfast_tests::disk_image::DiskImage;
 use holdfast_tests::initiator::{Initiator, Protocol};
 use holdfast_tests::nbd::{Client, refused_with};
 use holdfast_tests::pattern::{BLOCK, assert_version, content, run};
-use holdfast_tests::powered::Powered;
-use holdfast_tests::wait::{LIMIT, comes};
+use holdfast_tests::powered::FaultyDisks;
+use holdfast_tests::wait::{LIMIT, holds_within};
 use holdfast_tests::{succeed, until, wait_for};
 use std::fs::File;
 use std::ops::Range;
@@ -19,11 +19,11 @@ const ENOSPC: u32 = 28;
 
 fn stop_cleanly(cluster: &mut Cluster, node: usize) {
     cluster.cli(node, &["node", "stop"]);
-    cluster.wait_ended(node);
+    cluster.wait_exit(node);
 }
 
 /// The first 64 blocks are as they were written, and no read of them fails.
-fn reads_what_was_written(client: &mut Client) {
+fn assert_blocks_intact(client: &mut Client) {
     for b in 0..64 {
         let read = client.read(b * BLOCK as u64, BLOCK).expect("a read");
         assert_version(b, &read, 1);
@@ -32,7 +32,7 @@ fn reads_what_was_written(client: &mut Client) {
 
 /// What says that a damaged block was mended: by a read that met it, or, where its copy was away for so long that it left the set, by
 /// the comparison with the others before it came back.
-fn mended(cluster: &Cluster) -> Vec<String> {
+fn repair_events(cluster: &Cluster) -> Vec<String> {
     [" healed from ", "copied again"].iter().flat_map(|words| cluster.replication_events(words)).collect()
 }
 
@@ -57,8 +57,8 @@ fn a_flipped_bit_on_the_owners_disk_is_found_on_read_answered_from_a_good_copy_h
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     let read = client.read(block * BLOCK as u64, BLOCK).expect("a read");
     assert_version(block, &read, 1);
-    until("the block is mended, and that is reported", LIMIT, || !mended(&cluster).is_empty());
-    println!("{}", mended(&cluster).join("; "));
+    until("the block is mended, and that is reported", LIMIT, || !repair_events(&cluster).is_empty());
+    println!("{}", repair_events(&cluster).join("; "));
     assert_eq!(cluster.owner(0), node, "another node owns by now: who read?");
     cluster.assert_copies_equal();
     stop_cleanly(&mut cluster, node);
@@ -105,17 +105,17 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
 
 #[test]
 fn a_bit_that_flipped_in_the_journal_costs_a_block_and_not_the_disk() {
-    journal_is_damaged(&mut Cluster::start(3), |disk, _, block| {
+    check_journal_damage(&mut Cluster::start(3), |disk, _, block| {
         DiskImage::open(disk).flip_bit_in_journal(block);
     });
 }
 
 #[test]
 fn a_sector_of_the_journal_that_cannot_be_read_costs_a_block_and_not_the_disk() {
-    let powered = Powered::new();
+    let powered = FaultyDisks::new();
     let mut cluster = Cluster::with(powered.options());
-    let node = journal_is_damaged(&mut cluster, |disk, node, block| {
-        let place = DiskImage::open(&powered.backing(node, disk)).place_in_journal(block);
+    let node = check_journal_damage(&mut cluster, |disk, node, block| {
+        let place = DiskImage::open(&powered.backing(node, disk)).offset_in_journal(block);
         powered.lose_sector(node, disk, place);
         let read = File::open(disk).and_then(|file| file.read_exact_at(&mut [0; BLOCK], place));
         assert_eq!(read.expect_err("the sector is lost").raw_os_error(), Some(5));
@@ -128,7 +128,7 @@ fn a_sector_of_the_journal_that_cannot_be_read_costs_a_block_and_not_the_disk() 
 }
 
 /// A block that is in the journal of a node alone is damaged while its daemon does not run. Which node.
-fn journal_is_damaged(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize, &[u8])) -> usize {
+fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize, &[u8])) -> usize {
     let block = 17;
     let node = cluster.owner(0);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
@@ -149,26 +149,26 @@ fn journal_is_damaged(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize, &
     );
     cluster.make_owner(node);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
-    reads_what_was_written(&mut client);
+    assert_blocks_intact(&mut client);
     assert_eq!(cluster.owner(0), node, "another node owns by now: who read?");
-    until("the block is mended, and that is reported", LIMIT, || !mended(cluster).is_empty());
-    println!("{}; {}", found.join("; "), mended(cluster).join("; "));
+    until("the block is mended, and that is reported", LIMIT, || !repair_events(cluster).is_empty());
+    println!("{}; {}", found.join("; "), repair_events(cluster).join("; "));
     cluster.assert_copies_equal();
     node
 }
 
 /// Damage that a read meets is reported within that.
-const MET: Duration = Duration::from_secs(10);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Damages the disk of a node that serves, until a read of a client meets it.
-fn meet_damage(cluster: &mut Cluster, node: usize, damage: impl Fn(&Path, usize)) {
+fn damage_until_detected(cluster: &mut Cluster, node: usize, damage: impl Fn(&Path, usize)) {
     loop {
         cluster.wait_healthy();
         damage(cluster.disk(node), node);
         cluster.make_owner(node);
         let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
-        reads_what_was_written(&mut client);
-        if comes(MET, || !cluster.events("store").is_empty()) {
+        assert_blocks_intact(&mut client);
+        if holds_within(REPORT_TIMEOUT, || !cluster.events("store").is_empty()) {
             return;
         }
         // A copy that was away for long, on a busy machine, is compared with the others, which reads its pages: this one was in
@@ -181,7 +181,7 @@ fn meet_damage(cluster: &mut Cluster, node: usize, damage: impl Fn(&Path, usize)
 
 /// The page of the first extent is damaged on the disk of a node, and nothing of it is in memory. `running`: damaged only once
 /// the daemon has opened the disk. A client of that node then reads all of the extent.
-fn a_page_is_damaged(mut cluster: Cluster, running: bool, damage: impl Fn(&Path, usize)) -> Cluster {
+fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path, usize)) -> Cluster {
     let node = cluster.owner(0);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
@@ -196,10 +196,10 @@ fn a_page_is_damaged(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     }
     cluster.start_node(node);
     if running {
-        meet_damage(&mut cluster, node, &damage);
+        damage_until_detected(&mut cluster, node, &damage);
     }
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
-    reads_what_was_written(&mut client);
+    assert_blocks_intact(&mut client);
     until("the damage is reported", LIMIT, || !cluster.events("store").is_empty());
     let found: Vec<String> = cluster.events("store").iter().map(|e| e["what"].to_string()).collect();
     assert!(matches!(&found[..], [e] if e.contains("metadata page") && e.contains("extent 0")), "{found:?}");
@@ -209,7 +209,7 @@ fn a_page_is_damaged(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     cluster.assert_copies_equal();
     // It serves again, from its own disk.
     cluster.make_owner(node);
-    reads_what_was_written(&mut client);
+    assert_blocks_intact(&mut client);
     assert_eq!(cluster.owner(0), node, "another node owns by now: who read?");
     assert!(cluster.events("store").len() == found.len(), "it was mended for good");
     cluster
@@ -221,13 +221,13 @@ fn flip_bit_in_page(disk: &Path, _: usize) {
 
 #[test]
 fn a_bit_that_flipped_in_an_extents_page_while_its_node_was_down_is_mended_from_other_copies() {
-    a_page_is_damaged(Cluster::start(3), false, flip_bit_in_page);
+    check_page_damage(Cluster::start(3), false, flip_bit_in_page);
 }
 
 #[test]
 fn a_sector_of_an_extents_page_that_cannot_be_read_while_its_disk_is_opened_costs_a_copy_and_not_the_disk() {
-    let powered = Powered::new();
-    let cluster = a_page_is_damaged(Cluster::with(powered.options()), false, |disk, node| {
+    let powered = FaultyDisks::new();
+    let cluster = check_page_damage(Cluster::with(powered.options()), false, |disk, node| {
         let newest = DiskImage::open(&powered.backing(node, disk)).newest_page(0);
         powered.lose_sector(node, disk, newest[0]);
     });
@@ -238,7 +238,7 @@ fn a_sector_of_an_extents_page_that_cannot_be_read_while_its_disk_is_opened_cost
 
 #[test]
 fn a_bit_that_flips_in_an_extents_page_while_its_node_serves_is_mended_and_no_initiator_sees_an_error() {
-    a_page_is_damaged(Cluster::start(3), true, flip_bit_in_page);
+    check_page_damage(Cluster::start(3), true, flip_bit_in_page);
 }
 
 /// Starts a node whose disk is damaged; what its log says of that disk.
@@ -251,7 +251,7 @@ fn start_and_read_log(cluster: &mut Cluster, node: usize) -> String {
     })
 }
 
-fn refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
+fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let mut cluster = Cluster::start(3);
     let node = 3;
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -281,7 +281,7 @@ fn refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
 
 #[test]
 fn a_truncated_disk_is_refused_by_name() {
-    refused(
+    check_disk_refused(
         |c, n| DiskImage::open(c.disk(n)).truncate(512 << 20),
         &["its superblock says", "restore its size, or wipe it"],
     );
@@ -289,7 +289,7 @@ fn a_truncated_disk_is_refused_by_name() {
 
 #[test]
 fn a_disk_with_two_bad_superblocks_is_refused_by_name() {
-    refused(
+    check_disk_refused(
         |c, n| DiskImage::open(c.disk(n)).write(0, &[0xa5; 2 * BLOCK]),
         &["both superblocks are damaged", "replace the disk, or format it anew"],
     );
@@ -304,7 +304,7 @@ fn a_disk_of_another_cluster_is_refused_by_name() {
         std::fs::copy(other.disk(1), &kept).expect("the disk can be copied");
         kept
     };
-    refused(
+    check_disk_refused(
         |c, n| {
             std::fs::copy(&other, c.disk(n)).expect("the disk can be copied");
         },
@@ -335,7 +335,7 @@ fn a_full_disk_loses_nothing_and_goes_on_after_space_is_given_back() {
     // What was acknowledged is there, also while there is no space; and room that is given back is used.
     verify(&cluster, freed.into()..written);
     client.trim(0, freed).expect("a discard needs no space");
-    until("writes go on", LIMIT, || has_room(&mut client, written, &content(written / BLOCK as u64, 1)));
+    until("writes go on", LIMIT, || try_write(&mut client, written, &content(written / BLOCK as u64, 1)));
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 0);
     verify(&cluster, freed.into()..written);
     until("`disk ls` says that it has room", LIMIT, || state().as_deref() == Some("ok"));
@@ -347,7 +347,7 @@ fn mebibyte(offset: u64) -> Vec<u8> {
 }
 
 /// Writes; false when it is refused for lack of space. Whatever else goes wrong fails the test.
-fn has_room(client: &mut Client, offset: u64, data: &[u8]) -> bool {
+fn try_write(client: &mut Client, offset: u64, data: &[u8]) -> bool {
     match client.write(offset, data) {
         Ok(()) => true,
         Err(error) if refused_with(&error) == Some(ENOSPC) => false,
@@ -358,7 +358,7 @@ fn has_room(client: &mut Client, offset: u64, data: &[u8]) -> bool {
 /// Writes until there is no space; how much was acknowledged.
 fn fill(client: &mut Client) -> u64 {
     let mut written = 0;
-    while has_room(client, written, &mebibyte(written)) {
+    while try_write(client, written, &mebibyte(written)) {
         written += 256 * BLOCK as u64;
         assert!(written < 2 << 30, "a disk of 1 GiB took 2 GiB");
     }
@@ -380,7 +380,7 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
     drop(client);
     cluster.kill_all();
     (1..=3).for_each(|n| cluster.spawn(n));
-    (1..=3).for_each(|n| cluster.wait_answers(n));
+    (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
     let mut client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
     for block in (0..written / BLOCK as u64).step_by(50) {
@@ -389,7 +389,7 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
     }
     client.trim(0, 64 << 20).expect("a discard needs no room");
     let data = content(written / BLOCK as u64, 1);
-    until("writes go on", LIMIT, || has_room(&mut client, written, &data));
+    until("writes go on", LIMIT, || try_write(&mut client, written, &data));
     // Space is added, disk by disk, under a volume that stays in use.
     for n in 1..=3 {
         cluster.kill(n);
@@ -407,7 +407,7 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
     let more = written + (128 << 20);
     for offset in (written..more).step_by(1 << 20) {
         let data = mebibyte(offset);
-        until("there is room", LIMIT, || has_room(&mut client, offset, &data));
+        until("there is room", LIMIT, || try_write(&mut client, offset, &data));
     }
     verify(&cluster, written..more);
     cluster.assert_copies_equal();

@@ -2,9 +2,9 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::nbd::Client;
-use holdfast_tests::process::{Started, binary};
+use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{until, wait_for, wrong};
+use holdfast_tests::{fail_run, until, wait_for};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ const HALF: usize = 1 << 20;
 
 /// An `image add` whose web server has sent half of the image.
 struct Download {
-    command: Started,
+    command: ChildGuard,
     task: String,
     file: PathBuf,
     connections: Receiver<TcpStream>,
@@ -35,7 +35,7 @@ impl Download {
                 let _ = held.send(stream);
             }
         });
-        let command = Started::quietly(
+        let command = ChildGuard::spawn_quiet(
             Command::new(binary()).args(["image", "add", "x", &url, "--dir"]).arg(cluster.dir(1)),
         );
         let task = wait_for("the task", LIMIT, || {
@@ -74,7 +74,7 @@ fn a_cancelled_download_does_not_write_into_the_next_image_with_its_name() {
     assert!(next.finish(0));
     let mut image = Client::connect(cluster.address(1), "image-x", LIMIT).expect("the export opens");
     if image.read(0, 2 * HALF).expect("a read") != [vec![0xbb; HALF], vec![0; HALF]].concat() {
-        wrong("the image holds data of the cancelled download");
+        fail_run("the image holds data of the cancelled download");
     }
 }
 

@@ -165,7 +165,7 @@ fn every_command_answers_as_json_and_every_node_answers_for_the_cluster() {
 }
 
 #[test]
-fn with_a_copy_of_the_token_every_node_is_asked_from_afar_over_tls_and_with_another_one_none() {
+fn remote_access_over_tls_requires_the_clusters_own_token() {
     // The token of another cluster, whole and well formed.
     let folder = tempfile::tempdir().expect("a folder");
     let foreign = folder.path().join("admin.token");
@@ -196,7 +196,7 @@ fn one_two_and_five_nodes_make_a_cluster() {
 }
 
 #[test]
-fn what_a_host_that_left_knows_of_tokens_is_void_once_they_are_rotated() {
+fn rotation_invalidates_old_admin_and_join_tokens() {
     let mut cluster = Cluster::start(3);
     let token = |cluster: &Cluster, n| std::fs::read_to_string(cluster.dir(n).join("admin.token"));
     let token = |cluster: &Cluster, n| token(cluster, n).expect("its token");

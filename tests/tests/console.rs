@@ -24,14 +24,14 @@ fn status(cluster: &Cluster, node: usize, path: &str, arguments: &[&str]) -> Str
 }
 
 /// What the policy of the pages forbids is never tried, and nobody but that node is asked.
-fn assert_at_home(browser: &Browser, cluster: &Cluster, node: usize) {
+fn assert_same_origin(browser: &Browser, cluster: &Cluster, node: usize) {
     let home = format!("://{}:7402/", cluster.address(node));
     let foreign = |url: &&String| !url.contains(&home) && !url.starts_with("data:") && *url != "about:blank";
-    assert_eq!(browser.asked().iter().find(foreign), None);
-    assert!(browser.asked().len() > 20, "{:?}", browser.asked());
+    assert_eq!(browser.requested_urls().iter().find(foreign), None);
+    assert!(browser.requested_urls().len() > 20, "{:?}", browser.requested_urls());
     let refused = |said: &&String| said.starts_with("security:") || said.contains("Content Security Policy");
-    assert_eq!(browser.complaints().iter().find(refused), None);
-    assert_eq!(browser.complaints().iter().find(|said| said.contains("exception")), None);
+    assert_eq!(browser.errors().iter().find(refused), None);
+    assert_eq!(browser.errors().iter().find(|said| said.contains("exception")), None);
 }
 
 #[test]
@@ -59,12 +59,12 @@ fn the_console_shows_what_happens_without_a_reload() {
     cluster.start_node(1);
     browser.wait_text(&["All is well"]);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
-    assert_at_home(&browser, &cluster, 1);
+    assert_same_origin(&browser, &cluster, 1);
 }
 
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
-fn whoever_has_a_link_is_let_in_once_and_does_no_more_than_he_may() {
+fn a_login_link_works_once_and_grants_only_its_role() {
     let cluster = Cluster::start(3);
     let mut browser = Browser::start();
     let link = link(&cluster, 1, "viewer");
@@ -75,7 +75,7 @@ fn whoever_has_a_link_is_let_in_once_and_does_no_more_than_he_may() {
     assert!(!browser.text().contains("New volume"), "a viewer sees no button that it may not use");
     let write = "fetch('/v1/volumes', {method: 'POST', body: '{\"name\": \"mine\", \"size\": 4096}'}).then((answer) => answer.status)";
     assert_eq!(browser.evaluate(write), 403);
-    assert_at_home(&browser, &cluster, 1);
+    assert_same_origin(&browser, &cluster, 1);
 
     let cookie = browser.cookie(COOKIE).expect("it has a session");
     assert_eq!(browser.evaluate("document.cookie"), "", "no script sees it");

@@ -5,14 +5,14 @@ use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::Signal;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{figure, until};
+use holdfast_tests::{record_measurement, until};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
 const PAGES: [&str; 8] = ["/", "/hosts", "/vms", "/volumes", "/alarms", "/tasks", "/events", "/settings"];
 const SECOND: Duration = Duration::from_secs(1);
 /// As long as the cost of an open page is measured.
-const OPEN: Duration = Duration::from_secs(30);
+const MEASURE_FOR: Duration = Duration::from_secs(30);
 
 fn link(cluster: &Cluster, node: usize) -> String {
     cluster.json(node, &["console"])["url"].as_str().expect("a link has a URL").to_owned()
@@ -36,7 +36,7 @@ fn choose(browser: &mut Browser, words: &str) {
 }
 
 /// Writes into the field that has that name, which is gone to by the keyboard, and sends the form.
-fn answer(browser: &mut Browser, fields: &[(&str, &str)]) {
+fn fill_form(browser: &mut Browser, fields: &[(&str, &str)]) {
     for (name, text) in fields {
         let is_there = format!("document.activeElement.name === '{name}'");
         until(&format!("the cursor is in {name}"), LIMIT, || {
@@ -70,13 +70,13 @@ fn search(browser: &mut Browser, name: &str) -> f64 {
 /// What a page costs each second while it is open: processor time of the daemons, and bytes.
 fn cost(browser: &mut Browser, cluster: &Cluster) -> (Duration, u64) {
     let (cpu, received) = (cluster.usage().0.cpu, browser.received());
-    std::thread::sleep(OPEN);
+    std::thread::sleep(MEASURE_FOR);
     let (more, bytes) = (cluster.usage().0.cpu - cpu, browser.received() - received);
-    (more / OPEN.as_secs() as u32, bytes / OPEN.as_secs())
+    (more / MEASURE_FOR.as_secs() as u32, bytes / MEASURE_FOR.as_secs())
 }
 
 /// What axe-core finds on the page that is serious or worse.
-fn complaints(browser: &mut Browser, axe: &str) -> Vec<Value> {
+fn accessibility_violations(browser: &mut Browser, axe: &str) -> Vec<Value> {
     browser.evaluate(&format!("{axe}; undefined"));
     let found = browser.evaluate(
         "axe.run(document, {resultTypes: ['violations']}).then(({violations}) => violations
@@ -93,13 +93,13 @@ fn the_console_keeps_its_rules() {
     let axe = std::fs::read_to_string(axe).expect("axe-core is there");
     let mut cluster = Cluster::start(3);
     let mut browser = Browser::start();
-    browser.show_on(1280, 800, false);
+    browser.emulate_screen(1280, 800, false);
     let first = link(&cluster, 1);
     let (before, began) = (browser.received(), Instant::now());
     browser.open(&first);
     browser.wait_text(&["All is well"]);
-    figure("rule 11, first view", began.elapsed(), SECOND);
-    figure("rule 11, kB of the first view", (browser.received() - before) / 1000, 100);
+    record_measurement("rule 11, first view", began.elapsed(), SECOND);
+    record_measurement("rule 11, kB of the first view", (browser.received() - before) / 1000, 100);
 
     let made = browser.evaluate(
         "(async () => {
@@ -121,7 +121,7 @@ fn the_console_keeps_its_rules() {
     let rows = browser.evaluate(rows).as_u64().expect("a number");
     assert!(rows >= 25, "rule 2: {rows} lines are to be seen on 1280 x 800");
     println!("ok    rule 2, lines on 1280 x 800: {rows} (25 at least)");
-    figure(
+    record_measurement(
         "rule 3, ms until a search in 1,000 volumes is answered",
         search(&mut browser, "many-0777"),
         100.0,
@@ -136,7 +136,7 @@ fn the_console_keeps_its_rules() {
     println!("ok    rule 5, a reload shows the same search");
 
     choose(&mut browser, "new volume");
-    answer(&mut browser, &[("name", "by-keyboard"), ("size", "1G")]);
+    fill_form(&mut browser, &[("name", "by-keyboard"), ("size", "1G")]);
     browser.wait_text(&["by-keyboard"]);
     cluster.cli(2, &["volume", "show", "by-keyboard"]);
 
@@ -173,24 +173,28 @@ fn the_console_keeps_its_rules() {
     let (with, bytes) = cost(&mut browser, &cluster);
     browser.open("about:blank");
     let (without, _) = cost(&mut browser, &cluster);
-    figure(
+    record_measurement(
         "rule 10, processor time a second for an open page on 1,000 volumes",
         with.saturating_sub(without),
         SECOND / 50,
     );
     println!("      (all three daemons: {with:.1?} with it, {without:.1?} without)");
-    figure("rule 10, bytes a second for it", bytes, 20_000);
+    record_measurement("rule 10, bytes a second for it", bytes, 20_000);
 
     for is_dark in [false, true] {
         for page in PAGES {
-            browser.show_on(1280, 800, is_dark);
+            browser.emulate_screen(1280, 800, is_dark);
             open(&mut browser, &cluster, 1, page);
-            assert_eq!(complaints(&mut browser, &axe), [] as [Value; 0], "rule 9: {page}, dark: {is_dark}");
+            assert_eq!(
+                accessibility_violations(&mut browser, &axe),
+                [] as [Value; 0],
+                "rule 9: {page}, dark: {is_dark}"
+            );
         }
     }
     println!("ok    rules 8 and 9, axe-core finds nothing serious on {} pages, light and dark", PAGES.len());
     for page in PAGES {
-        browser.show_on(360, 740, false);
+        browser.emulate_screen(360, 740, false);
         open(&mut browser, &cluster, 1, page);
         let width = browser.evaluate("document.documentElement.scrollWidth");
         assert_eq!(width, 360, "rule 11: {page} is wider than a phone");
@@ -198,7 +202,7 @@ fn the_console_keeps_its_rules() {
     println!("ok    rule 11, no page is wider than 360 px");
 
     // The leader dies, and the page stays.
-    browser.show_on(1280, 800, false);
+    browser.emulate_screen(1280, 800, false);
     let leader = cluster.leader();
     let here = leader % 3 + 1;
     browser.open(&link(&cluster, here));
@@ -208,12 +212,16 @@ fn the_console_keeps_its_rules() {
     cluster.kill(leader);
     let name = format!("node-{leader}");
     browser.wait_text(&["needs you now", &name, "look at its host"]);
-    figure("rule 1, until the page says which host died, and what to do", began.elapsed(), SECOND * 5);
+    record_measurement(
+        "rule 1, until the page says which host died, and what to do",
+        began.elapsed(),
+        SECOND * 5,
+    );
 
     // It is an alarm by now, and not only a problem.
     browser.wait_text(&["Acknowledge"]);
     choose(&mut browser, "does not answer mute");
-    answer(&mut browser, &[("reason", "it is being looked at")]);
+    fill_form(&mut browser, &[("reason", "it is being looked at")]);
     until("it is muted", LIMIT, || cluster.json(here, &["alarm", "ls"])[0]["muted_until_ms"].is_u64());
     println!("ok    rule 4, a volume was made, a machine stopped and an alarm muted without a mouse");
 
@@ -222,7 +230,7 @@ fn the_console_keeps_its_rules() {
     cluster.signal(third, Signal::Stop);
     let began = Instant::now();
     browser.wait_text(&["The control plane has no majority"]);
-    figure("rule 12, until it says that there is no majority", began.elapsed(), SECOND * 5);
+    record_measurement("rule 12, until it says that there is no majority", began.elapsed(), SECOND * 5);
     cluster.signal(third, Signal::Cont);
     cluster.start_node(leader);
     cluster.wait_healthy();
@@ -238,9 +246,9 @@ fn the_console_keeps_its_rules() {
     let nodes: Vec<String> = (1..=3).map(|n| format!("://{}:7402/", cluster.address(n))).collect();
     let foreign = |url: &&String| !nodes.iter().any(|node| url.contains(node)) && !url.starts_with("data:");
     let foreign: Vec<_> =
-        browser.asked().iter().filter(foreign).filter(|url| *url != "about:blank").collect();
+        browser.requested_urls().iter().filter(foreign).filter(|url| *url != "about:blank").collect();
     assert_eq!(foreign, [] as [&String; 0], "rule 12: another server was asked");
-    println!("ok    rule 12, {} requests, none to another server", browser.asked().len());
+    println!("ok    rule 12, {} requests, none to another server", browser.requested_urls().len());
 
     cluster.cli(here, &["token", "rotate"]);
     browser.wait_text(&["You are not logged in"]);

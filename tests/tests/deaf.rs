@@ -10,7 +10,7 @@ const READ_BYTES: u32 = 4 << 20;
 const READS: usize = 128;
 /// What one of them may cost: what waits for it, what is under way, and the allocator's slack. All its answers
 /// together are eight times as much.
-const MEMORY_MOST: u64 = 64 << 20;
+const MAX_MEMORY_GROWTH: u64 = 64 << 20;
 
 /// The resident memory once it has stopped to grow.
 fn settled_memory(cluster: &Cluster) -> u64 {
@@ -33,7 +33,7 @@ fn start() -> (Cluster, Client) {
         writer.write(i << 20, &data).expect("a write");
     }
     cluster.cli(1, &["node", "stop"]);
-    cluster.wait_ended(1);
+    cluster.wait_exit(1);
     cluster.start_node(1);
     cluster.wait_healthy();
     let mut other = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -51,7 +51,7 @@ fn an_iscsi_initiator_that_reads_nothing_costs_little_and_delays_nobody() {
     deaf.begin_reads(READS, READ_BYTES).expect("the socket takes the commands");
     let after = settled_memory(&cluster);
     println!("one deaf iSCSI initiator: {} KiB", after.saturating_sub(before) >> 10);
-    assert!(after <= before + MEMORY_MOST, "{} MiB pile up for it", (after - before) >> 20);
+    assert!(after <= before + MAX_MEMORY_GROWTH, "{} MiB pile up for it", (after - before) >> 20);
     other.write(0, &[0x5a; 4096]).expect("another initiator is served");
     other.read(0, 4096).expect("another initiator is served");
     deaf.end_reads(LIMIT).expect("once it reads, it gets every answer");
@@ -67,8 +67,8 @@ fn an_nbd_client_that_reads_nothing_costs_little_and_delays_nobody() {
         .collect();
     let after = settled_memory(&cluster);
     println!("one deaf NBD client: {} KiB", after.saturating_sub(before) >> 10);
-    assert!(after <= before + MEMORY_MOST, "{} MiB pile up for it", (after - before) >> 20);
+    assert!(after <= before + MAX_MEMORY_GROWTH, "{} MiB pile up for it", (after - before) >> 20);
     other.write(0, &[0x5a; 4096]).expect("another initiator is served");
     other.read(0, 4096).expect("another initiator is served");
-    deaf.take_any(cookies.len(), READ_BYTES as usize).expect("once it reads, it gets every answer");
+    deaf.drain_replies(cookies.len(), READ_BYTES as usize).expect("once it reads, it gets every answer");
 }

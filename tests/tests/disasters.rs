@@ -3,11 +3,11 @@
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated};
-use holdfast_tests::powered::Powered;
+use holdfast_tests::powered::FaultyDisks;
 use holdfast_tests::process::Signal;
-use holdfast_tests::record::wrong;
+use holdfast_tests::record::fail_run;
 use holdfast_tests::until;
-use holdfast_tests::vms::Pulse;
+use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
 use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
@@ -30,16 +30,16 @@ struct Row {
     without_service: Duration,
     moved: bool,
     /// What `holdfast why` tells of it.
-    said: String,
+    explanation: String,
 }
 
-struct Stage<'a> {
+struct Fixture<'a> {
     cluster: Cluster,
-    powered: &'a Powered,
+    powered: &'a FaultyDisks,
     rows: Vec<Row>,
 }
 
-impl Stage<'_> {
+impl Fixture<'_> {
     fn home(&self) -> usize {
         self.cluster.wait_vm_runs(WATCHED, None)
     }
@@ -50,14 +50,14 @@ impl Stage<'_> {
     }
 
     /// The longest time without a write of the guest since `harm`, until it is in service again. Each write has to follow the one before it.
-    fn without_service(&self, by: usize, harm: Instant) -> Duration {
-        let mut pulse = Pulse::of(&self.cluster, by, WATCHED);
-        let mut last = pulse.beat().expect("it wrote before");
+    fn measure_downtime(&self, by: usize, harm: Instant) -> Duration {
+        let mut pulse = HeartbeatReader::connect(&self.cluster, by, WATCHED);
+        let mut last = pulse.latest().expect("it wrote before");
         let (mut rose_at, mut longest, mut serves_since) = (harm, Duration::ZERO, None);
         until("the machine is in service", LIMIT, || {
-            let beat = pulse.beat().expect("it wrote before");
-            if beat.count < last.count || beat.generation < last.generation || beat.wrong > 0 {
-                wrong(format!("the guest's disk is not its own: {last:?}, then {beat:?}"));
+            let beat = pulse.latest().expect("it wrote before");
+            if beat.count < last.count || beat.generation < last.generation || beat.corrupt_blocks > 0 {
+                fail_run(format!("the guest's disk is not its own: {last:?}, then {beat:?}"));
             }
             let still = rose_at.elapsed();
             if beat.count > last.count {
@@ -84,27 +84,27 @@ impl Stage<'_> {
         let (by, began) = (self.other(home), Instant::now());
         let since_ms = unix_ms();
         harm(self, home);
-        let without_service = self.without_service(by, began);
+        let without_service = self.measure_downtime(by, began);
         make_good(self, home);
         self.cluster.wait_healthy();
         for vm in [&OTHERS[..], &[WATCHED]].concat() {
             until("every machine runs", LIMIT, || self.cluster.vm(vm)["state"] == "running");
         }
         // Whatever wakes up late has its chance to do harm.
-        self.without_service(by, Instant::now());
+        self.measure_downtime(by, Instant::now());
         for vm in OTHERS {
-            let beat = Pulse::of(&self.cluster, by, vm).beat().expect("it wrote before");
-            if beat.wrong > 0 {
-                wrong(format!("{vm} found a wrong disk after {disaster}: {beat:?}"));
+            let beat = HeartbeatReader::connect(&self.cluster, by, vm).latest().expect("it wrote before");
+            if beat.corrupt_blocks > 0 {
+                fail_run(format!("{vm} found a wrong disk after {disaster}: {beat:?}"));
             }
         }
-        let said = self.told(by, since_ms);
+        let said = self.why_headline(by, since_ms);
         println!("{disaster}: {without_service:.1?} without service: {said}");
-        self.rows.push(Row { disaster, without_service, moved: self.home() != home, said });
+        self.rows.push(Row { disaster, without_service, moved: self.home() != home, explanation: said });
     }
 
     /// What `holdfast why` tells of the machine since then, in one sentence.
-    fn told(&self, by: usize, since_ms: u64) -> String {
+    fn why_headline(&self, by: usize, since_ms: u64) -> String {
         let account = self.cluster.json(by, &["why", &format!("vm:{WATCHED}")]);
         let is_news = account["at_ms"].as_u64().is_some_and(|at| at >= since_ms);
         let headline = account["headline"].as_str().filter(|_| is_news);
@@ -129,17 +129,17 @@ fn others(host: usize) -> Vec<usize> {
 #[ignore = "takes a quarter of an hour: ./x disasters"]
 fn disasters() {
     isolated("disasters", || {
-        let powered = Powered::new();
+        let powered = FaultyDisks::new();
         let options = Options { nodes: *HOSTS.end(), hosts: true, ..powered.options() };
-        let mut stage = Stage { cluster: Cluster::with(options), powered: &powered, rows: Vec::new() };
+        let mut stage = Fixture { cluster: Cluster::with(options), powered: &powered, rows: Vec::new() };
         stage.cluster.add_image();
         for vm in [&[WATCHED], &OTHERS[..]].concat() {
             stage.cluster.run_vm(vm, &[]);
-            Pulse::of(&stage.cluster, 1, vm).after(0);
+            HeartbeatReader::connect(&stage.cluster, 1, vm).wait_newer_than(0);
         }
         run_all(&mut stage);
         println!("\n| disaster | without service | runs on | `holdfast why` |\n| --- | --- | --- | --- |");
-        for Row { disaster, without_service, moved, said } in &stage.rows {
+        for Row { disaster, without_service, moved, explanation: said } in &stage.rows {
             let place = if *moved { "another host" } else { "the same host" };
             println!("| {disaster} | {:.1} s | {place} | {said} |", without_service.as_secs_f64());
         }
@@ -147,7 +147,7 @@ fn disasters() {
     });
 }
 
-fn run_all(stage: &mut Stage<'_>) {
+fn run_all(stage: &mut Fixture<'_>) {
     stage.disaster(
         "the daemon is killed, and starts again",
         |s, home| {
@@ -160,7 +160,7 @@ fn run_all(stage: &mut Stage<'_>) {
         "the daemon is stopped, and starts again, as for an upgrade",
         |s, home| {
             s.cluster.signal(home, Signal::Term);
-            s.cluster.wait_ended(home);
+            s.cluster.wait_exit(home);
             s.cluster.start_node(home);
         },
         |_, _| {},
@@ -228,7 +228,7 @@ fn run_all(stage: &mut Stage<'_>) {
             HOSTS.for_each(|host| s.cluster.signal_vms(host, Signal::Kill));
             s.cluster.kill_all();
             HOSTS.for_each(|host| s.cluster.spawn(host));
-            HOSTS.for_each(|host| s.cluster.wait_answers(host));
+            HOSTS.for_each(|host| s.cluster.wait_responsive(host));
         },
         |_, _| {},
     );

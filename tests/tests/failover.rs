@@ -6,8 +6,8 @@ use holdfast_tests::initiator::Protocol;
 use holdfast_tests::pattern::BLOCK;
 use holdfast_tests::qemu_io::QemuIo;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Report, Writer};
-use holdfast_tests::{figure, until};
+use holdfast_tests::writer::{Report, WritePlan, Writer};
+use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
 /// The goals for the loss of an owner, and of a replica.
@@ -25,7 +25,7 @@ fn kill_under_writes(
 ) -> [Report; 2] {
     let writer = |protocol| {
         // Each writer has blocks of its own: it knows what they held before, nothing.
-        let mut plan = Plan::through(cluster, through);
+        let mut plan = WritePlan::through(cluster, through);
         plan.first = (victim as u64 * 2 + protocol as u64) << 15;
         plan.protocol = protocol;
         (protocol, Writer::start(plan))
@@ -41,16 +41,16 @@ fn kill_under_writes(
     wait_more(300);
     writers.map(|(protocol, writer)| {
         let report = writer.stop();
-        let (stall, rate) = (report.longest_wait_since(moment), report.rate_otherwise());
+        let (stall, rate) = (report.longest_wait_since(moment), report.rate_excluding_stall());
         println!("{rate:.0} I/Os a second outside of the longest stall");
-        figure(format!("longest stall at the loss of {role}, over {protocol:?}"), stall, goal);
+        record_measurement(format!("longest stall at the loss of {role}, over {protocol:?}"), stall, goal);
         report
     })
 }
 
 /// No writer saw an error, every node reads what they wrote, and all copies are the same.
-fn assert_kept(cluster: &Cluster, reports: impl IntoIterator<Item = Report>) {
-    reports.into_iter().for_each(|report| report.assert_kept(cluster, &[1, 2, 3]));
+fn assert_intact(cluster: &Cluster, reports: impl IntoIterator<Item = Report>) {
+    reports.into_iter().for_each(|report| report.assert_intact(cluster, &[1, 2, 3]));
     cluster.assert_copies_equal();
 }
 
@@ -64,7 +64,7 @@ fn the_owners_node_is_killed_and_a_writer_through_another_node_stalls_shortly() 
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let reports = kill_under_writes(&mut cluster, owner, another(&[owner]), "the owner's node", OWNER_GOAL);
-    assert_kept(&cluster, reports);
+    assert_intact(&cluster, reports);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn a_replicas_node_is_killed_and_a_writer_hardly_notices() {
     let victim = another(&[owner, leader]);
     let reports =
         kill_under_writes(&mut cluster, victim, another(&[victim]), "a replica's node", REPLICA_GOAL);
-    assert_kept(&cluster, reports);
+    assert_intact(&cluster, reports);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn the_control_leaders_node_is_killed_and_writes_go_on() {
     // If the leader owned the segment too, its loss would also be an owner's.
     cluster.make_owner(through);
     let reports = kill_under_writes(&mut cluster, leader, through, "the control leader's node", REPLICA_GOAL);
-    assert_kept(&cluster, reports);
+    assert_intact(&cluster, reports);
 }
 
 #[test]
@@ -93,25 +93,29 @@ fn a_client_with_both_nodes_addresses_goes_on_over_the_other_one() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let other = another(&[owner]);
-    let writer = Writer::start(Plan::through_any(&cluster, &[owner, other]));
+    let writer = Writer::start(WritePlan::through_any(&cluster, &[owner, other]));
     writer.wait_more(1000, LIMIT);
     let moment = Instant::now();
     cluster.kill(owner);
     writer.wait_more(1000, LIMIT);
     let report = writer.stop();
     let stall = report.longest_wait_since(moment);
-    figure("a client whose own node died, which owned, goes on over another one after", stall, OWNER_GOAL);
-    report.assert_kept(&cluster, &[other]);
+    record_measurement(
+        "a client whose own node died, which owned, goes on over another one after",
+        stall,
+        OWNER_GOAL,
+    );
+    report.assert_intact(&cluster, &[other]);
 }
 
 /// Writes of a stream of which many are under way at any moment, and how many are answered before the node dies.
-const STREAM: usize = 1000;
-const EARLY: usize = 100;
+const STREAM_WRITES: usize = 1000;
+const WRITES_BEFORE_KILL: usize = 100;
 const STREAM_KIB: usize = 64;
 /// Longer than a reconnect is tried again after, and than libiscsi's client in QEMU takes to send a NOP.
 const OUTAGE: Duration = Duration::from_secs(6);
 /// Answers that were under way when the node died are there after so long.
-const UNDER_WAY: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A client of the node that dies, amid a stream of writes.
 struct Stream {
@@ -123,7 +127,7 @@ struct Stream {
 impl Stream {
     fn begin(image: &str, first_kib: usize) -> Stream {
         let mut stream = Stream { io: QemuIo::open(image), first_kib, answered: 0 };
-        (0..STREAM).for_each(|i| stream.io.begin(&stream.command("aio_write", i)));
+        (0..STREAM_WRITES).for_each(|i| stream.io.begin(&stream.command("aio_write", i)));
         stream
     }
 
@@ -137,7 +141,7 @@ impl Stream {
     }
 
     /// Takes the answers that still come; then there is none for so long, and no error either.
-    fn falls_silent(&mut self, limit: Duration) {
+    fn assert_stalls(&mut self, limit: Duration) {
         let silence = loop {
             match self.io.end(limit) {
                 Ok(()) => self.answered += 1,
@@ -145,13 +149,13 @@ impl Stream {
             }
         };
         assert!(silence.contains("says nothing"), "a write failed while its node was away: {silence}");
-        assert!(self.answered < STREAM, "nothing was under way when the node died");
+        assert!(self.answered < STREAM_WRITES, "nothing was under way when the node died");
     }
 
-    fn is_kept(&self, check: &str) {
+    fn verify(&self, check: &str) {
         let mut other = QemuIo::open(check);
-        (0..STREAM).for_each(|i| other.begin(&self.command("read", i)));
-        (0..STREAM).for_each(|_| other.end(LIMIT).expect("everything acknowledged is there"));
+        (0..STREAM_WRITES).for_each(|i| other.begin(&self.command("read", i)));
+        (0..STREAM_WRITES).for_each(|_| other.end(LIMIT).expect("everything acknowledged is there"));
     }
 }
 
@@ -165,19 +169,19 @@ fn qemu_with_reconnect_delay_and_libiscsi_go_on_when_their_own_node_that_died_am
     );
     let mut nbd = Stream::begin(&image, 0);
     let mut iscsi = Stream::begin(&cluster.iscsi(node), 512 << 10);
-    nbd.take(EARLY);
-    iscsi.take(EARLY);
+    nbd.take(WRITES_BEFORE_KILL);
+    iscsi.take(WRITES_BEFORE_KILL);
     cluster.kill(node);
-    nbd.falls_silent(OUTAGE);
-    iscsi.falls_silent(UNDER_WAY);
+    nbd.assert_stalls(OUTAGE);
+    iscsi.assert_stalls(DRAIN_TIMEOUT);
     cluster.start_node(node);
     for (name, stream) in [("NBD", &mut nbd), ("iSCSI", &mut iscsi)] {
-        let left = STREAM - stream.answered;
+        let left = STREAM_WRITES - stream.answered;
         stream.take(left);
-        println!("{name}: {left} of {STREAM} writes waited for {OUTAGE:?} and ended well");
+        println!("{name}: {left} of {STREAM_WRITES} writes waited for {OUTAGE:?} and ended well");
     }
-    nbd.is_kept(&cluster.iscsi(another(&[node])));
-    iscsi.is_kept(&cluster.nbd(another(&[node])));
+    nbd.verify(&cluster.iscsi(another(&[node])));
+    iscsi.verify(&cluster.nbd(another(&[node])));
 }
 
 #[test]
@@ -195,7 +199,7 @@ fn an_iscsi_client_with_both_nodes_addresses_goes_on_over_the_other_one() {
     let mut io = QemuIo::open(&cluster.iscsi(other));
     io.run("write -P 0x77 1M 64k", LIMIT).expect("it goes on over the other node");
     let took = moment.elapsed();
-    figure(
+    record_measurement(
         "an iSCSI client whose own node died, which owned, goes on over another one after",
         took,
         OWNER_GOAL,
@@ -214,13 +218,13 @@ const PLANNED_GOAL: Duration = Duration::from_millis(200);
 /// and judges what the writers saw.
 fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64]) {
     let through = another(&[node]);
-    let plan = |first: &u64| Plan { first: *first, ..Plan::through(cluster, through) };
+    let plan = |first: &u64| WritePlan { first: *first, ..WritePlan::through(cluster, through) };
     let writers: Vec<Writer> = firsts.iter().map(plan).map(Writer::start).collect();
     let wait_more = |count| writers.iter().for_each(|w| w.wait_more(count, LIMIT));
     wait_more(1000);
     let moment = Instant::now();
     cluster.cli(node, &["node", "stop"]);
-    cluster.wait_ended(node);
+    cluster.wait_exit(node);
     let ended = moment.elapsed();
     wait_more(1000);
     until("control knows that it was stopped", LIMIT, || {
@@ -240,7 +244,7 @@ fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64
     let reports: Vec<_> = writers.into_iter().map(Writer::stop).collect();
     let stall = reports.iter().map(|r| r.longest_wait_since(moment)).max().unwrap_or_default();
     println!("holdfast node stop of {what} ended after {ended:.3?}");
-    figure(format!("longest stall at the planned stop of {what}"), stall, PLANNED_GOAL);
+    record_measurement(format!("longest stall at the planned stop of {what}"), stall, PLANNED_GOAL);
     if stall > PLANNED_GOAL {
         // What took it: activations, what the director did, the stop itself.
         for kind in ["replication", "directed", "stopped", "started", "liveness"] {
@@ -252,7 +256,7 @@ fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64
             reports[0].longest_waits(moment)
         );
     }
-    reports.iter().for_each(|r| r.assert_kept(cluster, &[1, 2, 3]));
+    reports.iter().for_each(|r| r.assert_intact(cluster, &[1, 2, 3]));
 }
 
 #[test]

@@ -92,9 +92,9 @@ fn bad_input_is_one_line_and_exit_code_2() {
 }
 
 /// Ends the cluster also when the test fails.
-struct Cleaned(String);
+struct CleanupGuard(String);
 
-impl Drop for Cleaned {
+impl Drop for CleanupGuard {
     fn drop(&mut self) {
         x(&["clean", "--dir", &self.0]);
     }
@@ -131,7 +131,7 @@ fn up_use_it_break_it_down_up_again_clean() {
 fn first_minutes() {
     let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
     let dir = folder.path().join("cluster").to_string_lossy().into_owned();
-    let cleaned = Cleaned(dir.clone());
+    let cleaned = CleanupGuard(dir.clone());
     let said = works(&["up", "--detach", "--size", "1G", "--dir", &dir]);
     for node in 1..=3 {
         let iscsi = format!("iscsi://127.0.0.{node}:3260/iqn.2026-11.io.holdfast:demo/0");
@@ -140,16 +140,16 @@ fn first_minutes() {
             "{said}"
         );
     }
-    use_it(&said, folder.path());
+    run_printed_commands(&said, folder.path());
     let home = run_a_machine(&said, folder.path(), &dir);
     works(&["kill", &home, "--dir", &dir]);
-    let other = machine_runs(&dir, Some(&home));
+    let other = wait_vm_running(&dir, Some(&home));
     let living = if home == "1" { "127.0.0.2" } else { "127.0.0.1" };
-    use_it(&said.replace(&format!("127.0.0.{home}"), living), folder.path());
+    run_printed_commands(&said.replace(&format!("127.0.0.{home}"), living), folder.path());
     works(&["start", &home, "--dir", &dir]);
     let generation = machine(&dir)["generation"].clone();
     works(&["kill", &other, "--daemon", "--dir", &dir]);
-    assert_eq!(machine_runs(&dir, None), other);
+    assert_eq!(wait_vm_running(&dir, None), other);
     assert_eq!(machine(&dir)["generation"], generation, "the machine has gone on without its daemon");
     let status = works(&["status", "--dir", &dir]);
     assert!(!status.contains("not running"), "{status}");
@@ -160,7 +160,7 @@ fn first_minutes() {
     let kept = "qemu-io -f raw -c 'read -P 0x5a 1M 64k' nbd://127.0.0.3:10809/demo";
     shell(kept, folder.path());
     // After a power cut of everything it is there again by itself.
-    machine_runs(&dir, None);
+    wait_vm_running(&dir, None);
     drop(cleaned);
     assert!(!std::path::Path::new(&dir).exists(), "./x clean left something in {dir}");
 }
@@ -174,7 +174,7 @@ fn one_node_and_seven() {
     for (nodes, copies, lost) in [(1, 1, None), (7, 3, Some("5"))] {
         let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
         let dir = folder.path().join("cluster").to_string_lossy().into_owned();
-        let _cleaned = Cleaned(dir.clone());
+        let _cleaned = CleanupGuard(dir.clone());
         let said = works(&["up", "--detach", "--nodes", &nodes.to_string(), "--size", "1G", "--dir", &dir]);
         assert!(said.contains(&format!("nbd://127.0.0.{nodes}:10809/demo")), "{said}");
         assert!(!said.contains(&format!("nbd://127.0.0.{}:10809/demo", nodes + 1)), "{said}");
@@ -195,22 +195,22 @@ fn one_node_and_seven() {
 fn run_a_machine(said: &str, folder: &std::path::Path, dir: &str) -> String {
     let line = said.lines().find(|line| line.contains(" vm run tiny web ")).expect("it is printed");
     shell(&line.replace("--memory 256M --console", "--memory 128M"), folder);
-    machine_runs(dir, None)
+    wait_vm_running(dir, None)
 }
 
 /// What a node that lives says of the machine.
 fn machine(dir: &str) -> serde_json::Value {
-    let answers = |n: &u16| x(&["status", "--dir", dir]).status.success() && lives(dir, *n);
+    let answers = |n: &u16| x(&["status", "--dir", dir]).status.success() && is_running(dir, *n);
     let node = (1..=3).find(answers).expect("a node answers");
     json(&["vm", "show", "web", "--dir", &format!("{dir}/node{node}")])
 }
 
-fn lives(dir: &str, node: u16) -> bool {
+fn is_running(dir: &str, node: u16) -> bool {
     std::os::unix::net::UnixStream::connect(format!("{dir}/node{node}/run/api.sock")).is_ok()
 }
 
 /// Waits until the machine runs, on another node than that. On which.
-fn machine_runs(dir: &str, not_on: Option<&str>) -> String {
+fn wait_vm_running(dir: &str, not_on: Option<&str>) -> String {
     wait_for("the machine runs", LIMIT, || {
         let vm = machine(dir);
         let node = vm["node"].to_string();
@@ -219,7 +219,7 @@ fn machine_runs(dir: &str, not_on: Option<&str>) -> String {
 }
 
 /// Runs every client line that `./x up` printed. The line with the pattern comes last, so that it stays.
-fn use_it(said: &str, folder: &std::path::Path) {
+fn run_printed_commands(said: &str, folder: &std::path::Path) {
     let image = std::fs::File::create(folder.join("DISK.img")).expect("a file");
     image.set_len(4 << 20).expect("a size");
     let lines: Vec<&str> =

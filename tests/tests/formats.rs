@@ -7,7 +7,7 @@ use holdfast_store::format::journal::{
 };
 use holdfast_store::format::page::Page;
 use holdfast_store::format::superblock::Superblock;
-use holdfast_store::{DiskIdentity, Layout, Place, StoreConfig, layout};
+use holdfast_store::{BatchPosition, DiskIdentity, Layout, StoreConfig, layout};
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, ClusterId, DiskId, DiskIncarnation, Epoch, ExtentIndex, GatewayId,
     LogPosition, Lsn, NodeId, PeerPath, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentId,
@@ -86,7 +86,7 @@ fn superblock() -> Superblock {
         boot_nonce: 0,
     };
     let layout = Layout { size: 0, journal: 0..0, metadata: 0..0, extents: 0..0, grown: Vec::new() };
-    let tail = Place { sequence: 0, offset: 0 };
+    let tail = BatchPosition { sequence: 0, offset: 0 };
     Superblock { generation: 0, identity, format_nonce: 0, layout, page_limit: 0, tail, has_twins: false }
 }
 
@@ -111,7 +111,7 @@ fn the_superblock_is_as_drawn() {
         ("journal", with(&|s| s.layout.journal = ALL..ALL)),
         ("pages", with(&|s| s.layout.metadata = ALL..ALL)),
         ("extents", with(&|s| s.layout.extents = ALL..ALL)),
-        ("tail", with(&|s| s.tail = Place { sequence: ALL, offset: ALL })),
+        ("tail", with(&|s| s.tail = BatchPosition { sequence: ALL, offset: ALL })),
     ];
     let drawn = fields(&section(&document(), "### Superblock"), 0);
     let base = superblock().encode();
@@ -124,7 +124,7 @@ fn every_structure_on_a_disk_begins_as_drawn() {
     let head = fields(&section(&document(), "# Formats"), 0);
     let drawn: Vec<(usize, usize)> = head.iter().map(|(at, size, _)| (*at, *size)).collect();
     assert_eq!(drawn, [(0, 8), (8, 4), (12, 2)]);
-    let zero = Place { sequence: 0, offset: 0 };
+    let zero = BatchPosition { sequence: 0, offset: 0 };
     let page = Page::empty(KEY, 0, ExtentIndex(0)).encode(0);
     let batch = encode_batch(0, zero, zero, 0, &[], 0, 0);
     for (bytes, version) in [(superblock().encode(), 4), (batch, 3), (page, 2)] {
@@ -179,7 +179,7 @@ fn the_extent_page_is_as_drawn() {
 #[test]
 fn the_journal_batch_is_as_drawn() {
     const ALL: u64 = u64::MAX;
-    let place = |sequence, offset| Place { sequence, offset };
+    let place = |sequence, offset| BatchPosition { sequence, offset };
     let zero = place(0, 0);
     let batch = |nonce, at, tail, count, data| encode_batch(nonce, at, tail, 0, &[], count, data);
     let base = batch(0, zero, zero, 0, 0);
@@ -219,7 +219,7 @@ fn record(body: RecordBody, request: Option<RequestTag>) -> Entry {
 }
 
 /// A write whose data lies outside its batch.
-fn write_elsewhere() -> Entry {
+fn direct_write() -> Entry {
     let Entry::Record { record, commit, data_block, .. } = record(write_of_one_block(), None) else {
         unreachable!("it is a record")
     };
@@ -269,7 +269,7 @@ fn the_journals_entries_are_as_drawn() {
         ("start", record(RecordBody::Start, None), 0, 24),
         ("start", record(RecordBody::Start, Some(tag())), 1, 24 + 34),
         ("write", record(write_of_one_block(), Some(tag())), 1, 24 + 34 + 12 + 4),
-        ("write", write_elsewhere(), 4, 24 + 16 + 4),
+        ("write", direct_write(), 4, 24 + 16 + 4),
         ("zero", record(zero, None), 0, 24 + 8),
         ("fence", record(fence(None), None), 0, 24 + 10),
         ("fence", record(fence(session), Some(tag())), 3, 24 + 34 + 10 + 8),
@@ -293,7 +293,7 @@ fn the_journals_entries_are_as_drawn() {
 fn the_cost_of_a_write_is_as_derived() {
     let entry = encoded(&record(write_of_one_block(), Some(tag()))).len();
     let share = (BLOCK_BYTES - BATCH_HEADER_BYTES) / entry;
-    let zero = Place { sequence: 0, offset: 0 };
+    let zero = BatchPosition { sequence: 0, offset: 0 };
     let blocks = |writes: usize| {
         let entries = vec![0; entry * writes];
         encode_batch(0, zero, zero, 0, &entries, writes as u32, writes as u32).len() / BLOCK_BYTES + writes
@@ -323,7 +323,7 @@ fn a_disk_is_divided_as_drawn() {
 
 #[test]
 fn the_first_words_between_nodes_are_as_drawn() {
-    use holdfast_net::hello::{ANSWER_BYTES, Answer, Hello, Purpose, WIRE_VERSION};
+    use holdfast_net::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose, WIRE_VERSION};
     let hello_by = |path, purpose, node, run| {
         Hello { purpose, node: NodeId(node), incarnation: ProcessIncarnation(run), path }.encode()
     };
@@ -345,12 +345,12 @@ fn the_first_words_between_nodes_are_as_drawn() {
     assert_eq!(last.0 + last.1, base.len());
     assert!(text.contains(&format!("The answer has {ANSWER_BYTES} bytes")));
     let codes = [
-        Answer::Welcome,
-        Answer::OtherVersion(1),
-        Answer::OtherNode,
-        Answer::Garbage,
-        Answer::NotAMember,
-        Answer::Unreachable,
+        HelloResponse::Welcome,
+        HelloResponse::OtherVersion(1),
+        HelloResponse::OtherNode,
+        HelloResponse::Garbage,
+        HelloResponse::NotAMember,
+        HelloResponse::Unreachable,
     ];
     assert_eq!(codes.map(|a| a.encode()[6]), [0, 1, 2, 3, 4, 5]);
     let between = section(&document(), "## Between nodes");

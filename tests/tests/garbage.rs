@@ -11,15 +11,15 @@ use std::time::Duration;
 
 const PORTS: [u16; 6] = [3260, 10809, 7400, 7401, 7402, 7403];
 /// The ports for initiators.
-const SERVED: [u16; 2] = [3260, 10809];
+const INITIATOR_PORTS: [u16; 2] = [3260, 10809];
 /// Connections to those. All are held, until the time for a login is up.
-const SILENT: usize = 1000;
+const IDLE_CONNECTIONS: usize = 1000;
 /// Connections to each other port: more than it takes at a time, so that the oldest ones are dropped.
 const SURPLUS: usize = 200;
 /// What a daemon may grow by under strangers.
 const GROWTH_MAX: u64 = 64 << 20;
 
-fn served(cluster: &Cluster, version: u64) {
+fn assert_serves(cluster: &Cluster, version: u64) {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, version)).expect("a write");
     assert_version(0, &client.read(0, BLOCK).expect("a read"), version);
@@ -55,14 +55,14 @@ fn garbage_on_every_port_ends_that_connection_and_nothing_else() {
             let _ = stream.read(&mut [0; 1024]);
         }
     }
-    (1..=3).for_each(|n| assert!(cluster.lives(n), "garbage ended node {n}"));
-    served(&cluster, 1);
+    (1..=3).for_each(|n| assert!(cluster.is_running(n), "garbage ended node {n}"));
+    assert_serves(&cluster, 1);
 }
 
 /// Connections of initiators that the daemon has accepted and not closed.
-fn held(cluster: &Cluster) -> usize {
+fn open_connections(cluster: &Cluster) -> usize {
     let own = format!("pid={},", cluster.pid(1));
-    let at = SERVED.map(|port| format!("{}:{port} ", cluster.address(1)));
+    let at = INITIATOR_PORTS.map(|port| format!("{}:{port} ", cluster.address(1)));
     let all = succeed("ss", &["-Htnp", "state", "established"]);
     all.lines().filter(|l| l.contains(&own) && at.iter().any(|at| l.contains(at))).count()
 }
@@ -70,13 +70,13 @@ fn held(cluster: &Cluster) -> usize {
 #[test]
 fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
     let cluster = Cluster::start(1);
-    served(&cluster, 1);
+    assert_serves(&cluster, 1);
     let before = cluster.usage().1;
     let connect = |port: u16| TcpStream::connect((cluster.address(1), port)).expect("the port takes it");
-    let others = PORTS.iter().filter(|port| !SERVED.contains(port));
+    let others = PORTS.iter().filter(|port| !INITIATOR_PORTS.contains(port));
     let mut strangers: Vec<_> = others.flat_map(|port| (0..SURPLUS).map(|_| connect(*port))).collect();
-    for i in 0..SILENT {
-        let mut stream = connect(SERVED[i % 2]);
+    for i in 0..IDLE_CONNECTIONS {
+        let mut stream = connect(INITIATOR_PORTS[i % 2]);
         if i % 3 == 0 {
             // The start of a login request or of a client's flags, whose rest never comes.
             let start = [&[0x43, 0x87, 0, 0, 0, 0, 1][..], &[0, 0]][i % 2];
@@ -84,14 +84,14 @@ fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
         }
         strangers.push(stream);
     }
-    until("the daemon holds them all at once", LIMIT, || held(&cluster) == SILENT);
-    served(&cluster, 2);
-    assert!(held(&cluster) >= SILENT, "some were dropped for one that spoke");
+    until("the daemon holds them all at once", LIMIT, || open_connections(&cluster) == IDLE_CONNECTIONS);
+    assert_serves(&cluster, 2);
+    assert!(open_connections(&cluster) >= IDLE_CONNECTIONS, "some were dropped for one that spoke");
     let after = cluster.usage().1;
-    println!("{SILENT} connections held: resident {} -> {} KiB", before >> 10, after >> 10);
+    println!("{IDLE_CONNECTIONS} connections held: resident {} -> {} KiB", before >> 10, after >> 10);
     assert!(after < before + GROWTH_MAX, "memory grew from {before} to {after}");
     drop(strangers);
-    served(&cluster, 3);
+    assert_serves(&cluster, 3);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_node_without_a_certificate_cannot_speak_to_the_others() {
         let said = String::from_utf8_lossy(&output_of("sh", &["-c", &script]).stdout).into_owned();
         assert!(said.contains("alert certificate required"), "a stranger was let in on {port}: {said}");
     }
-    served(&cluster, 1);
+    assert_serves(&cluster, 1);
 }
 
 #[test]
@@ -118,14 +118,14 @@ fn a_node_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
         kept
     };
     let mut cluster = Cluster::start(3);
-    served(&cluster, 1);
+    assert_serves(&cluster, 1);
     cluster.kill(3);
     let identity = cluster.dir(3).join("identity");
     succeed("rm", &["-r", &identity.to_string_lossy()]);
     succeed("cp", &["-r", &foreign.path().join("identity").to_string_lossy(), &identity.to_string_lossy()]);
     cluster.spawn(3);
     // With that identity it is no node of this cluster: it never becomes healthy again, and the others serve.
-    served(&cluster, 2);
+    assert_serves(&cluster, 2);
     until("node 3 is down for the others", LIMIT, || {
         let status = cluster.json(1, &["status"]);
         status["nodes"].as_array().is_some_and(|n| n.iter().any(|n| n["id"] == 3 && n["state"] == "down"))
@@ -133,5 +133,5 @@ fn a_node_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
     // It runs, and it is its certificate that they do not accept.
     cluster.wait_event("no-connection", "node 3", "not of this cluster");
     assert!(!cluster.is_healthy());
-    served(&cluster, 3);
+    assert_serves(&cluster, 3);
 }

@@ -7,7 +7,7 @@ use holdfast_tests::libiscsi::Session;
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, content};
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Writer};
+use holdfast_tests::writer::{WritePlan, Writer};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Child, Command};
@@ -42,21 +42,21 @@ fn the_writer_finds_nothing_wrong_with_a_good_server_and_notices_a_lost_write() 
     let file = tempfile::NamedTempFile::new().expect("a file");
     file.as_file().set_len(SIZE).expect("a size");
     let server = QemuNbd::serve(file.path(), address);
-    let plan = Plan {
+    let plan = WritePlan {
         addresses: vec![address.to_owned()],
         reconnect: false,
         first: 0,
         stride: 1,
-        run: 1,
+        blocks_per_write: 1,
         protocol: Protocol::Nbd,
-        rest: std::time::Duration::ZERO,
+        pause: std::time::Duration::ZERO,
     };
     let writer = Writer::start(plan);
     writer.wait_more(1000, LIMIT);
     let report = writer.stop();
     assert!(report.errors.is_empty() && report.answered() >= 1000, "{:?}", report.errors);
     assert_eq!(report.find_lost(address), None);
-    assert!(report.longest_wait() > Duration::ZERO && report.rate_otherwise() > 0.0);
+    assert!(report.longest_wait() > Duration::ZERO && report.rate_excluding_stall() > 0.0);
     // A block that goes back to its first write, while its last one was acknowledged.
     let mut client = Client::connect(address, VOLUME, LIMIT).expect("the export opens");
     assert_eq!(client.size(), SIZE);

@@ -17,14 +17,14 @@ const UDEV_RULE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../pa
 const OUTAGE: Duration = Duration::from_secs(40);
 
 /// What the manual tells to put into a file: the indented lines after its name.
-fn manual_of(file: &str) -> String {
+fn config_from_manual(file: &str) -> String {
     let (_, after) = OPERATIONS.split_once(&format!("    # {file}\n")).expect("the manual has the file");
     after.lines().map_while(|line| line.strip_prefix("    ")).map(|line| format!("{line}\n")).collect()
 }
 
 /// Connects the guest's kernel to its host's own daemon, as the manual says.
 fn connect(guest: &mut Guest, host: usize) {
-    let manual = manual_of("/etc/iscsi/iscsid.conf");
+    let manual = config_from_manual("/etc/iscsi/iscsid.conf");
     let target = format!("-T iqn.2026-11.io.holdfast:{VOLUME} -p 10.0.2.2");
     guest.run(&format!(
         "mkdir -p /run/lock /var/lib/iscsi /etc/iscsi/nodes /etc/iscsi/send_targets
@@ -93,7 +93,7 @@ fn hosts_that_share_a_file_system_outwait_the_loss_of_the_storage_network() {
         let folder = cluster.folder().to_path_buf();
         let mut guests = [1, 2].map(|host| (host, Guest::start(host, &folder)));
         for (host, guest) in &mut guests {
-            guest.booted(*host);
+            guest.wait_booted(*host);
             connect(guest, *host);
             join_o2cb(guest, *host);
         }
@@ -119,7 +119,7 @@ fn hosts_that_share_a_file_system_outwait_the_loss_of_the_storage_network() {
         let healed = Instant::now();
 
         for (host, guest) in &mut guests {
-            assert!(guest.lives(), "host {host} fenced itself");
+            assert!(guest.is_running(), "host {host} fenced itself");
             let before = written(guest);
             until(&format!("host {host} writes again"), LIMIT, || written(guest) > before + 10);
             println!("host {host} writes again {:.1} s after the outage", healed.elapsed().as_secs_f64());

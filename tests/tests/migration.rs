@@ -1,27 +1,27 @@
 //! Machines that move while they run, with real guests, which write to their disk all the time and verify it.
 
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::process::{Signal, Started, binary};
-use holdfast_tests::record::{self, wrong};
+use holdfast_tests::process::{ChildGuard, Signal, binary};
+use holdfast_tests::record::{self, fail_run};
 use holdfast_tests::until;
-use holdfast_tests::vms::{Beat, Pulse};
+use holdfast_tests::vms::{GuestHeartbeat, HeartbeatReader};
 use holdfast_tests::wait::LIMIT;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// A guest should stand still for no longer than that.
-const STILL: Duration = Duration::from_millis(300);
+const DOWNTIME_GOAL: Duration = Duration::from_millis(300);
 
 /// Waits until the guest goes on writing: it is the same one if its generation has not changed.
-fn goes_on(pulse: &mut Pulse) -> Beat {
-    let since = pulse.beat().expect("it wrote before");
+fn wait_progress(pulse: &mut HeartbeatReader) -> GuestHeartbeat {
+    let since = pulse.latest().expect("it wrote before");
     let mut last = since.clone();
     until("the guest goes on writing", LIMIT, || {
-        last = pulse.beat().expect("it wrote before");
+        last = pulse.latest().expect("it wrote before");
         last.count > since.count + 2
     });
-    if last.wrong > 0 {
-        wrong(format!("a guest found a wrong disk after {since:?}: {last:?}"));
+    if last.corrupt_blocks > 0 {
+        fail_run(format!("a guest found a wrong disk after {since:?}: {last:?}"));
     }
     last
 }
@@ -32,31 +32,35 @@ fn a_machine_moves_and_its_guest_does_not_notice() {
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
-    let mut pulse = Pulse::of(&cluster, home % 3 + 1, "web");
-    let before = pulse.after(0);
+    let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
+    let before = pulse.wait_newer_than(0);
     let other = home % 3 + 1;
     cluster.cli(home, &["vm", "migrate", "web", "--to", &other.to_string()]);
     assert_eq!(cluster.wait_vm_runs("web", None), other);
-    let after = goes_on(&mut pulse);
+    let after = wait_progress(&mut pulse);
     assert_eq!(after.generation, before.generation, "it did not boot");
     until("the old process is gone", LIMIT, || cluster.vm_pids(home).is_empty());
     let events = cluster.json(home, &["events", "--of", &home.to_string()]);
     let moved = events.as_array().expect("a list").iter().find(|e| e["kind"] == "vm-migrated");
     let why = moved.expect("the host tells of it")["why"].as_str().expect("a text").to_owned();
     let still = why.split(' ').find_map(|word| word.parse().ok()).expect("milliseconds");
-    record::figure("a machine that moves stands still for", Duration::from_millis(still), STILL);
+    record::record_measurement(
+        "a machine that moves stands still for",
+        Duration::from_millis(still),
+        DOWNTIME_GOAL,
+    );
 
     // A host in maintenance has no machine, and gets none.
     assert!(cluster.cli(1, &["node", "maintenance", "on", &other.to_string(), "--dry-run"]).contains("web"));
     cluster.cli(1, &["node", "maintenance", "on", &other.to_string()]);
     let third = cluster.wait_vm_runs("web", Some(other));
-    let after = goes_on(&mut pulse);
+    let after = wait_progress(&mut pulse);
     assert_eq!(after.generation, before.generation, "it did not boot");
     let refused = cluster.refused(1, &["vm", "migrate", "web", "--to", &other.to_string()]);
     assert!(refused.contains("it is in maintenance"), "{refused}");
     cluster.cli(1, &["node", "maintenance", "off", &other.to_string()]);
     cluster.cli(1, &["vm", "migrate", "web", "--to", &other.to_string()]);
-    goes_on(&mut pulse);
+    wait_progress(&mut pulse);
     assert_ne!(third, other);
 }
 
@@ -68,7 +72,7 @@ fn whatever_dies_in_a_migration_one_guest_is_left_and_its_disk_is_right() {
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let mut home = cluster.wait_vm_runs("web", None);
-    Pulse::of(&cluster, home, "web").after(0);
+    HeartbeatReader::connect(&cluster, home, "web").wait_newer_than(0);
     for (dies, is_source, is_daemon) in [
         ("the target's daemon", false, true),
         ("the source's daemon", true, true),
@@ -98,14 +102,14 @@ fn whatever_dies_in_a_migration_one_guest_is_left_and_its_disk_is_right() {
             home = vm["node"].as_u64().unwrap_or_default() as usize;
             vm["state"] == "running" && (1..=3).all(|n| cluster.vm_pids(n).len() == usize::from(n == home))
         });
-        goes_on(&mut Pulse::of(&cluster, third, "web"));
+        wait_progress(&mut HeartbeatReader::connect(&cluster, third, "web"));
         let moved = if has_moved { "it had moved" } else { "it had not moved" };
         println!("{dies} dies: {moved}, all is well after {:.1?}", began.elapsed());
     }
 }
 
 /// Has the machine move to a node, by way of another one, and does not wait for it.
-fn migrate(cluster: &Cluster, by: usize, to: usize) -> Started {
+fn migrate(cluster: &Cluster, by: usize, to: usize) -> ChildGuard {
     let arguments = ["vm", "migrate", "web", "--to", &to.to_string(), "--dir"];
-    Started::quietly(Command::new(binary()).args(arguments).arg(cluster.dir(by)))
+    ChildGuard::spawn_quiet(Command::new(binary()).args(arguments).arg(cluster.dir(by)))
 }

@@ -1,7 +1,7 @@
 //! What lies in `packaging/monitoring`, with a real Prometheus that scrapes a real cluster.
 
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::process::Started;
+use holdfast_tests::process::ChildGuard;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};
 use serde_json::Value;
@@ -53,7 +53,7 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     program
         .arg(format!("--storage.tsdb.path={}/data", folder.display()))
         .arg(format!("--web.listen-address={at}"));
-    let _prometheus = Started::quietly(&mut program);
+    let _prometheus = ChildGuard::spawn_quiet(&mut program);
     until("it has every node", LIMIT, || {
         query(&at, "up{job=\"holdfast\"} == 1").is_some_and(|up| up.len() == 3)
     });

@@ -2,7 +2,7 @@
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::isolated;
-use holdfast_tests::process::{Signal, Started, binary};
+use holdfast_tests::process::{ChildGuard, Signal, binary};
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use std::process::Command;
@@ -102,7 +102,7 @@ fn a_bridge_is_made_on_each_host_and_again_and_never_of_what_the_host_needs() {
         cluster.cli(1, &["network", "add", "own", "--uplink", "net"]);
         let make = ["vm", "run", "tiny", "web", "--memory", "128M", "--network", "own", "--stopped"];
         cluster.cli(1, &make);
-        let _start = Started::quietly(
+        let _start = ChildGuard::spawn_quiet(
             Command::new(binary()).args(["vm", "start", "web", "--dir"]).arg(cluster.dir(1)),
         );
         until("the machine says what it waits for", LIMIT, || {

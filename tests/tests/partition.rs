@@ -5,18 +5,18 @@ use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated};
 use holdfast_tests::initiator::Protocol;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Report, Writer};
-use holdfast_tests::{figure, until};
+use holdfast_tests::writer::{Report, WritePlan, Writer};
+use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
 /// The goal for how long a write waits that had to find another way, as for the loss of an owner.
 const GOAL: Duration = Duration::from_secs(3);
 /// A packet that is lost costs 0.2 s and more, and one in ten is: where none is lost a write waits less, of so many. As the
 /// goal for the loss of a replica.
-const SMOOTH: Duration = Duration::from_millis(200);
+const LOSSLESS_GOAL: Duration = Duration::from_millis(200);
 const SMOOTH_WRITES: u64 = 1_000;
 /// A host that is alone answers without asking anybody.
-const SOON: Duration = Duration::from_secs(1);
+const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
 
 fn start() -> Cluster {
     Cluster::with(Options { hosts: true, ..Options::new(3) })
@@ -27,7 +27,7 @@ fn start() -> Cluster {
 fn writers(cluster: &Cluster, over_iscsi: &[usize]) -> Vec<(usize, Writer)> {
     let over = |protocol| {
         move |n: usize| {
-            let mut plan = Plan::through(cluster, n);
+            let mut plan = WritePlan::through(cluster, n);
             plan.first = (n as u64 * 2 + protocol as u64) << 14;
             plan.protocol = protocol;
             (n, Writer::start(plan))
@@ -46,24 +46,28 @@ fn stop(writers: Vec<(usize, Writer)>) -> Vec<(usize, Report)> {
 }
 
 /// Nothing was lost, seen through another node than it was written through, and every copy is the same.
-fn assert_kept(cluster: &Cluster, reports: &[(usize, Report)]) {
-    reports.iter().for_each(|(n, report)| report.assert_kept(cluster, &[n % cluster.size() + 1]));
+fn assert_intact(cluster: &Cluster, reports: &[(usize, Report)]) {
+    reports.iter().for_each(|(n, report)| report.assert_intact(cluster, &[n % cluster.size() + 1]));
     cluster.assert_copies_equal();
 }
 
 /// Nodes that control took for dead since then, although all of them work: none, where heartbeats get the processor in time.
-fn taken_for_dead(cluster: &Cluster, directed: usize) {
-    figure("nodes that work and were taken for dead", cluster.events("directed").len() - directed, 0);
+fn record_false_positives(cluster: &Cluster, directed: usize) {
+    record_measurement(
+        "nodes that work and were taken for dead",
+        cluster.events("directed").len() - directed,
+        0,
+    );
 }
 
 /// Every copy is in sync, and yet it is no time to stop the node that all goes through.
 fn wait_in_sync(cluster: &Cluster) {
-    until("every copy is in sync", LIMIT, || cluster.has("degraded"));
+    until("every copy is in sync", LIMIT, || cluster.has_health("degraded"));
 }
 
 /// The owner of the segment and another node lose the way between them, as `cut` says. Everybody goes on: nobody is
 /// down, and what the two say goes through the third.
-fn two_lose_the_way(cut: Cut) {
+fn check_relay(cut: Cut) {
     let mut cluster = start();
     let owner = cluster.owner(0);
     let other = owner % 3 + 1;
@@ -87,7 +91,7 @@ fn two_lose_the_way(cut: Cut) {
         cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
     });
     wait_in_sync(&cluster);
-    taken_for_dead(&cluster, directed);
+    record_false_positives(&cluster, directed);
 
     cluster.hosts().heal(other);
     for at in [owner, other] {
@@ -99,13 +103,13 @@ fn two_lose_the_way(cut: Cut) {
     let reports = stop(writers);
     for (n, report) in &reports {
         let stall = report.longest_wait_since(moment);
-        figure(
+        record_measurement(
             format!("longest stall when two nodes lose {cut:?} between them, through node {n}"),
             stall,
             GOAL,
         );
     }
-    assert_kept(&cluster, &reports);
+    assert_intact(&cluster, &reports);
 
     // The same from the first moment of a daemon on.
     cluster.kill(other);
@@ -114,34 +118,32 @@ fn two_lose_the_way(cut: Cut) {
     wait_in_sync(&cluster);
     let after = writers_through(&cluster, other);
     wait_more(&after, 200);
-    assert_kept(&cluster, &stop(after));
+    assert_intact(&cluster, &stop(after));
 }
 
 fn writers_through(cluster: &Cluster, node: usize) -> Vec<(usize, Writer)> {
-    let mut plan = Plan::through(cluster, node);
+    let mut plan = WritePlan::through(cluster, node);
     plan.first = 8 << 14;
     vec![(node, Writer::start(plan))]
 }
 
 #[test]
 fn two_hosts_that_do_not_reach_one_another_go_on_through_the_third() {
-    isolated("two_hosts_that_do_not_reach_one_another_go_on_through_the_third", || {
-        two_lose_the_way(Cut::All)
-    });
+    isolated("two_hosts_that_do_not_reach_one_another_go_on_through_the_third", || check_relay(Cut::All));
 }
 
 #[test]
 fn a_way_that_drops_large_packets_is_no_way() {
-    isolated("a_way_that_drops_large_packets_is_no_way", || two_lose_the_way(Cut::Large));
+    isolated("a_way_that_drops_large_packets_is_no_way", || check_relay(Cut::Large));
 }
 
 #[test]
 fn a_port_that_is_blocked_between_two_hosts_is_gone_around() {
-    isolated("a_port_that_is_blocked_between_two_hosts_is_gone_around", || two_lose_the_way(Cut::DataPort));
+    isolated("a_port_that_is_blocked_between_two_hosts_is_gone_around", || check_relay(Cut::DataPort));
 }
 
 /// The nodes that lose packets from one to another, by what `at` says of them.
-fn lossy(cluster: &Cluster, at: usize, says: &str) -> usize {
+fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
     let status = cluster.json(at, &["status"]);
     let problems = status["problems"].as_array().expect("status lists problems");
     let is_one = |p: &&str| p.starts_with("packets from node") && p.contains(says);
@@ -175,10 +177,10 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
         wait_more(&writers, SMOOTH_WRITES);
         let until_then = Instant::now();
         until("the third node's status tells of both directions", LIMIT, || {
-            lossy(&cluster, third, "goes through another node") == 2
+            count_lossy_paths(&cluster, third, "goes through another node") == 2
         });
         assert_eq!(cluster.events("path-lossy").len(), 2);
-        taken_for_dead(&cluster, directed);
+        record_false_positives(&cluster, directed);
 
         // It is the other node's own cable: no way there is better than the direct one.
         let lossy_cable = Instant::now();
@@ -187,13 +189,13 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
         cluster.hosts().cut(other, &[owner, third], Cut::Loss);
         relay(0.0);
         until("status says that there is no other way", LIMIT, || {
-            lossy(&cluster, third, "no other node reaches both without loss") == 4
+            count_lossy_paths(&cluster, third, "no other node reaches both without loss") == 4
         });
 
         for host in [owner, other, third] {
             cluster.hosts().heal(host);
         }
-        until("nobody loses packets", LIMIT, || lossy(&cluster, third, "") == 0);
+        until("nobody loses packets", LIMIT, || count_lossy_paths(&cluster, third, "") == 0);
         relay(0.0);
         wait_more(&writers, 200);
         cluster.wait_healthy();
@@ -205,9 +207,13 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
             println!(
                 "a writer through node {n}: longest stall {before:.3?} before, with a bad cable {after:.3?}"
             );
-            figure(format!("longest wait once a lossy way is gone around, through node {n}"), smooth, SMOOTH);
+            record_measurement(
+                format!("longest wait once a lossy way is gone around, through node {n}"),
+                smooth,
+                LOSSLESS_GOAL,
+            );
         }
-        assert_kept(&cluster, &reports);
+        assert_intact(&cluster, &reports);
     });
 }
 
@@ -234,7 +240,7 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
         });
         let asked = Instant::now();
         let (status, nodes) = (cluster.json(owner, &["status"]), cluster.json(owner, &["node", "ls"]));
-        figure("two answers of a host that is alone", asked.elapsed(), SOON);
+        record_measurement("two answers of a host that is alone", asked.elapsed(), LOCAL_REPLY_GOAL);
         assert_eq!((&status["control_quorum"], &status["health"]), (&false.into(), &"stalled".into()));
         for other in &others {
             assert_eq!(nodes[other - 1]["state"], "down", "{nodes:#}");
@@ -250,9 +256,13 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
             let waited = report.longest_wait_since(moment);
             let stall = if *n == owner { waited.saturating_sub(healed - moment) } else { waited };
             let whose = if *n == owner { "there, once it is back" } else { "elsewhere" };
-            figure(format!("longest stall when the owner's host has no network, {whose}"), stall, GOAL);
+            record_measurement(
+                format!("longest stall when the owner's host has no network, {whose}"),
+                stall,
+                GOAL,
+            );
         }
-        assert_kept(&cluster, &reports);
+        assert_intact(&cluster, &reports);
     });
 }
 
@@ -275,7 +285,11 @@ fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_d
             assert_eq!(decisions(), before, "the deaf node judged the others");
             is_led_by_another()
         });
-        figure("a leader that receives no heartbeats is replaced after", moment.elapsed(), 2 * GOAL);
+        record_measurement(
+            "a leader that receives no heartbeats is replaced after",
+            moment.elapsed(),
+            2 * GOAL,
+        );
         cluster.wait_event("lead-passed", "receives no heartbeats", "firewall");
         until("the deaf node is down", LIMIT, || {
             cluster.json(others[0], &["node", "ls"])[deaf - 1]["state"] == "down"
@@ -286,6 +300,6 @@ fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_d
         assert_eq!(decisions(), before, "the deaf node judged the others");
         cluster.hosts().heal(deaf);
         cluster.wait_healthy();
-        assert_kept(&cluster, &stop(writers));
+        assert_intact(&cluster, &stop(writers));
     });
 }

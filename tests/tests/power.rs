@@ -3,12 +3,12 @@
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
-use holdfast_tests::powered::Powered;
+use holdfast_tests::powered::FaultyDisks;
 use holdfast_tests::preload;
 use holdfast_tests::process::Signal;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Report, Writer};
-use holdfast_tests::{wait_for, wrong};
+use holdfast_tests::writer::{Report, WritePlan, Writer};
+use holdfast_tests::{fail_run, wait_for};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ const BULK_FROM: u64 = 1 << 16;
 /// written over soon, in part by single blocks.
 fn write_until_all_die(cluster: &mut Cluster, die: impl FnOnce(&mut Cluster)) -> [Report; 2] {
     // Much is to be under way when they die.
-    let plan = Plan { rest: Duration::ZERO, ..Plan::through_any(cluster, &[1, 2, 3]) };
-    let blocks = Writer::start(Plan { stride: 13, ..plan.clone() });
-    let bulk = Writer::start(Plan { first: BULK_FROM, run: 32, ..plan });
+    let plan = WritePlan { pause: Duration::ZERO, ..WritePlan::through_any(cluster, &[1, 2, 3]) };
+    let blocks = Writer::start(WritePlan { stride: 13, ..plan.clone() });
+    let bulk = Writer::start(WritePlan { first: BULK_FROM, blocks_per_write: 32, ..plan });
     blocks.wait_more(1000, LIMIT);
     bulk.wait_more(300, LIMIT);
     die(cluster);
@@ -36,7 +36,7 @@ fn all_nodes_are_killed_at_once_and_every_acknowledged_write_is_there() {
     for round in 0..2 {
         let reports = write_until_all_die(&mut cluster, Cluster::kill_all);
         (1..=3).for_each(|n| cluster.spawn(n));
-        (1..=3).for_each(|n| cluster.wait_answers(n));
+        (1..=3).for_each(|n| cluster.wait_responsive(n));
         cluster.wait_healthy();
         reports.iter().for_each(|r| r.verify(cluster.address(1 + round)));
         cluster.assert_copies_equal();
@@ -55,21 +55,21 @@ fn wipe(cluster: &Cluster) {
 /// Power cuts under writers, each drawn from its number. What shows that an acknowledged write is lost, if anything does: a block that does not hold
 /// it, or a disk that its node refuses. Whatever else goes wrong fails the test.
 fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> Option<String> {
-    let powered = Powered::new();
+    let powered = FaultyDisks::new();
     let mut options = powered.options();
     options.environment = vec![("HOLDFAST_IO".to_owned(), backend.to_owned())];
-    options.environment.extend(lies.then(|| preload::built("flush", powered.folder())));
+    options.environment.extend(lies.then(|| preload::build_library("flush", powered.folder())));
     let mut cluster = Cluster::with(options);
     for seed in cuts {
         // The writers end before there is power again: they would write over what is lost.
         let reports = write_until_all_die(&mut cluster, |cluster| {
             // A host without power sees no error of its disk: whoever sees one tells the others that the disk has failed.
-            powered.cut(seed, || (1..=3).for_each(|n| cluster.signal(n, Signal::Stop)));
+            powered.cut_power(seed, || (1..=3).for_each(|n| cluster.signal(n, Signal::Stop)));
             cluster.kill_all();
         });
-        powered.on();
+        powered.power_on();
         (1..=3).for_each(|n| cluster.spawn(n));
-        (1..=3).for_each(|n| cluster.wait_answers(n));
+        (1..=3).for_each(|n| cluster.wait_responsive(n));
         let refused = wait_for("a healthy cluster, or a disk that is refused", LIMIT, || {
             let refused = cluster.events("disk-refused").first().map(ToString::to_string);
             (refused.is_some() || cluster.is_healthy()).then_some(refused)
@@ -86,7 +86,7 @@ fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> O
 
 fn assert_nothing_is_lost(backend: &str, cuts: RangeInclusive<u64>) {
     if let Some(lost) = lost_by_power_cuts(backend, cuts, false) {
-        wrong(lost);
+        fail_run(lost);
     }
 }
 

@@ -7,18 +7,18 @@ use holdfast_tests::pattern::{BLOCK, assert_version, content};
 use holdfast_tests::process::Signal;
 use holdfast_tests::qemu_io::QemuIo;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Writer};
-use holdfast_tests::{figure, succeed, until};
+use holdfast_tests::writer::{WritePlan, Writer};
+use holdfast_tests::{record_measurement, succeed, until};
 use std::time::Duration;
 
 /// Longer than a copy may be away before its owner has it dropped from S.
-const PAST_EVERY_TERM: Duration = Duration::from_secs(16);
+const PAST_REMOVAL_TIMEOUT: Duration = Duration::from_secs(16);
 /// What needs no quorum is answered sooner.
-const SOON: Duration = Duration::from_secs(2);
+const SHORT_WAIT: Duration = Duration::from_secs(2);
 /// The loss of control is to stall no segment: as for the loss of a replica.
 const GOAL: Duration = Duration::from_millis(200);
 /// Long enough that every timeout inside of the product has fired.
-const LONG: Duration = Duration::from_secs(8);
+const LONG_WAIT: Duration = Duration::from_secs(8);
 
 /// Stops two of three, sees that the third keeps everything and answers nothing, and lets them return.
 fn two_of_three_stop(
@@ -41,14 +41,14 @@ fn two_of_three_stop(
         nbd.send(Command::Write, 0, BLOCK as u32, &content(0, 2)).expect("the socket takes the write");
     iscsi.begin("write -P 0x62 64k 4k");
     let aborted = session.begin_write(128 << 10, &[0x63; BLOCK]).expect("the socket takes the write");
-    let early = iscsi.end(LONG);
+    let early = iscsi.end(LONG_WAIT);
     assert!(early.is_err_and(|said| said.contains("says nothing")), "a write was answered without a quorum");
-    assert!(cluster.lives(third) && cluster.pid(third) == pid, "the third node's process ended");
+    assert!(cluster.is_running(third) && cluster.pid(third) == pid, "the third node's process ended");
     // The session with a command that waits is answered all else.
-    let waits = session.end(Duration::ZERO);
+    let waits = session.wait_response(Duration::ZERO);
     assert_eq!(waits, Err("no answer within 0ns".to_owned()), "a write was answered without a quorum");
     session.nop(LIMIT).expect("a NOP is answered while a command waits");
-    let answer = session.abort(aborted, SOON);
+    let answer = session.abort(aborted, SHORT_WAIT);
     assert!(answer.is_err_and(|e| e.contains("no answer")), "a write that may take effect counts as aborted");
     session.nop(LIMIT).expect("a NOP is answered while an abort waits");
     session.logout(LIMIT).expect("a logout is answered while a command waits");
@@ -116,7 +116,7 @@ fn sorted(nodes: &[usize]) -> Vec<usize> {
 }
 
 #[test]
-fn status_without_a_majority_names_who_is_silent_and_how_old_its_word_is() {
+fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     let mut cluster = Cluster::start(3);
     assert_eq!(cluster.json(1, &["status"])["silent"], serde_json::json!([]));
     cluster.kill(2);
@@ -162,7 +162,7 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     let replica = copies.iter().copied().find(|n| *n != owner).expect("three copies");
     let gone: Vec<usize> = (1..=5).filter(|n| !copies.contains(n)).chain([replica]).collect();
     assert_eq!(gone.len(), 3);
-    let writer = Writer::start(Plan::through(&cluster, owner));
+    let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(500, LIMIT);
     let moment = std::time::Instant::now();
     gone.iter().for_each(|n| cluster.kill(*n));
@@ -170,19 +170,19 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
         cluster.json(owner, &["status"])["control_quorum"] == false
     });
     // The dead copy is to leave S after some seconds, which control cannot record: that stalls nobody either.
-    while moment.elapsed() < PAST_EVERY_TERM {
+    while moment.elapsed() < PAST_REMOVAL_TIMEOUT {
         writer.wait_more(200, LIMIT);
     }
     let status = cluster.json(owner, &["status"]);
     let report = writer.stop();
     let stall = report.longest_wait_since(moment);
-    println!("{:.0} I/Os a second outside of the longest stall", report.rate_otherwise());
-    figure("longest stall while the control quorum is lost", stall, GOAL);
-    report.assert_kept(&cluster, &[owner]);
+    println!("{:.0} I/Os a second outside of the longest stall", report.rate_excluding_stall());
+    record_measurement("longest stall while the control quorum is lost", stall, GOAL);
+    report.assert_intact(&cluster, &[owner]);
     assert_eq!(numbers(&status["silent"]), sorted(&gone), "{status:#}");
     // With two nodes back there is a majority again, and then everything heals.
     gone.iter().for_each(|n| cluster.spawn(*n));
-    gone.iter().for_each(|n| cluster.wait_answers(*n));
+    gone.iter().for_each(|n| cluster.wait_responsive(*n));
     cluster.wait_healthy();
     report.verify(cluster.address(replica));
     cluster.assert_copies_equal();

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 /// A read that goes on by a lease is answered long before that.
-const WAITS: Duration = Duration::from_millis(300);
+const MIN_BLOCKED: Duration = Duration::from_millis(300);
 
 #[test]
 fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
@@ -23,7 +23,7 @@ fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
             .expect("written");
         cluster.spawn(n);
     }
-    (1..=3).for_each(|n| cluster.wait_answers(n));
+    (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
     let owner = cluster.owner(0);
     let mut client = Client::connect(cluster.address(owner), VOLUME, LIMIT).expect("the export opens");
@@ -33,7 +33,10 @@ fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
     others.iter().for_each(|n| cluster.signal(*n, Signal::Stop));
     let (answer, answered) = mpsc::channel();
     let reader = std::thread::spawn(move || answer.send(client.read(0, BLOCK)));
-    assert!(answered.recv_timeout(WAITS).is_err(), "answered within {WAITS:?}, with both others frozen");
+    assert!(
+        answered.recv_timeout(MIN_BLOCKED).is_err(),
+        "answered within {MIN_BLOCKED:?}, with both others frozen"
+    );
     others.iter().for_each(|n| cluster.signal(*n, Signal::Cont));
     let read = answered.recv_timeout(LIMIT).expect("an answer once they go on");
     assert_eq!(read.expect("a read"), content(0, 1));

@@ -6,12 +6,12 @@ use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Writer};
+use holdfast_tests::writer::{WritePlan, Writer};
 use serde_json::Value;
 use std::time::Instant;
 
 /// Takes a host away, with all that it had.
-fn burn(cluster: &mut Cluster, node: usize) {
+fn destroy(cluster: &mut Cluster, node: usize) {
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.dir(node)).expect("the data folder can be removed");
 }
@@ -31,9 +31,9 @@ fn problems(cluster: &Cluster, node: usize) -> String {
 #[test]
 fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
     let mut cluster = Cluster::start(2);
-    let writer = Writer::start(Plan::through_any(&cluster, &[1]));
+    let writer = Writer::start(WritePlan::through_any(&cluster, &[1]));
     writer.wait_more(1000, LIMIT);
-    burn(&mut cluster, 2);
+    destroy(&mut cluster, 2);
     until("it has no majority", LIMIT, || problems(&cluster, 1).contains("no majority"));
     let said = cluster.refused(1, &["recover", "--lost", "node-2"]);
     assert!(said.contains("daemon") && !said.contains("whole control plane"), "{said}");
@@ -72,7 +72,7 @@ fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
     cluster.wait_healthy();
     writer.wait_more(500, LIMIT);
     let report = writer.stop();
-    report.assert_kept(&cluster, &[1, 3]);
+    report.assert_intact(&cluster, &[1, 3]);
     cluster.assert_copies_equal();
     let events = cluster.events("control-recovery");
     assert!(
@@ -83,9 +83,9 @@ fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
     cluster.kill_all();
     cluster.spawn(1);
     cluster.spawn(3);
-    cluster.wait_answers(1);
+    cluster.wait_responsive(1);
     cluster.wait_healthy();
-    report.assert_kept(&cluster, &[1, 3]);
+    report.assert_intact(&cluster, &[1, 3]);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     // Two of three copies are left: every acknowledged write.
     let (left, found) = ([carriers[0], carriers[1]], carriers[2]);
     let lost: Vec<String> = (1..=5).filter(|n| !left.contains(n)).map(|n| n.to_string()).collect();
-    let writer = Writer::start(Plan::through_any(&cluster, &left));
+    let writer = Writer::start(WritePlan::through_any(&cluster, &left));
     writer.wait_more(1000, LIMIT);
     cluster.kill_all();
     let positions = left.map(|n| position(&cluster, n));
@@ -117,7 +117,7 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     assert!(cluster.refused(follower, &["recover", "--follow", &ticket]).contains("follows already"));
     cluster.spawn(node);
     cluster.spawn(follower);
-    left.iter().for_each(|n| cluster.wait_answers(*n));
+    left.iter().for_each(|n| cluster.wait_responsive(*n));
     writer.wait_more(1000, LIMIT);
     // One that was taken for lost starts with what it had: it is told, and is in nobody's way.
     cluster.start_node(found);
@@ -139,7 +139,7 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     }
     cluster.wait_healthy();
     writer.wait_more(500, LIMIT);
-    writer.stop().assert_kept(&cluster, &[node, follower, found]);
+    writer.stop().assert_intact(&cluster, &[node, follower, found]);
     cluster.assert_copies_equal();
     // All three vote: any two of them are a majority.
     cluster.kill(node);
@@ -164,8 +164,8 @@ fn where_acknowledged_writes_may_be_lost_it_is_said_first_and_what_is_left_is_se
     assert!(said.contains("volume demo in 1 of its 1 segments") && said.contains("--accept-loss"), "{said}");
     assert_eq!(cluster.json(1, &["recover"])["ticket"], Value::Null, "nothing was changed");
     cluster.cli(1, &["recover", "--lost", "2,3", "--accept-loss"]);
-    burn(&mut cluster, 2);
-    burn(&mut cluster, 3);
+    destroy(&mut cluster, 2);
+    destroy(&mut cluster, 3);
     cluster.start_node(1);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     for block in 0..64 {

@@ -5,7 +5,7 @@ use holdfast_tests::process::Signal;
 use holdfast_tests::small_fs::SmallFs;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Writer};
+use holdfast_tests::writer::{WritePlan, Writer};
 use serde_json::Value;
 use std::fs::File;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ fn cluster(nodes: usize) -> Cluster {
 }
 
 fn disks(cluster: &Cluster, node: usize) -> Vec<Value> {
-    let all = cluster.ask(&["disk", "ls"]).as_array().cloned().unwrap_or_default();
+    let all = cluster.query_any(&["disk", "ls"]).as_array().cloned().unwrap_or_default();
     all.into_iter().filter(|d| d["node"] == node).collect()
 }
 
@@ -35,7 +35,7 @@ fn a_host_that_is_gone_for_good_is_replaced_under_writes_and_frees_its_copy_when
     let empty = free(&cluster, spare) - free(&cluster, spare) / 50;
     // The owner's: its loss is the harder one.
     let lost = cluster.owner(0);
-    let mut plan = Plan::through(&cluster, spare);
+    let mut plan = WritePlan::through(&cluster, spare);
     plan.stride = 32;
     let writer = Writer::start(plan);
     writer.wait_more(500, LIMIT);
@@ -63,7 +63,7 @@ fn a_host_that_is_gone_for_good_is_replaced_under_writes_and_frees_its_copy_when
     writer.wait_more(500, LIMIT);
     let report = writer.stop();
     println!("longest stall of a write meanwhile: {:.3?}", report.longest_wait());
-    report.assert_kept(&cluster, &[1, 2, 3, 4]);
+    report.assert_intact(&cluster, &[1, 2, 3, 4]);
     cluster.assert_copies_equal();
 }
 
@@ -72,7 +72,7 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     let mut cluster = cluster(3);
     let (owner, path) = (cluster.owner(0), |c: &Cluster, n| c.disk(n).display().to_string());
     let lost = owner % 3 + 1;
-    let writer = Writer::start(Plan::through(&cluster, owner));
+    let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(500, LIMIT);
     cluster.kill(lost);
     std::fs::remove_file(cluster.disk(lost)).expect("the disk can be taken away");
@@ -80,7 +80,7 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     let missing = |c: &Cluster| disks(c, lost)[0]["state"] == "missing";
     until("the disk is found to be missing", LIMIT, || missing(&cluster));
     let says = |c: &Cluster, words: &str| {
-        let problems = c.ask(&["status"])["problems"].to_string();
+        let problems = c.query_any(&["status"])["problems"].to_string();
         problems.contains(words)
     };
     until("status says what to add", LIMIT, || says(&cluster, "1 copy that is gone has no other place"));
@@ -109,7 +109,7 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     assert_eq!(state(&cluster, true).0.as_deref(), Some("missing"));
     assert_eq!(cluster.events("disk-regressed"), Vec::<Value>::new(), "no disk was taken for another");
     writer.wait_more(500, LIMIT);
-    writer.stop().assert_kept(&cluster, &[1, 2, 3]);
+    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
 }
 
@@ -119,7 +119,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     let lost = cluster.owner(0);
     let others: Vec<usize> = (1..=4).filter(|n| *n != lost).collect();
     let name = lost.to_string();
-    let writer = Writer::start(Plan::through(&cluster, others[0]));
+    let writer = Writer::start(WritePlan::through(&cluster, others[0]));
     writer.wait_more(500, LIMIT);
     let said = cluster.refused(others[0], &["node", "rm", &name]);
     assert!(said.contains("answers") && said.contains("holdfast node stop"), "{said}");
@@ -134,7 +134,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     // Any node takes the order.
     cluster.cli(others[2], &["node", "rm", &name]);
     assert!(node(&cluster, lost).is_none() && disks(&cluster, lost).is_empty());
-    assert_eq!(cluster.ask(&["status"])["health"], "healthy");
+    assert_eq!(cluster.query_any(&["status"])["health"], "healthy");
     assert_eq!(cluster.events("node-removed").len(), 1);
     // With its vote two of four would be too few.
     cluster.kill(others[2]);
@@ -155,7 +155,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     let said_by = |n: usize| cluster.try_json(n, &["status"]).unwrap_or_default();
     until("the others are healthy", LIMIT, || others.iter().all(|n| said_by(*n)["health"] == "healthy"));
     assert_eq!(said_by(others[0])["nodes"].as_array().map(Vec::len), Some(3));
-    assert!(cluster.lives(lost), "nothing ended the removed node's daemon");
+    assert!(cluster.is_running(lost), "nothing ended the removed node's daemon");
     // The same when it does not know any more that it was in the control plane.
     cluster.kill(lost);
     std::fs::remove_dir_all(cluster.dir(lost).join("control")).expect("it can be removed");
@@ -171,7 +171,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     writer.wait_more(500, LIMIT);
     let report = writer.stop();
     println!("longest stall of a write meanwhile: {:.3?}", report.longest_wait());
-    report.assert_kept(&cluster, &others);
+    report.assert_intact(&cluster, &others);
     let again = cluster.add_node("1G", None);
     until("the host that joined anew is up", LIMIT, || {
         node(&cluster, again).is_some_and(|n| n["state"] == "up")
@@ -180,7 +180,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
 }
 
 fn node(cluster: &Cluster, number: usize) -> Option<Value> {
-    let all = cluster.ask(&["node", "ls"]).as_array().cloned().unwrap_or_default();
+    let all = cluster.query_any(&["node", "ls"]).as_array().cloned().unwrap_or_default();
     all.into_iter().find(|n| n["id"] == number)
 }
 
@@ -224,7 +224,7 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
 fn a_disk_that_comes_late_or_whose_opening_cannot_be_noted_yet_is_opened_when_it_can_be() {
     let mut cluster = cluster(3);
     let late = cluster.owner(0) % 3 + 1;
-    let writer = Writer::start(Plan::through(&cluster, cluster.owner(0)));
+    let writer = Writer::start(WritePlan::through(&cluster, cluster.owner(0)));
     writer.wait_more(500, LIMIT);
     let is = |c: &Cluster, state: &str| disks(c, late)[0]["state"] == state;
     let refused = |c: &Cluster| c.events("disk-refused").len();
@@ -249,7 +249,7 @@ fn a_disk_that_comes_late_or_whose_opening_cannot_be_noted_yet_is_opened_when_it
     until("the disk is in use", LIMIT, || is(&cluster, "ok"));
     cluster.wait_healthy();
     writer.wait_more(500, LIMIT);
-    writer.stop().assert_kept(&cluster, &[1, 2, 3]);
+    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     assert_eq!(disks(&cluster, late)[0]["incarnation"], 1, "it is the disk that it was");
     cluster.assert_copies_equal();
 }
@@ -307,7 +307,7 @@ fn a_disk_that_control_knows_and_its_node_does_not_is_said_to_be_missing() {
     std::fs::write(&list, before).expect("the list can be what it was");
     cluster.start_node(node);
     until("the disk is found to be missing", LIMIT, || state(&cluster) == Some("missing".into()));
-    let problems = cluster.ask(&["status"])["problems"].to_string();
+    let problems = cluster.query_any(&["status"])["problems"].to_string();
     assert!(problems.contains(&format!("{path} of node {node} is not found or was refused")), "{problems}");
     let refused = cluster.events("disk-refused");
     assert!(
@@ -327,7 +327,7 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
     let mut cluster = Cluster::start(5);
     let (carriers, _) = cluster.copies();
     let others: Vec<usize> = (1..=5).filter(|n| !carriers.contains(n)).collect();
-    let writer = Writer::start(Plan::through(&cluster, others[0]));
+    let writer = Writer::start(WritePlan::through(&cluster, others[0]));
     writer.wait_more(1000, LIMIT);
     let report = writer.stop();
     // Every copy has it all, which nobody can know of the last write of two hosts that die.
@@ -341,7 +341,7 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
         until("the node is down", LIMIT, || node(&cluster, n).is_some_and(|n| n["state"] == "down"));
     }
     // Blocks that the first writer left alone.
-    let waits = Writer::start(Plan { first: 1 << 16, ..Plan::through(&cluster, others[1]) });
+    let waits = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, others[1]) });
     cluster.cli(asked, &["node", "lost", &first]);
     let said = cluster.refused(asked, &["node", "lost", &second]);
     assert!(said.contains("may be nowhere else") && said.contains("--accept-loss"), "{said}");
@@ -349,7 +349,7 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
     assert!(said.contains("nothing of volume 'demo' is to be salvaged"), "{said}");
     cluster.cli(asked, &["node", "lost", &second, "--accept-loss"]);
     until("status says what to do", LIMIT, || {
-        cluster.ask(&["status"])["problems"].to_string().contains("holdfast volume salvage demo")
+        cluster.query_any(&["status"])["problems"].to_string().contains("holdfast volume salvage demo")
     });
     assert!(cluster.refused(asked, &["volume", "salvage", VOLUME]).contains("--yes"));
     assert_eq!(waits.done(), 0, "nothing went on by itself");
@@ -367,15 +367,15 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
     cluster.cli(asked, &["node", "rm", &first]);
     cluster.wait_healthy();
     let after = waits.stop();
-    after.assert_kept(&cluster, &[others[0], others[1], carriers[2]]);
-    report.assert_kept(&cluster, &[others[0], carriers[1], carriers[2]]);
+    after.assert_intact(&cluster, &[others[0], others[1], carriers[2]]);
+    report.assert_intact(&cluster, &[others[0], carriers[1], carriers[2]]);
     cluster.assert_copies_equal();
 }
 
 #[test]
 fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served() {
     let mut cluster = Cluster::start(3);
-    let writer = Writer::start(Plan::through(&cluster, 1));
+    let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(1000, LIMIT);
     let report = writer.stop();
     cluster.assert_copies_equal();
@@ -384,7 +384,7 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
         std::fs::remove_file(cluster.disk(n)).expect("the disk can be taken away");
     }
     (1..=3).for_each(|n| cluster.spawn(n));
-    (1..=3).for_each(|n| cluster.wait_answers(n));
+    (1..=3).for_each(|n| cluster.wait_responsive(n));
     let missing = |c: &Cluster, n: usize| disks(c, n)[0]["state"] == "missing";
     until("both disks are found to be missing", LIMIT, || missing(&cluster, 2) && missing(&cluster, 3));
     let said = cluster.refused(1, &["volume", "salvage", VOLUME, "--yes"]);
@@ -399,14 +399,14 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
     cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
     // With one copy of three it is read; a write waits for a second one.
     report.verify(cluster.address(3));
-    let writer = Writer::start(Plan { first: 1 << 16, ..Plan::through(&cluster, 1) });
+    let writer = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, 1) });
     for n in [2, 3] {
         cluster.cli(n, &["disk", "add", &format!("{}:1G", cluster.disk(n).display())]);
     }
     until("three copies are in sync", LIMIT, || cluster.copies().1);
     writer.wait_more(500, LIMIT);
-    writer.stop().assert_kept(&cluster, &[1, 2, 3]);
-    report.assert_kept(&cluster, &[1, 2, 3]);
+    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
+    report.assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
 }
 
@@ -417,7 +417,7 @@ fn a_host_that_was_taken_for_lost_and_goes_on_is_not_counted_on() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let (lost, asked) = (owner % 3 + 1, (owner + 1) % 3 + 1);
-    let writer = Writer::start(Plan::through(&cluster, asked));
+    let writer = Writer::start(WritePlan::through(&cluster, asked));
     writer.wait_more(1000, LIMIT);
     let first = writer.stop();
     cluster.signal(lost, Signal::Stop);
@@ -431,7 +431,7 @@ fn a_host_that_was_taken_for_lost_and_goes_on_is_not_counted_on() {
     until("it is up", LIMIT, || node(&cluster, lost).is_some_and(|n| n["state"] == "up"));
     let before = epoch(&cluster);
     // Blocks that the first writer left alone.
-    let writer = Writer::start(Plan { first: 1 << 16, ..Plan::through(&cluster, asked) });
+    let writer = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, asked) });
     writer.wait_more(1000, LIMIT);
     let epochs = epoch(&cluster) - before;
     assert!(epochs <= 2, "{epochs} epochs: its copy enters the set and leaves it again");
@@ -442,17 +442,17 @@ fn a_host_that_was_taken_for_lost_and_goes_on_is_not_counted_on() {
     cluster.wait_healthy();
     assert_eq!(disks(&cluster, lost)[0]["incarnation"], 2);
     for report in [first, report] {
-        report.assert_kept(&cluster, &[1, 2, 3]);
+        report.assert_intact(&cluster, &[1, 2, 3]);
     }
     cluster.assert_copies_equal();
 }
 
 #[test]
-fn an_older_image_of_a_disk_that_is_put_back_is_found_out_and_built_anew() {
+fn a_disk_restored_from_an_older_image_is_detected_and_rebuilt() {
     let mut cluster = cluster(3);
     let owner = cluster.owner(0);
     let node = owner % 3 + 1;
-    let writer = Writer::start(Plan::through(&cluster, owner));
+    let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(1000, LIMIT);
     cluster.kill(node);
     let image = cluster.folder().join("older.img");
@@ -467,7 +467,7 @@ fn an_older_image_of_a_disk_that_is_put_back_is_found_out_and_built_anew() {
     until("it is built anew", LIMIT, || cluster.copies().1 && disks(&cluster, node)[0]["state"] == "ok");
     assert_eq!(disks(&cluster, node)[0]["incarnation"], 2);
     writer.wait_more(500, LIMIT);
-    writer.stop().assert_kept(&cluster, &[1, 2, 3]);
+    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
     // It is a disk as any other from now on.
     cluster.kill(node);

@@ -5,7 +5,7 @@ use holdfast_tests::disk_image::DiskImage;
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, content, run};
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Writer};
+use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{succeed, until};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const MISSED: u64 = 128 << 20;
 /// What was written before: a copy of everything is twice what was missed.
 const FILLED: &str = "--size=256M";
 /// What live writes, and the blocks of one extent that were written along with missed ones, may add.
-const MOST: u64 = MISSED + (48 << 20);
+const MAX_COPIED: u64 = MISSED + (48 << 20);
 /// More than the journal of a disk of 1 GiB holds, far from the blocks that are looked at.
 const ROUND_BLOCKS: u64 = (160 << 20) / BLOCK as u64;
 const FAR: u64 = (256 << 20) / BLOCK as u64;
@@ -28,7 +28,7 @@ fn copied(cluster: &Cluster) -> u64 {
 }
 
 /// Fills a quarter of the volume, lets one replica miss what `write` writes, and returns what was copied to it.
-fn miss(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
+fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
     let uri = format!("--uri={}", cluster.nbd(owner));
@@ -40,14 +40,14 @@ fn miss(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     let before = copied(cluster);
     cluster.start_node(away);
     // Live writes go on meanwhile, until the resync has said that it is done.
-    let mut plan = Plan::through(cluster, owner);
+    let mut plan = WritePlan::through(cluster, owner);
     plan.first = (512 << 20) / BLOCK as u64;
     let writer = Writer::start(plan);
     until("the resync is done", RESYNC, || copied(cluster) > before);
     cluster.wait_healthy_for(RESYNC);
     writer.wait_more(100, LIMIT);
     let report = writer.stop();
-    report.assert_kept(cluster, &[1, 2, 3]);
+    report.assert_intact(cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
     copied(cluster).saturating_sub(before)
 }
@@ -55,7 +55,7 @@ fn miss(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
 #[test]
 fn a_replica_that_missed_contiguous_writes_gets_only_the_changed_extents() {
     let mut cluster = Cluster::start(3);
-    let bytes = miss(&mut cluster, |uri| {
+    let bytes = resync_after_missing(&mut cluster, |uri| {
         let job = [
             "--name=missed",
             "--ioengine=nbd",
@@ -68,13 +68,13 @@ fn a_replica_that_missed_contiguous_writes_gets_only_the_changed_extents() {
         succeed("fio", &[&job[..], &[uri]].concat());
     });
     println!("missed {MISSED} bytes, contiguous: {bytes} bytes were copied");
-    assert!((MISSED..=MOST).contains(&bytes), "{bytes} bytes were copied for {MISSED} missed");
+    assert!((MISSED..=MAX_COPIED).contains(&bytes), "{bytes} bytes were copied for {MISSED} missed");
 }
 
 #[test]
 fn a_replica_that_missed_random_blocks_gets_only_the_changed_extents() {
     let mut cluster = Cluster::start(3);
-    let bytes = miss(&mut cluster, |uri| {
+    let bytes = resync_after_missing(&mut cluster, |uri| {
         let job = [
             "--name=missed",
             "--ioengine=nbd",
@@ -88,7 +88,7 @@ fn a_replica_that_missed_random_blocks_gets_only_the_changed_extents() {
         succeed("fio", &[&job[..], &[uri]].concat());
     });
     println!("missed {MISSED} bytes, random 4 KiB: {bytes} bytes were copied");
-    assert!((MISSED..=MOST).contains(&bytes), "{bytes} bytes were copied for {MISSED} missed");
+    assert!((MISSED..=MAX_COPIED).contains(&bytes), "{bytes} bytes were copied for {MISSED} missed");
 }
 
 #[test]
@@ -98,13 +98,13 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
     let away = owner % 3 + 1;
     let named = format!("resync of the copy on node {away}");
     // Away shortly, it is in the set still and gets what is newer.
-    let writer = Writer::start(Plan::through(&cluster, owner));
+    let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(500, LIMIT);
     cluster.kill(away);
     writer.wait_more(200, LIMIT);
     cluster.start_node(away);
     cluster.wait_healthy();
-    writer.stop().assert_kept(&cluster, &[1, 2, 3]);
+    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     assert_eq!(cluster.replication_events(&named), [""; 0]);
     // Away for longer, it left the set; the journal still has what it missed.
     cluster.kill(away);
@@ -112,7 +112,7 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
     until("it left the set", LIMIT, || {
         !cluster.replication_events(&format!("copy on node {away} leaves the set")).is_empty()
     });
-    let mut plan = Plan::through(&cluster, owner);
+    let mut plan = WritePlan::through(&cluster, owner);
     plan.first = FAR + 64;
     let writer = Writer::start(plan);
     writer.wait_more(100, LIMIT);
@@ -120,7 +120,7 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
     until("the resync is done", LIMIT, || cluster.replication_events(&named).len() >= 2);
     cluster.wait_healthy();
     writer.wait_more(100, LIMIT);
-    writer.stop().assert_kept(&cluster, &[1, 2, 3]);
+    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     let said = cluster.replication_events(&named);
     println!("{}", said.join("; "));
     // Of each segment.
@@ -133,13 +133,13 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
 #[test]
 fn a_check_compares_all_copies_while_writes_go_on() {
     let cluster = Cluster::start(3);
-    let writer = Writer::start(Plan::through(&cluster, 1));
+    let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(1000, LIMIT);
     for _ in 0..3 {
         cluster.assert_copies_equal();
     }
     writer.wait_more(100, LIMIT);
-    writer.stop().assert_kept(&cluster, &[1]);
+    writer.stop().assert_intact(&cluster, &[1]);
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_check_finds_an_older_block_whose_checksum_matches() {
     write_blocks(&cluster, node, FAR..FAR + 1, 2);
     stop_cleanly(&mut cluster, node);
     // Data and metadata of the extent as they were: every checksum is right, the content is of the past.
-    DiskImage::open(cluster.disk(node)).put_back_behind_the_journal(&before);
+    DiskImage::open(cluster.disk(node)).restore_data_area(&before);
     cluster.start_node(node);
     cluster.wait_healthy();
     finding_on(&cluster, node);
@@ -200,7 +200,7 @@ fn write_blocks(cluster: &Cluster, node: usize, blocks: std::ops::Range<u64>, ve
 
 fn stop_cleanly(cluster: &mut Cluster, node: usize) {
     cluster.cli(node, &["node", "stop"]);
-    cluster.wait_ended(node);
+    cluster.wait_exit(node);
 }
 
 #[test]

@@ -2,10 +2,10 @@
 //! reads and writes goes on with the other copies, everybody is told which disk it is, and it is as before when it answers.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
-use holdfast_tests::powered::Powered;
+use holdfast_tests::powered::FaultyDisks;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Writer};
-use holdfast_tests::{figure, until};
+use holdfast_tests::writer::{WritePlan, Writer};
+use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
 /// As for the loss of an owner's host, and of a replica's.
@@ -13,19 +13,19 @@ const OWNER_GOAL: Duration = Duration::from_secs(3);
 const REPLICA_GOAL: Duration = Duration::from_millis(200);
 
 /// Whether every node says that the disk of `victim` does not answer.
-fn is_named(cluster: &Cluster, victim: usize) -> bool {
+fn is_reported(cluster: &Cluster, victim: usize) -> bool {
     let line = format!("of node {victim} does not answer");
-    cluster.all_complain(&line)
+    cluster.all_report_problem(&line)
 }
 
 /// The disk of `victim` hangs under writers through every node.
-fn hang_under_writes(victim: usize, powered: &Powered, cluster: &Cluster, role: &str, goal: Duration) {
+fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, role: &str, goal: Duration) {
     let writers = Writer::through_each(cluster);
     let wait_more = |count| writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
     wait_more(500);
     let moment = Instant::now();
     let hung = powered.hang(victim);
-    until("every node names the disk", LIMIT, || is_named(cluster, victim));
+    until("every node names the disk", LIMIT, || is_reported(cluster, victim));
     println!("every node named the disk after {:.1?}", moment.elapsed());
     let disks = cluster.json(victim, &["disk", "ls"]);
     let states: Vec<_> =
@@ -44,16 +44,20 @@ fn hang_under_writes(victim: usize, powered: &Powered, cluster: &Cluster, role: 
     });
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
         let stall = report.longest_wait_since(moment);
-        figure(format!("longest stall when the disk of {role} hangs, through node {through}"), stall, goal);
-        report.assert_kept(cluster, &[1, 2, 3]);
+        record_measurement(
+            format!("longest stall when the disk of {role} hangs, through node {through}"),
+            stall,
+            goal,
+        );
+        report.assert_intact(cluster, &[1, 2, 3]);
     }
     cluster.wait_event("disk-silent", "does not answer", "kernel's log");
     assert_eq!(cluster.events("disk-answers").len(), 1);
     cluster.assert_copies_equal();
 }
 
-fn powered() -> (Powered, Cluster) {
-    let powered = Powered::new();
+fn powered() -> (FaultyDisks, Cluster) {
+    let powered = FaultyDisks::new();
     let cluster = Cluster::with(powered.options());
     (powered, cluster)
 }
@@ -88,7 +92,7 @@ fn a_read_of_a_disk_that_hangs_is_answered_by_another_node() {
     let moment = Instant::now();
     assert_eq!(client.read(0, block.len()).expect("it is read"), block);
     let waited = moment.elapsed();
-    figure("a read of a disk that hangs is answered by another node after", waited, OWNER_GOAL);
+    record_measurement("a read of a disk that hangs is answered by another node after", waited, OWNER_GOAL);
     drop(hung);
 }
 
@@ -98,26 +102,30 @@ fn a_read_of_a_disk_that_hangs_is_answered_by_another_node() {
 fn a_node_that_starts_with_a_disk_that_hangs_serves_what_others_have() {
     let (powered, mut cluster) = powered();
     let victim = cluster.owner(0);
-    let writer = Writer::start(Plan::through(&cluster, victim % 3 + 1));
+    let writer = Writer::start(WritePlan::through(&cluster, victim % 3 + 1));
     writer.wait_more(200, LIMIT);
     cluster.kill(victim);
     let hung = powered.hang(victim);
     let moment = Instant::now();
     cluster.start_node(victim);
-    let mut plan = Plan::through(&cluster, victim);
+    let mut plan = WritePlan::through(&cluster, victim);
     plan.first = 1 << 15;
     let own = Writer::start(plan);
     own.wait_more(200, LIMIT);
     let waited = moment.elapsed();
-    figure("a node that starts with a disk that hangs serves 200 writes after", waited, OWNER_GOAL);
-    until("every node names the disk", LIMIT, || is_named(&cluster, victim));
+    record_measurement(
+        "a node that starts with a disk that hangs serves 200 writes after",
+        waited,
+        OWNER_GOAL,
+    );
+    until("every node names the disk", LIMIT, || is_reported(&cluster, victim));
     assert_eq!(cluster.metric(victim, "holdfast_disks_silent"), 1.0);
     writer.wait_more(200, LIMIT);
     drop(hung);
     cluster.wait_healthy();
     for writer in [own, writer] {
         writer.wait_more(200, LIMIT);
-        writer.stop().assert_kept(&cluster, &[1, 2, 3]);
+        writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     }
     until("nobody complains any more", LIMIT, || {
         cluster.json(victim, &["status"])["problems"] == serde_json::json!([])

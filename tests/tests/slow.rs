@@ -2,42 +2,42 @@
 //! by it waits for it with each request. Others serve what it holds, and everybody is told which disk it is, until it keeps up.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::powered::Powered;
-use holdfast_tests::preload::Flushes;
+use holdfast_tests::powered::FaultyDisks;
+use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::Writer;
-use holdfast_tests::{figure, until};
+use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
 /// What each read, write and flush takes more.
-const BY: Duration = Duration::from_millis(300);
+const ADDED_LATENCY: Duration = Duration::from_millis(300);
 /// How soon it should be known.
-const NAMED_GOAL: Duration = Duration::from_secs(10);
+const DETECTION_GOAL: Duration = Duration::from_secs(10);
 /// Requests of each writer of which it is watched that none waits for the disk any more.
-const WATCHED: u64 = 1_000;
+const MEASURED_REQUESTS: u64 = 1_000;
 
 /// Whether every node says that the disk of `victim` is slow.
-fn is_named(cluster: &Cluster, victim: usize) -> bool {
+fn is_reported(cluster: &Cluster, victim: usize) -> bool {
     let line = format!("of node {victim} is slow");
-    cluster.all_complain(&line)
+    cluster.all_report_problem(&line)
 }
 
 #[test]
 fn while_an_owners_disk_is_slow_other_nodes_serve() {
-    let powered = Powered::new();
+    let powered = FaultyDisks::new();
     let cluster = Cluster::with(powered.options());
     let victim = cluster.owner(0);
     let writers = Writer::through_each(&cluster);
     let wait_more = |count| writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
     wait_more(500);
     let moment = Instant::now();
-    powered.slow_down(victim, BY);
-    until("every node names the disk", LIMIT, || is_named(&cluster, victim));
+    powered.slow_down(victim, ADDED_LATENCY);
+    until("every node names the disk", LIMIT, || is_reported(&cluster, victim));
     let named = moment.elapsed();
     until("another node owns the segment", LIMIT, || cluster.owner(0) != victim);
     let (moved, begun) = (moment.elapsed(), Instant::now());
     let before = writers.each_ref().map(|(_, w)| w.done());
-    wait_more(WATCHED);
+    wait_more(MEASURED_REQUESTS);
     let ended = Instant::now();
     let done = writers.each_ref().map(|(_, w)| w.done());
     let answered = done.iter().zip(before).map(|(after, before)| after - before).sum::<u64>();
@@ -55,22 +55,22 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     });
     cluster.wait_healthy();
     wait_more(300);
-    figure("every node names a slow disk after", named, NAMED_GOAL);
+    record_measurement("every node names a slow disk after", named, DETECTION_GOAL);
     println!("another node owned after {moved:.1?}");
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
         // A request that was made before the move may have waited for the disk.
-        let waited = report.longest_wait_between(begun + BY, ended);
+        let waited = report.longest_wait_between(begun + ADDED_LATENCY, ended);
         println!(
             "a writer through node {through} waited {:.3?} until then",
             report.longest_wait_between(moment, begun)
         );
         // Longer is as if for the disk.
-        figure(
+        record_measurement(
             format!("longest wait beside a slow disk that owns nothing, through node {through}"),
             waited,
-            BY,
+            ADDED_LATENCY,
         );
-        report.assert_kept(&cluster, &[1, 2, 3]);
+        report.assert_intact(&cluster, &[1, 2, 3]);
     }
     println!(
         "{:.0} requests a second were answered while the disk was slow",
@@ -85,13 +85,13 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
 /// who takes over from a host that is lost.
 #[test]
 fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
-    let powered = Powered::new();
-    let (flushes, environment) = Flushes::new(powered.folder());
+    let powered = FaultyDisks::new();
+    let (flushes, environment) = FlushFaults::new(powered.folder());
     let cluster = Cluster::with(Options { environment, ..powered.options() });
     let victim = cluster.leader();
     let asked = victim % 3 + 1;
     let pid = cluster.pid(victim);
-    flushes.slow_down(pid, BY);
+    flushes.slow_down(pid, ADDED_LATENCY);
     let change = || {
         let moment = Instant::now();
         // It may come while nobody leads for a moment.
@@ -108,18 +108,22 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
         cluster.leader() != victim
     });
     println!(
-        "the leader's data folder takes {BY:?} more for each flush: another node led after {:.1?} and {changes} changes, \
+        "the leader's data folder takes {ADDED_LATENCY:?} more for each flush: another node led after {:.1?} and {changes} changes, \
          the longest {longest:.3?}",
         moment.elapsed()
     );
     let line = format!("node {victim} takes long to write what control decides");
-    until("every node names it", LIMIT, || cluster.all_complain(&line));
+    until("every node names it", LIMIT, || cluster.all_report_problem(&line));
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
     times.sort_unstable();
     assert!(times.len() > 5, "changes fail: {times:?}");
-    figure("a change of control once a slow leader passed the lead on", times[times.len() / 2], BY);
+    record_measurement(
+        "a change of control once a slow leader passed the lead on",
+        times[times.len() / 2],
+        ADDED_LATENCY,
+    );
     assert_ne!(cluster.leader(), victim);
-    flushes.do_well(pid);
+    flushes.restore(pid);
     until("nobody complains any more", LIMIT, || {
         cluster.json(asked, &["status"])["problems"] == serde_json::json!([])
     });

@@ -19,7 +19,7 @@ fn points(cluster: &Cluster, object: &str, title: &str, line: &str) -> Vec<(u64,
 }
 
 #[test]
-fn what_a_volume_had_to_do_is_told_after_its_daemon_died() {
+fn volume_statistics_survive_a_daemon_crash() {
     let mut cluster = Cluster::start(1);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     (0..120).for_each(|_| client.write(0, &[0xa5; 4096]).expect("a write"));

@@ -12,7 +12,7 @@ const LINES_MAX: usize = 700;
 const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules", "testdata", "corpus"];
 
 /// Floors from the bottom up: a package may depend on packages of lower floors only.
-const FLOORS: &[&[&str]] = &[
+const LAYERS: &[&[&str]] = &[
     &["holdfast-types", "holdfast-checksum"],
     &[
         "holdfast-account",
@@ -118,14 +118,14 @@ fn code(source: &Source) -> Vec<(usize, &str)> {
     body.filter(|(_, l)| !l.trim_start().starts_with("//")).collect()
 }
 
-fn verdict(rule: &str, broken: Vec<String>) {
+fn assert_no_violations(rule: &str, broken: Vec<String>) {
     assert!(broken.is_empty(), "{rule}:\n  {}", broken.join("\n  "));
 }
 
 #[test]
-fn dependencies_go_down_the_floors_only() {
+fn packages_depend_only_on_lower_layers() {
     let floor: BTreeMap<&str, usize> =
-        FLOORS.iter().enumerate().flat_map(|(i, names)| names.iter().map(move |n| (*n, i))).collect();
+        LAYERS.iter().enumerate().flat_map(|(i, names)| names.iter().map(move |n| (*n, i))).collect();
     let mut broken = Vec::new();
     for manifest in files(&["Cargo.toml"]) {
         let Some(name) = manifest.text.lines().find_map(|l| l.strip_prefix("name = ")) else { continue };
@@ -154,11 +154,11 @@ fn dependencies_go_down_the_floors_only() {
             }
         }
     }
-    verdict("an arrow points up (docs/architecture.md)", broken);
+    assert_no_violations("an arrow points up (docs/architecture.md)", broken);
 }
 
 #[test]
-fn the_core_calls_nothing_of_the_world() {
+fn the_core_is_deterministic_and_does_no_io() {
     let mut broken = Vec::new();
     for source in files(&[".rs"]).iter().filter(|s| s.path.starts_with("core/")) {
         let unsafe_forbidden = source.text.contains("#![forbid(unsafe_code)]");
@@ -177,7 +177,7 @@ fn the_core_calls_nothing_of_the_world() {
             }
         }
     }
-    verdict("the core is deterministic and does no I/O", broken);
+    assert_no_violations("the core is deterministic and does no I/O", broken);
 }
 
 /// Whether a line holds the word, and not as a part of a longer name.
@@ -200,7 +200,7 @@ fn nothing_unfinished_is_in_the_tree() {
             }
         }
     }
-    verdict("unfinished or debugging code", broken);
+    assert_no_violations("unfinished or debugging code", broken);
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn an_unwrap_has_a_comment_that_proves_it() {
             }
         }
     }
-    verdict("say why it cannot fail, in a comment or as the text of expect()", broken);
+    assert_no_violations("say why it cannot fail, in a comment or as the text of expect()", broken);
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn unsafe_code_stays_where_it_is_allowed_and_says_why_it_is_sound() {
             }
         }
     }
-    verdict("unsafe code", broken);
+    assert_no_violations("unsafe code", broken);
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn no_file_is_too_long_for_one_idea() {
     let until_tests = |s: &Source| s.text.lines().take_while(|l| !l.starts_with("#[cfg(test)]")).count();
     let long = judged.map(|s| (s, until_tests(s))).filter(|(_, lines)| *lines > LINES_MAX);
     let broken = long.map(|(s, lines)| format!("{}: {lines} lines, at most {LINES_MAX}", s.path)).collect();
-    verdict("split it by ideas", broken);
+    assert_no_violations("split it by ideas", broken);
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn every_source_file_opens_with_what_it_is() {
             broken.push(format!("{}: begin with a //! paragraph: what it is, what it promises", source.path));
         }
     }
-    verdict("module documentation", broken);
+    assert_no_violations("module documentation", broken);
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn documents_name_only_paths_that_exist() {
             }
         }
     }
-    verdict("dead paths in documents", broken);
+    assert_no_violations("dead paths in documents", broken);
 }
 
 #[test]
@@ -312,7 +312,7 @@ fn no_file_names_a_registry_or_a_path_of_someones_machine() {
             }
         }
     }
-    verdict("hosts and paths that are not ours to name", broken);
+    assert_no_violations("hosts and paths that are not ours to name", broken);
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn every_folder_of_the_workspace_has_its_sentence_in_the_architecture() {
     let manifests = files(&["Cargo.toml"]);
     let folders = manifests.iter().filter_map(|m| m.path.strip_suffix("/Cargo.toml"));
     let broken = folders.filter(|f| !text.contains(&format!("`{f}`"))).map(str::to_owned).collect();
-    verdict("a folder without a sentence in docs/architecture.md", broken);
+    assert_no_violations("a folder without a sentence in docs/architecture.md", broken);
 }
 
 /// The rules that a text names as comments do: `H12`, `I4`, `R9`.
@@ -368,7 +368,7 @@ fn the_rules_of_replication_that_are_cited_exist() {
         }
     }
     assert!(cited > 200 && named > 5, "only {cited} rules and {named} parts are cited");
-    verdict("cited, and not in docs/replication.md", broken);
+    assert_no_violations("cited, and not in docs/replication.md", broken);
 }
 
 /// The value of `NAME: type = N;`, `N << M`, or a `Duration` in milliseconds, anywhere in the tree.
@@ -415,7 +415,7 @@ fn the_limits_in_the_documents_are_those_of_the_code() {
         }
     }
     assert!(judged > 8, "only {judged} limits were found");
-    verdict("docs/operations.md, limits", broken);
+    assert_no_violations("docs/operations.md, limits", broken);
 }
 
 #[test]
@@ -428,7 +428,7 @@ fn the_formats_document_names_every_magic_of_the_store() {
     assert!(names.len() >= 3, "the store's magics were not found");
     let broken =
         names.iter().filter(|n| !text.contains(&format!("`{n}`"))).map(|n| (*n).to_owned()).collect();
-    verdict("a structure that docs/formats.md does not draw", broken);
+    assert_no_violations("a structure that docs/formats.md does not draw", broken);
 }
 
 /// Whether a licence expression leaves a choice that is allowed: alternatives within groups that all apply.
@@ -463,7 +463,7 @@ fn every_dependency_may_be_shipped_and_comes_from_the_registry() {
             broken.push(format!("{}: from {}", text("name"), text("source")));
         }
     }
-    verdict("dependencies that deny.toml does not allow", broken);
+    assert_no_violations("dependencies that deny.toml does not allow", broken);
 }
 
 #[test]
@@ -486,7 +486,7 @@ fn the_console_is_compiled_of_the_sources_beside_it() {
     let now: BTreeMap<String, String> = there.iter().map(|path| (relative(path), hash(path))).collect();
     let changed = now.iter().filter(|(path, hash)| said.get(path.as_str()) != Some(&hash.as_str()));
     let gone = said.keys().filter(|path| !now.contains_key(**path)).map(|path| (*path).to_owned());
-    verdict(
+    assert_no_violations(
         "run console/build.sh, and commit what it makes",
         changed.map(|(path, _)| path.clone()).chain(gone).collect(),
     );

@@ -4,7 +4,7 @@ use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::process::binary;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::writer::{Plan, Writer};
+use holdfast_tests::writer::{WritePlan, Writer};
 use std::path::PathBuf;
 
 #[test]
@@ -13,13 +13,13 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_no_earlier_version_comes_bac
     let earlier = std::env::var_os("HOLDFAST_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
-    let writer = Writer::start(Plan::through_any(&cluster, &[1, 2, 3]));
+    let writer = Writer::start(WritePlan::through_any(&cluster, &[1, 2, 3]));
     let owner = cluster.owner(0);
     // The segment's owner last: copies of the later version serve one of the earlier, and then the other way round.
     for n in (1..=3).filter(|n| *n != owner).chain([owner]) {
         writer.wait_more(300, LIMIT);
         cluster.cli(n, &["node", "stop"]);
-        assert!(cluster.wait_ended(n).success());
+        assert!(cluster.wait_exit(n).success());
         cluster.install(n, binary());
         cluster.start_node(n);
         cluster.wait_healthy();
@@ -31,17 +31,17 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_no_earlier_version_comes_bac
     writer.wait_more(300, LIMIT);
     until("the cluster goes on to the later format", LIMIT, || !cluster.events("format-raised").is_empty());
     cluster.wait_healthy();
-    writer.stop().assert_kept(&cluster, &[1, 2, 3]);
+    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
     // Everything that control has by now is read again, by the later version only.
     cluster.kill_all();
     cluster.install(1, &earlier);
     cluster.spawn(1);
-    assert!(!cluster.wait_ended(1).success(), "the earlier version takes part again");
+    assert!(!cluster.wait_exit(1).success(), "the earlier version takes part again");
     println!("the earlier version says:\n{}", cluster.log_tail(1));
     cluster.install(1, binary());
     (1..=3).for_each(|n| cluster.spawn(n));
-    (1..=3).for_each(|n| cluster.wait_answers(n));
+    (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
     cluster.assert_copies_equal();
 }

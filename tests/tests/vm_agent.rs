@@ -2,11 +2,11 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::until;
-use holdfast_tests::vms::Pulse;
+use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
 
 /// Gives a machine a disk with what a script writes to the file that is its second argument, the first being a folder for it.
-fn bring(cluster: &Cluster, vm: &str, name: &str, script: &str) {
+fn attach_generated_disk(cluster: &Cluster, vm: &str, name: &str, script: &str) {
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let (folder, file) = (at(&format!("{name}.d")), at(name));
     std::fs::create_dir(&folder).expect("the folder can be written");
@@ -30,10 +30,10 @@ fn the_agent_says_the_guests_address_and_holds_its_file_systems_and_shuts_it_dow
     let mut cluster = Cluster::start(1);
     cluster.add_image();
     cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "192M"]);
-    Pulse::of(&cluster, 1, "web").after(0);
+    HeartbeatReader::connect(&cluster, 1, "web").wait_newer_than(0);
     assert!(cluster.refused(1, &["vm", "freeze", "web"]).contains("install qemu-guest-agent in it"));
-    bring(&cluster, "web", "agent", AGENT);
-    bring(&cluster, "web", "files", FILE_SYSTEM);
+    attach_generated_disk(&cluster, "web", "agent", AGENT);
+    attach_generated_disk(&cluster, "web", "files", FILE_SYSTEM);
     until("the guest has a file system", LIMIT, || {
         let mount = "mount -t ext4 /dev/vdc /mnt && echo \"is\" mounted\n";
         cluster.type_into("web", 1, mount).contains("is mounted")

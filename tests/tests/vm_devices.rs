@@ -2,9 +2,9 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::nbd::Client;
-use holdfast_tests::process::{Started, binary, target_dir};
+use holdfast_tests::process::{ChildGuard, binary, target_dir};
 use holdfast_tests::until;
-use holdfast_tests::vms::Pulse;
+use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
@@ -16,8 +16,8 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
-    let mut pulse = Pulse::of(&cluster, home, "web");
-    let first = pulse.after(0);
+    let mut pulse = HeartbeatReader::connect(&cluster, home, "web");
+    let first = pulse.wait_newer_than(0);
     let guest = |command: &str| cluster.type_into("web", 1, &format!("{command}\n"));
     let mac = "52:54:00:12:34:56";
 
@@ -70,7 +70,7 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     cluster.cli(1, &["vm", "stop", "web"]);
     until("it has ended", LIMIT, || cluster.vm("web")["state"] == "stopped");
     cluster.cli(1, &["vm", "start", "web"]);
-    assert_eq!(pulse.after(first.generation + 1).wrong, 0);
+    assert_eq!(pulse.wait_newer_than(first.generation + 1).corrupt_blocks, 0);
     assert!(guest("nproc").contains("\n2\r"));
     assert_eq!(
         (mib(&cluster.vm("web")["memory"]), &cluster.vm("web")["next"]),
@@ -170,8 +170,8 @@ fn a_machine_with_uefi_has_its_variables_wherever_it_runs_and_its_screen_is_seen
     // A UEFI needs memory for itself while it loads a kernel.
     cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "256M", "--uefi"]);
     let home = cluster.wait_vm_runs("web", None);
-    let mut pulse = Pulse::of(&cluster, home % 3 + 1, "web");
-    let first = pulse.after(0);
+    let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
+    let first = pulse.wait_newer_than(0);
     let variable = "/sys/firmware/efi/efivars/Holdfast-7fd0ad63-7c3e-4f6b-8f0c-2a6f7f3f9a11";
     let mount = "modprobe efivarfs; mount -t efivarfs none /sys/firmware/efi/efivars";
     let set = format!("{mount} && printf '\\007\\000\\000\\000ke''pt' >{variable} && echo \"is\" set\n");
@@ -186,14 +186,17 @@ fn a_machine_with_uefi_has_its_variables_wherever_it_runs_and_its_screen_is_seen
     // With its memory, then without: the other host has to have them from the volume.
     cluster.cli(1, &["vm", "migrate", "web"]);
     let other = cluster.wait_vm_runs("web", Some(home));
-    let count = pulse.beat().map(|beat| beat.count);
-    until("the guest goes on writing", LIMIT, || pulse.beat().map(|beat| beat.count) > count);
-    assert_eq!(pulse.beat().map(|beat| (beat.generation, beat.wrong)), Some((first.generation, 0)));
+    let count = pulse.latest().map(|beat| beat.count);
+    until("the guest goes on writing", LIMIT, || pulse.latest().map(|beat| beat.count) > count);
+    assert_eq!(
+        pulse.latest().map(|beat| (beat.generation, beat.corrupt_blocks)),
+        Some((first.generation, 0))
+    );
 
     // By way of a node that does not run it.
     let mut viewer = Command::new(binary());
     viewer.args(["vm", "screen", "web", "--dir"]).arg(cluster.dir(home)).stdout(Stdio::piped());
-    let mut viewer = Started(viewer.spawn().expect("it runs"));
+    let mut viewer = ChildGuard(viewer.spawn().expect("it runs"));
     let mut said = String::new();
     BufReader::new(viewer.0.stdout.take().expect("it is piped")).read_line(&mut said).expect("it says where");
     let address = said.split(' ').find(|word| word.starts_with("127.0.0.1:")).expect("an address");
@@ -203,7 +206,7 @@ fn a_machine_with_uefi_has_its_variables_wherever_it_runs_and_its_screen_is_seen
 
     cluster.cut_power(other);
     let left = cluster.wait_vm_runs("web", Some(other));
-    Pulse::of(&cluster, left, "web").after(first.generation);
+    HeartbeatReader::connect(&cluster, left, "web").wait_newer_than(first.generation);
     let read = format!("{mount}; cat {variable}\n");
     assert!(cluster.type_into("web", left, &read).contains("kept"));
 

@@ -2,8 +2,8 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::{Signal, target_dir};
-use holdfast_tests::record::wrong;
-use holdfast_tests::vms::Pulse;
+use holdfast_tests::record::fail_run;
+use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{record, until, wait_for};
 use std::io::{BufRead, BufReader, Write};
@@ -12,22 +12,22 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 /// For so long a process that has lost its disks has its chance to write.
-const CHANCE: Duration = Duration::from_secs(5);
+const STALE_WRITE_WINDOW: Duration = Duration::from_secs(5);
 /// A dead host's machine is to run again after so long, and its guest, which QEMU emulates here, takes so long to boot.
-const AGAIN: Duration = Duration::from_secs(20);
+const RESTART_GOAL: Duration = Duration::from_secs(20);
 const BOOT: Duration = Duration::from_secs(10);
 
 /// The host of a machine stands still, and the machine is started on another one. Then the host goes on, with the old QEMU in the midst of its
 /// writes. What the new one has written must stay.
 #[test]
-fn the_old_self_of_a_machine_whose_host_stood_still_writes_nothing() {
+fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
     let watcher = home % 3 + 1;
-    let mut pulse = Pulse::of(&cluster, watcher, "web");
-    let before = pulse.after(0);
+    let mut pulse = HeartbeatReader::connect(&cluster, watcher, "web");
+    let before = pulse.wait_newer_than(0);
     // QEMU goes first: what it has sent by then is with its daemon.
     cluster.signal_vms(home, Signal::Stop);
     cluster.signal(home, Signal::Stop);
@@ -36,22 +36,26 @@ fn the_old_self_of_a_machine_whose_host_stood_still_writes_nothing() {
         let vm = cluster.json(watcher, &["vm", "show", "web"]);
         vm["state"] == "running" && vm["node"] != home
     });
-    let new = pulse.after(before.generation);
-    record::figure("a machine whose host stands still writes again after", frozen.elapsed(), AGAIN + BOOT);
+    let new = pulse.wait_newer_than(before.generation);
+    record::record_measurement(
+        "a machine whose host stands still writes again after",
+        frozen.elapsed(),
+        RESTART_GOAL + BOOT,
+    );
     let old = cluster.vm_pids(home);
     cluster.signal(home, Signal::Cont);
     cluster.signal_vms(home, Signal::Cont);
-    let (until_then, mut last) = (Instant::now() + CHANCE, new.clone());
+    let (until_then, mut last) = (Instant::now() + STALE_WRITE_WINDOW, new.clone());
     while Instant::now() < until_then {
-        let beat = pulse.beat().expect("it wrote before");
-        if beat.generation != new.generation || beat.wrong > 0 || beat.count < last.count {
-            wrong(format!("two copies of a machine wrote: {last:?}, then {beat:?}"));
+        let beat = pulse.latest().expect("it wrote before");
+        if beat.generation != new.generation || beat.corrupt_blocks > 0 || beat.count < last.count {
+            fail_run(format!("two copies of a machine wrote: {last:?}, then {beat:?}"));
         }
         last = beat;
     }
     assert!(last.count > new.count, "the new one goes on writing");
     until("the old process is ended", LIMIT, || cluster.vm_pids(home).iter().all(|pid| !old.contains(pid)));
-    assert!(cluster.lives(home));
+    assert!(cluster.is_running(home));
 }
 
 #[test]
@@ -60,8 +64,8 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
-    let mut pulse = Pulse::of(&cluster, home % 3 + 1, "web");
-    let first = pulse.after(0);
+    let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
+    let first = pulse.wait_newer_than(0);
     let process = cluster.vm_pids(home);
 
     // Its console, by way of another node.
@@ -74,16 +78,16 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
     // Only the daemon: the same process goes on.
     cluster.kill(home);
     cluster.start_node(home);
-    let count = pulse.beat().map(|beat| beat.count);
-    until("the guest goes on writing", LIMIT, || pulse.beat().map(|beat| beat.count) > count);
+    let count = pulse.latest().map(|beat| beat.count);
+    until("the guest goes on writing", LIMIT, || pulse.latest().map(|beat| beat.count) > count);
     assert_eq!((cluster.wait_vm_runs("web", None), cluster.vm_pids(home)), (home, process));
 
     // The whole host.
     let cut = Instant::now();
     cluster.cut_power(home);
     let other = cluster.wait_vm_runs("web", Some(home));
-    record::figure("a dead host's machine runs again after", cut.elapsed(), AGAIN);
-    let second = pulse.after(first.generation);
+    record::record_measurement("a dead host's machine runs again after", cut.elapsed(), RESTART_GOAL);
+    let second = pulse.wait_newer_than(first.generation);
     assert!(second.count >= first.count, "it goes on from the same disk: {first:?}, {second:?}");
     cluster.start_node(home);
 
@@ -93,8 +97,8 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
     assert_eq!(cluster.vm("web")["ended"]["how"], "shut-down");
     assert!(cluster.vm_pids(other).is_empty());
     cluster.cli(1, &["vm", "start", "web"]);
-    let third = pulse.after(second.generation);
-    assert_eq!(third.wrong, 0, "its disk is as it left it");
+    let third = pulse.wait_newer_than(second.generation);
+    assert_eq!(third.corrupt_blocks, 0, "its disk is as it left it");
 
     // Its disk grows while it runs.
     cluster.cli(1, &["volume", "resize", "web", "--size", "256M"]);
@@ -114,7 +118,7 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
 }
 
 #[test]
-fn what_cannot_be_made_is_refused_in_one_line_and_leaves_nothing() {
+fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     let cluster = Cluster::start(3);
     cluster.add_image();
     let before = cluster.json(1, &["volume", "ls"]);
@@ -170,7 +174,7 @@ fn watch(cluster: &Cluster, node: usize) -> impl Iterator<Item = serde_json::Val
 }
 
 #[test]
-fn the_stream_of_state_says_what_there_is_and_then_what_changes() {
+fn the_watch_stream_sends_the_current_state_and_then_changes() {
     let cluster = Cluster::start(1);
     cluster.add_image();
     let mut stream = watch(&cluster, 1);
@@ -310,6 +314,6 @@ fn a_machine_of_libvirts_is_taken_over_with_its_disks() {
     let again = cluster.refused(1, &["vm", "import", &at("web.xml"), "--name", "other"]);
     assert!(again.contains("virtual machine old-web has this UUID already"), "{again}");
     cluster.cli(1, &["vm", "start", "old-web"]);
-    Pulse::of(&cluster, 1, "old-web").after(0);
+    HeartbeatReader::connect(&cluster, 1, "old-web").wait_newer_than(0);
     assert!(cluster.type_into("old-web", 1, "head -c 5 /dev/vdb\n").contains("ddddd"));
 }

@@ -1,17 +1,17 @@
 //! `holdfast why` after real failures: it names the host and the cause once a record has it, and guesses nothing before.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::{Cut, boots_anew, isolated};
+use holdfast_tests::hosts::{Cut, isolated, simulate_reboot};
 use holdfast_tests::process::Signal;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use serde_json::Value;
 
 /// Waits until the account's conclusion has all of these words.
-fn wait_told(cluster: &Cluster, object: &str, words: &[&str]) -> Value {
+fn wait_headline(cluster: &Cluster, object: &str, words: &[&str]) -> Value {
     let mut account = Value::Null;
     until(&format!("{object}: {words:?}"), LIMIT, || {
-        account = cluster.ask(&["why", object]);
+        account = cluster.query_any(&["why", object]);
         let headline = account["headline"].as_str().unwrap_or_default();
         println!("{headline}");
         words.iter().all(|word| headline.contains(word))
@@ -29,18 +29,18 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         cluster.cut_power(home);
         let other = cluster.wait_vm_runs("web", Some(home));
         let (on, host) = (format!("started anew on node {other}"), format!("its host, node {home}, "));
-        let account = wait_told(&cluster, "web", &[&on, &host, "was not heard any more"]);
+        let account = wait_headline(&cluster, "web", &[&on, &host, "was not heard any more"]);
         assert_eq!(account["verdict"], "nothing-conclusive", "{account:#}");
         let missing = format!("the flight recorder of node {home}");
         assert!(account["missing_evidence"].to_string().contains(&missing), "{account:#}");
 
-        boots_anew(cluster.folder());
+        simulate_reboot(cluster.folder());
         cluster.start_node(home);
         let cause = "was reset or lost its power at";
-        let account = wait_told(&cluster, "web", &[&on, &host, cause]);
+        let account = wait_headline(&cluster, "web", &[&on, &host, cause]);
         assert_eq!(account["verdict"], "cause-found", "{account:#}");
         println!("{}", cluster.cli(other, &["why", "web"]));
-        wait_told(
+        wait_headline(
             &cluster,
             &format!("node:{home}"),
             &[&format!("Node {home} {cause}"), "its daemon runs since"],
@@ -63,7 +63,7 @@ fn a_host_that_was_cut_off_is_told_from_one_that_lost_its_power() {
             vm["state"] == "running" && vm["node"] != home
         });
         cluster.hosts().heal(home);
-        wait_told(&cluster, "web", &[&format!("its host, node {home}, was cut off from the others at")]);
+        wait_headline(&cluster, "web", &[&format!("its host, node {home}, was cut off from the others at")]);
     });
 }
 
@@ -75,18 +75,18 @@ fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory
     let home = cluster.wait_vm_runs("web", None);
     cluster.signal_vms(home, Signal::Kill);
     let killed = format!("its QEMU on node {home} was killed or crashed");
-    wait_told(&cluster, "web", &[&killed, "started again"]);
+    wait_headline(&cluster, "web", &[&killed, "started again"]);
 
     let home = cluster.wait_vm_runs("web", None);
     let pids = cluster.vm_pids(home);
     let said = format!("<3>Out of memory: Killed process {} (qemu-system-x86) total-vm:1kB\n", pids[0]);
     if std::fs::write("/dev/kmsg", said).is_ok() {
         cluster.signal_vms(home, Signal::Kill);
-        wait_told(&cluster, "web", &[&format!("the kernel of node {home} killed its QEMU")]);
+        wait_headline(&cluster, "web", &[&format!("the kernel of node {home} killed its QEMU")]);
     }
 
     cluster.wait_vm_runs("web", None);
     cluster.cli(1, &["vm", "stop", "web"]);
-    wait_told(&cluster, "web", &["somebody stopped it by command"]);
+    wait_headline(&cluster, "web", &["somebody stopped it by command"]);
     assert!(cluster.refused(1, &["why", "nothing"]).contains("no virtual machine, node or volume is named"));
 }

@@ -5,7 +5,7 @@ use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, content};
 use holdfast_tests::process::binary;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{run, until, wrong};
+use holdfast_tests::{fail_run, run, until};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -36,7 +36,7 @@ fn join(cluster: &Cluster, disk: &Path) -> Result<String, String> {
 
 fn assert_refused(result: Result<String, String>, disk: &Path, why: &str) {
     if result.is_ok() || !is_formatted(disk) {
-        wrong(format!("{} was wiped: {result:?}", disk.display()));
+        fail_run(format!("{} was wiped: {result:?}", disk.display()));
     }
     assert!(result.as_ref().is_err_and(|said| said.contains(why)), "{result:?}");
 }
@@ -53,7 +53,7 @@ fn a_disk_that_a_daemon_uses_is_not_wiped() {
     cluster.kill(1);
     cluster.start_node(1);
     if connect(&cluster).read(0, BLOCK).expect("a read") != content(0, 1) {
-        wrong("the only copy of a block is lost");
+        fail_run("the only copy of a block is lost");
     }
 }
 

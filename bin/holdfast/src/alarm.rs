@@ -78,12 +78,12 @@ They stay in `alarm ls` and `status`.")]
     },
     /// Say who is told
     #[command(subcommand)]
-    Target(Target),
+    Target(TargetCommand),
 }
 
 /// Say who is told of alarms
 #[derive(Subcommand)]
-pub enum Target {
+pub enum TargetCommand {
     /// Tell somebody by e-mail
     #[command(after_help = "Examples:
   holdfast alarm target mail night --server smtp://mail.example.org:25 --from holdfast@example.org --to night@example.org
@@ -164,7 +164,7 @@ The header X-Holdfast-Signature is `sha256=` and the HMAC of the body under the 
     },
 }
 
-fn word<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
+fn parse_enum<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
     serde_json::from_value(text.into()).ok()
 }
 
@@ -174,11 +174,11 @@ fn code(text: &str) -> Result<Code, String> {
 }
 
 fn severity(text: &str) -> Result<Severity, String> {
-    word(text).ok_or_else(|| "it is info, warning or critical".to_owned())
+    parse_enum(text).ok_or_else(|| "it is info, warning or critical".to_owned())
 }
 
 fn subject(text: &str) -> Result<Subject, String> {
-    let parts = text.split_once(':').and_then(|(noun, id)| Some(Subject::new(word::<Noun>(noun)?, id)));
+    let parts = text.split_once(':').and_then(|(noun, id)| Some(Subject::new(parse_enum::<Noun>(noun)?, id)));
     parts
         .filter(|subject| !subject.id.is_empty())
         .ok_or_else(|| "it is like node:2, volume:web or vm:web".to_owned())
@@ -195,18 +195,18 @@ impl Alarm {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Alarm::Ls { all } => {
-                let mut alarms = context.ask(|c| async move { c.alarms().await })?;
+                let mut alarms = context.call(|c| async move { c.alarms().await })?;
                 alarms.retain(|alarm| all || alarm.ended_ms.is_none());
                 if context.json() {
                     return output::json(&alarms);
                 }
-                output::table(HEAD, alarms.iter().map(row).collect(), "No alarms.")
+                output::table(COLUMNS, alarms.iter().map(row).collect(), "No alarms.")
             }
             Alarm::Show { alarm } => match Code::named(&alarm) {
                 Some(code) => {
                     let entry = code.entry();
                     let rows = [
-                        ("severity", output::word(&entry.severity)),
+                        ("severity", output::api_name(&entry.severity)),
                         ("means", entry.impact.to_owned()),
                         ("to do", entry.advice.to_owned()),
                     ];
@@ -214,7 +214,7 @@ impl Alarm {
                 }
                 None => {
                     let id = alarm.parse().map_err(|_| Failure::NoCode(alarm))?;
-                    let alarm = context.ask(|c| async move { c.alarm(id).await })?;
+                    let alarm = context.call(|c| async move { c.alarm(id).await })?;
                     if context.json() {
                         return output::json(&alarm);
                     }
@@ -222,7 +222,7 @@ impl Alarm {
                 }
             },
             Alarm::Ack { alarm: id } => {
-                let alarm = context.ask(|c| async move { c.acknowledge_alarm(id).await })?;
+                let alarm = context.call(|c| async move { c.acknowledge_alarm(id).await })?;
                 output::done(
                     context.json(),
                     &alarm,
@@ -231,7 +231,7 @@ impl Alarm {
             }
             Alarm::Mute { code, about, time, reason } => {
                 let request = CreateMute { code, subject: about, seconds: time.as_secs(), reason };
-                let done = context.ask(|c| async move { c.mute(&request).await })?;
+                let done = context.call(|c| async move { c.mute(&request).await })?;
                 output::done(
                     context.json(),
                     &done,
@@ -239,7 +239,7 @@ impl Alarm {
                 )
             }
             Alarm::Mutes => {
-                let all = context.ask(|c| async move { c.mutes().await })?;
+                let all = context.call(|c| async move { c.mutes().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -259,7 +259,7 @@ impl Alarm {
                 output::table(head, all.iter().map(row).collect(), "Nothing is muted.")
             }
             Alarm::Unmute { mute } => {
-                let done = context.ask(|c| async move { c.unmute(mute).await })?;
+                let done = context.call(|c| async move { c.unmute(mute).await })?;
                 output::done(context.json(), &done, &format!("Mute {mute} is over."))
             }
             Alarm::Test { target } => test(context, target),
@@ -270,7 +270,7 @@ impl Alarm {
 
 fn test(context: &Context, only: Option<String>) -> Result<(), Failure> {
     let client = context.client()?;
-    context.wait(async {
+    context.block_on(async {
         let targets = match only {
             Some(name) => vec![name],
             None => client.alarm_targets().await?.into_iter().map(|target| target.name).collect(),
@@ -286,37 +286,37 @@ fn test(context: &Context, only: Option<String>) -> Result<(), Failure> {
     })
 }
 
-impl Target {
+impl TargetCommand {
     fn run(self, context: &Context) -> Result<(), Failure> {
         let (name, via, least) = match self {
-            Target::Mail { name, server, from, to, user, password_file, least } => {
+            TargetCommand::Mail { name, server, from, to, user, password_file, least } => {
                 let (user, password) = (user.unwrap_or_default(), secret(password_file)?);
                 (name, Via::Mail { server, user, password, from, to }, least)
             }
-            Target::Webhook { name, url, secret_file, least } => {
+            TargetCommand::Webhook { name, url, secret_file, least } => {
                 (name, Via::Webhook { url, secret: secret(secret_file)? }, least)
             }
-            Target::Chat { name, url, least } => (name, Via::Chat { url }, least),
-            Target::Alertmanager { name, url, least } => (name, Via::Alertmanager { url }, least),
-            Target::Ls => {
-                let all = context.ask(|c| async move { c.alarm_targets().await })?;
+            TargetCommand::Chat { name, url, least } => (name, Via::Chat { url }, least),
+            TargetCommand::Alertmanager { name, url, least } => (name, Via::Alertmanager { url }, least),
+            TargetCommand::Ls => {
+                let all = context.call(|c| async move { c.alarm_targets().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
-                let row = |t: &alarms::Target| {
-                    [t.name.clone(), t.kind.clone(), t.to.clone(), output::word(&t.least)]
+                let row = |t: &alarms::AlarmTarget| {
+                    [t.name.clone(), t.kind.clone(), t.to.clone(), output::api_name(&t.least)]
                 };
                 let empty = "Nobody is told of alarms; `holdfast alarm target mail` tells somebody.";
                 return output::table(["TARGET", "KIND", "TO", "FROM"], all.iter().map(row).collect(), empty);
             }
-            Target::Rm { name } => {
+            TargetCommand::Rm { name } => {
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.delete_alarm_target(&asked).await })?;
+                let done = context.call(|c| async move { c.delete_alarm_target(&asked).await })?;
                 return output::done(context.json(), &done, &format!("{name} is told no more."));
             }
         };
         let (asked, request) = (name.clone(), SetTarget { via, least });
-        let done = context.ask(|c| async move { c.set_alarm_target(&asked, &request).await })?;
+        let done = context.call(|c| async move { c.set_alarm_target(&asked, &request).await })?;
         output::done(
             context.json(),
             &done,
@@ -325,7 +325,7 @@ impl Target {
     }
 }
 
-const HEAD: [&str; 5] = ["ALARM", "SEVERITY", "SINCE", "WHAT", "STATE"];
+const COLUMNS: [&str; 5] = ["ALARM", "SEVERITY", "SINCE", "WHAT", "STATE"];
 
 fn row(alarm: &alarms::Alarm) -> [String; 5] {
     let state = match (&alarm.acknowledged, alarm.ended_ms, alarm.muted_until_ms) {
@@ -336,7 +336,7 @@ fn row(alarm: &alarms::Alarm) -> [String; 5] {
     };
     [
         alarm.id.to_string(),
-        output::word(&alarm.severity),
+        output::api_name(&alarm.severity),
         output::time(alarm.since_ms),
         alarm.summary.clone(),
         state,

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// Goes on as the analyser, the one beside this binary before one on the PATH; returns only when that fails.
-pub fn become_it() -> Failure {
+pub fn exec() -> Failure {
     let own = std::env::current_exe().unwrap_or_default();
     let folder = own.parent().map(PathBuf::from).unwrap_or_default();
     for program in [folder.join(PROGRAM), PathBuf::from(PROGRAM)] {

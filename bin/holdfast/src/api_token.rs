@@ -9,7 +9,7 @@ use holdfast_api::endpoint;
 
 /// What the holder of a token may do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Role {
+pub enum RoleArg {
     /// Look at everything but tokens and the consoles of machines
     #[default]
     Viewer,
@@ -19,12 +19,12 @@ pub enum Role {
     Admin,
 }
 
-impl From<Role> for endpoint::Role {
-    fn from(role: Role) -> Self {
+impl From<RoleArg> for endpoint::Role {
+    fn from(role: RoleArg) -> Self {
         match role {
-            Role::Viewer => Self::Viewer,
-            Role::Operator => Self::Operator,
-            Role::Admin => Self::Admin,
+            RoleArg::Viewer => Self::Viewer,
+            RoleArg::Operator => Self::Operator,
+            RoleArg::Admin => Self::Admin,
         }
     }
 }
@@ -46,7 +46,7 @@ Events have its name as who did something.")]
         name: String,
         /// What its holder may do
         #[arg(long, value_enum, default_value_t)]
-        role: Role,
+        role: RoleArg,
         /// After so many days it is taken no more [default: never]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: Option<u32>,
@@ -71,7 +71,7 @@ impl ApiToken {
         match self {
             ApiToken::Create { name, role, days } => {
                 let request = CreateApiToken { name, role: role.into(), days };
-                let made = context.ask(|c| async move { c.create_api_token(&request).await })?;
+                let made = context.call(|c| async move { c.create_api_token(&request).await })?;
                 if context.json() {
                     return output::json(&made);
                 }
@@ -80,12 +80,12 @@ impl ApiToken {
                     "{}\nThis is the token {}, for the role {}{}. It is not shown again.",
                     made.token,
                     made.about.name,
-                    output::word(&made.about.role),
+                    output::api_name(&made.about.role),
                     until.unwrap_or_default()
                 ))
             }
             ApiToken::Ls => {
-                let all = context.ask(|c| async move { c.api_tokens().await })?;
+                let all = context.call(|c| async move { c.api_tokens().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -93,7 +93,7 @@ impl ApiToken {
                     let time = |at: Option<u64>, none: &str| at.map_or_else(|| none.to_owned(), output::time);
                     [
                         token.name.clone(),
-                        output::word(&token.role),
+                        output::api_name(&token.role),
                         time(token.expires_ms, "never"),
                         time(token.used_ms, "never"),
                     ]
@@ -103,7 +103,7 @@ impl ApiToken {
             }
             ApiToken::Rm { name } => {
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.delete_api_token(&asked).await })?;
+                let done = context.call(|c| async move { c.delete_api_token(&asked).await })?;
                 output::done(context.json(), &done, &format!("Token {name} is taken no more."))
             }
         }

@@ -43,11 +43,11 @@ impl Chap {
         let (done, text) = match self {
             Chap::Set { user, secret_file } => {
                 let chap = SetChap { user, secret: secret(secret_file)? };
-                let done = context.ask(|c| async move { c.set_chap(&chap).await })?;
+                let done = context.call(|c| async move { c.set_chap(&chap).await })?;
                 (done, "iSCSI logins are asked for CHAP from now on; sessions that are there stay.")
             }
             Chap::Clear => {
-                let done = context.ask(|c| async move { c.clear_chap().await })?;
+                let done = context.call(|c| async move { c.clear_chap().await })?;
                 (done, "iSCSI logins are not asked for CHAP any more.")
             }
         };

@@ -83,7 +83,7 @@ impl Disk {
                     .map_err(|source| Failure::File { path: disk.path.clone(), source })?;
                 let path = path.display().to_string();
                 let request = AddDisk { path, size: disk.size, pool, wipe: wipe_disk };
-                let disk = context.ask(|c| async move { c.add_disk(&request).await })?;
+                let disk = context.call(|c| async move { c.add_disk(&request).await })?;
                 if context.json() {
                     return output::json(&disk);
                 }
@@ -96,25 +96,25 @@ impl Disk {
             }
             Disk::Lost { disk, accept_loss, dry_run } => {
                 let asked = disk.clone();
-                let done =
-                    context.try_or_do(dry_run, |c| async move { c.lose_disk(&asked, accept_loss).await })?;
+                let done = context
+                    .call_or_dry_run(dry_run, |c| async move { c.lose_disk(&asked, accept_loss).await })?;
                 let what = if dry_run { "would be given up; it was only asked" } else { "is given up" };
                 output::done(context.json(), &done, &format!("Disk {disk} {what}."))
             }
             Disk::Rm { disk } => {
                 let asked = disk.clone();
-                let done = context.ask(|c| async move { c.remove_disk(&asked).await })?;
+                let done = context.call(|c| async move { c.remove_disk(&asked).await })?;
                 output::done(context.json(), &done, &format!("Disk {disk} is removed."))
             }
             Disk::Ls => {
-                let disks = context.ask(|c| async move { c.disks().await })?;
+                let disks = context.call(|c| async move { c.disks().await })?;
                 if context.json() {
                     return output::json(&disks);
                 }
-                output::table(HEAD, rows(&disks), "No disks; `holdfast disk add PATH` takes one into use.")
+                output::table(COLUMNS, rows(&disks), "No disks; `holdfast disk add PATH` takes one into use.")
             }
             Disk::Show { disk } => {
-                let disk = context.ask(|c| async move { c.disk(&disk).await })?;
+                let disk = context.call(|c| async move { c.disk(&disk).await })?;
                 if context.json() {
                     return output::json(&disk);
                 }
@@ -125,7 +125,7 @@ impl Disk {
 }
 
 /// Columns of the table.
-pub const HEAD: [&str; 8] = ["DISK", "NODE", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
+pub const COLUMNS: [&str; 8] = ["DISK", "NODE", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
 
 /// Its rows.
 pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
@@ -133,7 +133,16 @@ pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
         let known = |text: String| output::or_dash((d.state != DiskState::Preparing).then_some(text));
         let id = known(d.id.chars().take(8).collect());
         let [size, free, copies] = [show(d.size), show(d.free), d.copies.to_string()].map(known);
-        [id, d.node.to_string(), output::word(&d.state), d.pool.clone(), size, free, copies, d.path.clone()]
+        [
+            id,
+            d.node.to_string(),
+            output::api_name(&d.state),
+            d.pool.clone(),
+            size,
+            free,
+            copies,
+            d.path.clone(),
+        ]
     };
     disks.iter().map(row).collect()
 }
@@ -144,7 +153,7 @@ fn text(d: &disks::Disk) -> String {
         d.id,
         d.node,
         output::printable(&d.path),
-        output::word(&d.state),
+        output::api_name(&d.state),
         d.incarnation,
         d.pool,
         show(d.size),

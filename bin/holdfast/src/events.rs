@@ -37,7 +37,7 @@ impl Events {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = EventQuery { after: None, since_ms: self.since, last: Some(self.last), node: self.of };
         if !self.follow {
-            let events = context.ask(|c| async move { c.events(&query).await })?;
+            let events = context.call(|c| async move { c.events(&query).await })?;
             if context.json() {
                 return output::json(&events.items);
             }
@@ -49,7 +49,7 @@ impl Events {
             };
         }
         let client = context.client()?;
-        context.wait(async {
+        context.block_on(async {
             let mut stream = client.follow_events(&query).await?;
             while let Some(event) = stream.next().await {
                 let event = event?;
@@ -65,6 +65,6 @@ impl Events {
 
 fn text(e: &Event) -> String {
     let why = if e.why.is_empty() { String::new() } else { format!(" ({})", e.why) };
-    let (time, level) = (output::time(e.time_ms), output::word(&e.level));
+    let (time, level) = (output::time(e.time_ms), output::api_name(&e.level));
     output::printable(&format!("{time}  node {}  {level:7}  {}: {}{why}", e.node, e.who, e.what))
 }

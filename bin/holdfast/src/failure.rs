@@ -141,7 +141,7 @@ impl Failure {
             true => serde_json::to_string(&self.into_api_error()).unwrap_or_default(),
             false => format!("holdfast: {}", crate::output::printable(&self.to_string())),
         };
-        say(&line);
+        print_error(&line);
         ExitCode::from(code)
     }
 
@@ -177,7 +177,7 @@ pub fn usage(error: &clap::Error) -> ExitCode {
     let first = text.split("\n\n").next().unwrap_or_default();
     let words: Vec<String> = first.trim_start_matches("error: ").split_whitespace().map(shorten).collect();
     let what = format!("{}; add --help to see what is allowed", words.join(" "));
-    say(&match json {
+    print_error(&match json {
         true => serde_json::to_string(&ApiError::new(ErrorKind::Invalid, what)).unwrap_or_default(),
         false => format!("holdfast: {}", crate::output::printable(&what)),
     });
@@ -192,7 +192,7 @@ fn shorten(word: &str) -> String {
     }
 }
 
-fn say(line: &str) {
+fn print_error(line: &str) {
     // Nothing is left to do when even stderr is closed.
     let _ = writeln!(io::stderr(), "{line}");
 }

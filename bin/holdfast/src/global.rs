@@ -55,24 +55,28 @@ impl Context {
         Ok(Client::tls(address, token))
     }
     /// Runs what asks a node.
-    pub fn wait<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub fn block_on<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(Failure::Runtime)?.block_on(work)
     }
     /// Asks a node for something, or only whether it would do it.
-    pub fn try_or_do<T, F>(&self, dry_run: bool, question: impl FnOnce(Client) -> F) -> Result<T, Failure>
+    pub fn call_or_dry_run<T, F>(
+        &self,
+        dry_run: bool,
+        question: impl FnOnce(Client) -> F,
+    ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, holdfast_api::ApiError>>,
     {
-        self.ask(|client| question(if dry_run { client.dry_run() } else { client }))
+        self.call(|client| question(if dry_run { client.dry_run() } else { client }))
     }
     /// Asks a node one thing.
-    pub fn ask<T, F>(&self, question: impl FnOnce(Client) -> F) -> Result<T, Failure>
+    pub fn call<T, F>(&self, question: impl FnOnce(Client) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, holdfast_api::ApiError>>,
     {
         let client = self.client()?;
-        self.wait(async { Ok(question(client).await?) })
+        self.block_on(async { Ok(question(client).await?) })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::Subcommand;
 use holdfast_api::ha::{Disarm, HaStatus};
-use holdfast_api::maintenance::Leaving;
+use holdfast_api::maintenance::VmRelocation;
 use std::time::Duration;
 
 /// See what becomes of virtual machines when a host dies
@@ -42,17 +42,21 @@ It arms itself when the time is over; `holdfast ha arm` does it before.")]
 impl Ha {
     /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let disarm = |seconds| context.ask(|c| async move { c.disarm(&Disarm { seconds }).await });
+        let disarm = |seconds| context.call(|c| async move { c.disarm(&Disarm { seconds }).await });
         let status = match self {
             Ha::WhatIf { name } => {
-                let loss = context.ask(|c| async move { c.what_if(&name).await })?;
+                let loss = context.call(|c| async move { c.what_if(&name).await })?;
                 if context.json() {
                     return output::json(&loss);
                 }
                 let rows = loss.vms.iter().map(row).collect();
-                return output::table(HEAD, rows, &format!("Node {} runs no virtual machines.", loss.node));
+                return output::table(
+                    COLUMNS,
+                    rows,
+                    &format!("Node {} runs no virtual machines.", loss.node),
+                );
             }
-            Ha::Status => context.ask(|c| async move { c.ha().await })?,
+            Ha::Status => context.call(|c| async move { c.ha().await })?,
             Ha::Disarm { time } => disarm(time.as_secs())?,
             Ha::Arm => disarm(0)?,
         };
@@ -60,9 +64,9 @@ impl Ha {
     }
 }
 
-const HEAD: [&str; 3] = ["VM", "STARTS", "WHY"];
+const COLUMNS: [&str; 3] = ["VM", "STARTS", "WHY"];
 
-fn row(vm: &Leaving) -> [String; 3] {
+fn row(vm: &VmRelocation) -> [String; 3] {
     let starts = vm.to.map_or_else(|| "waits".to_owned(), |to| format!("on node {to}"));
     [vm.vm.clone(), starts, vm.why.clone().unwrap_or_default()]
 }

@@ -59,9 +59,9 @@ impl Image {
         match self {
             Image::Add { name, source, checksum, checksums, pool } => {
                 let client = context.client()?;
-                let source = source.map(from_here).transpose()?;
+                let source = source.map(absolute_source).transpose()?;
                 let request = AddImage { name: name.clone(), source, checksum, checksums, pool };
-                let done = context.wait(async {
+                let done = context.block_on(async {
                     let making = client.add_image(&request).await?;
                     task::follow(&client, making.id, context.json()).await
                 })?;
@@ -72,7 +72,7 @@ impl Image {
                 }
             }
             Image::Ls => {
-                let all = context.ask(|c| async move { c.images().await })?;
+                let all = context.call(|c| async move { c.images().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -85,9 +85,9 @@ impl Image {
                 output::table(["IMAGE", "SIZE", "STATE", "MADE"], all.iter().map(row).collect(), empty)
             }
             Image::Rm { name, yes } => {
-                crate::volume::confirmed(yes, &name, &format!("This deletes image {name}."))?;
+                crate::volume::require_confirmation(yes, &name, &format!("This deletes image {name}."))?;
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.delete_image(&asked).await })?;
+                let done = context.call(|c| async move { c.delete_image(&asked).await })?;
                 output::done(context.json(), &done, &format!("Image {name} is deleted."))
             }
         }
@@ -95,7 +95,7 @@ impl Image {
 }
 
 /// A file as the daemon finds it, which works in another folder.
-fn from_here(source: String) -> Result<String, Failure> {
+fn absolute_source(source: String) -> Result<String, Failure> {
     if images::is_url(&source) {
         return Ok(source);
     }

@@ -39,7 +39,7 @@ impl Join {
         let options = self.setup.options(context);
         let bar = output::progress(0, context.json());
         bar.set_message("reserving disk space");
-        let done = context.wait(async {
+        let done = context.block_on(async {
             let mut hear = |done, total| {
                 bar.set_length(total);
                 bar.set_position(done);

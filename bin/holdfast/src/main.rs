@@ -128,7 +128,7 @@ fn main() -> ExitCode {
         Err(error) => return failure::usage(&error),
     };
     if let Some(("diagnose" | "collect", _)) = matches.subcommand() {
-        return analyser::become_it().report(matches.get_flag("json"));
+        return analyser::exec().report(matches.get_flag("json"));
     }
     let arguments = match Arguments::from_arg_matches(&matches) {
         Ok(arguments) => arguments,
@@ -199,7 +199,7 @@ mod tests {
             let of = |a: &clap::Arg| a.is_global_set().then(|| format!("{} {:?}", a.get_id(), a.get_long()));
             command.get_arguments().filter_map(of).collect()
         };
-        assert_eq!(globals(&Arguments::command()), globals(&holdfast_grammar::passed_on()));
+        assert_eq!(globals(&Arguments::command()), globals(&holdfast_grammar::forwarded_command()));
     }
 
     #[test]

@@ -4,11 +4,11 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::ValueEnum;
-use holdfast_api::maintenance::{Leaving, Maintain, Maintenance};
+use holdfast_api::maintenance::{Maintain, Maintenance, VmRelocation};
 use std::time::Duration;
 use tokio::time::sleep;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether a node is to be in maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -23,32 +23,32 @@ pub enum Switch {
 pub fn run(context: &Context, node: &str, switch: Switch, dry_run: bool) -> Result<(), Failure> {
     let (client, on) = (context.client()?, switch == Switch::On);
     let client = if dry_run { client.dry_run() } else { client };
-    context.wait(async {
+    context.block_on(async {
         let mut now = client.maintain(node, &Maintain { on }).await?;
         if !on || dry_run {
-            return say(&now, on, dry_run, context.json());
+            return print_result(&now, on, dry_run, context.json());
         }
         let bar = output::progress(now.vms.len() as u64, context.json());
         // Those that cannot leave are for people.
         while now.vms.iter().any(|vm| vm.why.is_none()) {
             let left = now.vms.iter().filter(|vm| vm.why.is_none()).map(|vm| vm.vm.as_str());
             bar.set_message(format!("{} to leave", left.collect::<Vec<_>>().join(", ")));
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             now = client.maintenance(node).await?;
         }
         bar.finish_and_clear();
-        say(&now, on, dry_run, context.json())
+        print_result(&now, on, dry_run, context.json())
     })
 }
 
-fn say(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Result<(), Failure> {
+fn print_result(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Result<(), Failure> {
     if json {
         return output::json(now);
     }
     if !on {
         return output::line(&format!("Node {} may have virtual machines again.", now.node));
     }
-    let row = |leaving: &Leaving| {
+    let row = |leaving: &VmRelocation| {
         let to = leaving.to.map_or_else(|| "stays".to_owned(), |to| format!("to node {to}"));
         [leaving.vm.clone(), to, leaving.why.clone().unwrap_or_default()]
     };

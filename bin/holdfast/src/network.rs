@@ -20,7 +20,7 @@ A device with an address of the host's own is left alone: make a bridge of it yo
         #[arg(value_parser = value::name)]
         name: String,
         #[command(flatten)]
-        way: Way,
+        way: BridgeOrUplink,
         /// The VLAN on that device: 1 to 4094
         #[arg(long, conflicts_with = "bridge", value_parser = clap::value_parser!(u16).range(1..=4094))]
         vlan: Option<u16>,
@@ -56,7 +56,7 @@ A device with an address of the host's own is left alone: make a bridge of it yo
 /// What a network is on each host.
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-pub struct Way {
+pub struct BridgeOrUplink {
     /// A bridge that each host has already
     #[arg(long, value_name = "BRIDGE")]
     bridge: Option<String>,
@@ -69,9 +69,9 @@ impl Network {
     /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Network::Add { name, way: Way { bridge, uplink }, vlan } => {
+            Network::Add { name, way: BridgeOrUplink { bridge, uplink }, vlan } => {
                 let request = AddNetwork { name, bridge, uplink, vlan };
-                let network = context.ask(|c| async move { c.add_network(&request).await })?;
+                let network = context.call(|c| async move { c.add_network(&request).await })?;
                 if context.json() {
                     return output::json(&network);
                 }
@@ -81,26 +81,26 @@ impl Network {
                 ))
             }
             Network::Ls => {
-                let all = context.ask(|c| async move { c.networks().await })?;
+                let all = context.call(|c| async move { c.networks().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
                 let row = |network: &networks::Network| {
                     let hosts = network.nodes.len();
                     let hosts = format!("{hosts} of {}", hosts + network.missing.len());
-                    [network.name.clone(), way(network), hosts, network.vms.len().to_string()]
+                    [network.name.clone(), describe_backing(network), hosts, network.vms.len().to_string()]
                 };
                 let empty = "No networks; `holdfast network add NAME --bridge BRIDGE` adds one.";
                 output::table(["NETWORK", "IS", "HOSTS", "MACHINES"], all.iter().map(row).collect(), empty)
             }
             Network::Show { name } => {
-                let network = context.ask(|c| async move { c.network(&name).await })?;
+                let network = context.call(|c| async move { c.network(&name).await })?;
                 if context.json() { output::json(&network) } else { output::line(&text(&network)) }
             }
             Network::Rm { name, yes } => {
-                crate::volume::confirmed(yes, &name, &format!("This deletes network {name}."))?;
+                crate::volume::require_confirmation(yes, &name, &format!("This deletes network {name}."))?;
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.delete_network(&asked).await })?;
+                let done = context.call(|c| async move { c.delete_network(&asked).await })?;
                 output::done(context.json(), &done, &format!("Network {name} is deleted."))
             }
         }
@@ -108,7 +108,7 @@ impl Network {
 }
 
 /// What a network is on each host, in words.
-fn way(network: &networks::Network) -> String {
+fn describe_backing(network: &networks::Network) -> String {
     match (&network.uplink, network.vlan) {
         (None, _) => format!("bridge {}", network.bridge),
         (Some(device), None) => device.clone(),
@@ -117,7 +117,7 @@ fn way(network: &networks::Network) -> String {
 }
 
 fn text(network: &networks::Network) -> String {
-    let mut rows = vec![("name", network.name.clone()), ("is", way(network))];
+    let mut rows = vec![("name", network.name.clone()), ("is", describe_backing(network))];
     rows.extend(network.uplink.iter().map(|_| ("bridge", network.bridge.clone())));
     rows.extend(network.nodes.iter().map(|node| ("there on", format!("node {node}"))));
     rows.extend(network.missing.iter().map(|m| ("not on", format!("node {}: {}", m.node, m.reason))));

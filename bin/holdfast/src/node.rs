@@ -123,9 +123,9 @@ impl Node {
                 holdfast_node::run(&options).map_err(Failure::Daemon)
             }
             Node::Stop { name } => {
-                let name = name_or_asked(context, name)?;
+                let name = name_or_connected_node(context, name)?;
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.stop_node(&asked).await })?;
+                let done = context.call(|c| async move { c.stop_node(&asked).await })?;
                 output::done(
                     context.json(),
                     &done,
@@ -134,8 +134,8 @@ impl Node {
             }
             Node::Lost { name, accept_loss, dry_run } => {
                 let asked = name.clone();
-                let done =
-                    context.try_or_do(dry_run, |c| async move { c.lose_node(&asked, accept_loss).await })?;
+                let done = context
+                    .call_or_dry_run(dry_run, |c| async move { c.lose_node(&asked, accept_loss).await })?;
                 let what = if dry_run {
                     "would be given up, with its disks; it was only asked"
                 } else {
@@ -144,26 +144,26 @@ impl Node {
                 output::done(context.json(), &done, &format!("Node {name} {what}."))
             }
             Node::Maintenance { switch, name, dry_run } => {
-                maintenance::run(context, &name_or_asked(context, name)?, switch, dry_run)
+                maintenance::run(context, &name_or_connected_node(context, name)?, switch, dry_run)
             }
             Node::Rm { name } => {
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.remove_node(&asked).await })?;
+                let done = context.call(|c| async move { c.remove_node(&asked).await })?;
                 let said = format!(
                     "Node {name} is removed. Its host still has the admin token; `holdfast token rotate` replaces it."
                 );
                 output::done(context.json(), &done, &said)
             }
             Node::Ls => {
-                let nodes = context.ask(|c| async move { c.nodes().await })?;
+                let nodes = context.call(|c| async move { c.nodes().await })?;
                 if context.json() {
                     return output::json(&nodes);
                 }
-                output::table(HEAD, rows(&nodes), "No nodes.")
+                output::table(COLUMNS, rows(&nodes), "No nodes.")
             }
             Node::Show { name } => {
-                let name = name_or_asked(context, name)?;
-                let node = context.ask(|c| async move { c.node(&name).await })?;
+                let name = name_or_connected_node(context, name)?;
+                let node = context.call(|c| async move { c.node(&name).await })?;
                 if context.json() {
                     return output::json(&node);
                 }
@@ -173,22 +173,22 @@ impl Node {
     }
 }
 
-fn name_or_asked(context: &Context, name: Option<String>) -> Result<String, Failure> {
+fn name_or_connected_node(context: &Context, name: Option<String>) -> Result<String, Failure> {
     match name {
         Some(name) => Ok(name),
-        None => Ok(context.ask(|c| async move { c.status().await })?.whole.answered_by.to_string()),
+        None => Ok(context.call(|c| async move { c.status().await })?.whole.answered_by.to_string()),
     }
 }
 
 /// Columns of the table.
-pub const HEAD: [&str; 7] = ["NODE", "NAME", "ADDRESS", "STATE", "DISKS", "OWNED", "COPIES"];
+pub const COLUMNS: [&str; 7] = ["NODE", "NAME", "ADDRESS", "STATE", "DISKS", "OWNED", "COPIES"];
 
 /// Its rows.
 pub fn rows(nodes: &[nodes::Node]) -> Vec<[String; 7]> {
     let row = |n: &nodes::Node| {
         let leads = if n.leader { ", leader" } else { "" };
         let maintenance = if n.maintenance { ", in maintenance" } else { "" };
-        let state = format!("{}{leads}{maintenance}", output::word(&n.state));
+        let state = format!("{}{leads}{maintenance}", output::api_name(&n.state));
         let counts = [n.disks.to_string(), n.owned_segments.to_string(), n.copies.to_string()];
         let [disks, owned, copies] = counts;
         [n.id.to_string(), n.name.clone(), n.address.clone(), state, disks, owned, copies]
@@ -202,20 +202,20 @@ fn text(detail: &nodes::NodeDetail) -> String {
         "node     {} ({})\nstate    {}\naddress  {}\napi      {}\niscsi    {}\nnbd      {}\nowned    {} segments\n",
         n.id,
         n.name,
-        output::word(&n.state),
+        output::api_name(&n.state),
         n.address,
         output::or_dash(detail.api),
         output::or_dash(detail.iscsi),
         output::or_dash(detail.nbd),
         n.owned_segments
     );
-    text.push_str(&format!("\n{}\n", output::table_text(disk::HEAD, disk::rows(&detail.attached))));
-    text.push_str(&format!("\n{}", output::table_text(SESSION_HEAD, session_rows(&detail.sessions))));
+    text.push_str(&format!("\n{}\n", output::table_text(disk::COLUMNS, disk::rows(&detail.attached))));
+    text.push_str(&format!("\n{}", output::table_text(SESSION_COLUMNS, session_rows(&detail.sessions))));
     text
 }
 
 /// Columns of the table of sessions.
-pub const SESSION_HEAD: [&str; 4] = ["SESSION", "NODE", "VOLUME", "INITIATOR"];
+pub const SESSION_COLUMNS: [&str; 4] = ["SESSION", "NODE", "VOLUME", "INITIATOR"];
 
 /// Its rows.
 pub fn session_rows(sessions: &[Session]) -> Vec<[String; 4]> {

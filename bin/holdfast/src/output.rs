@@ -87,7 +87,7 @@ pub fn time(ms: u64) -> String {
 }
 
 /// A word as the API spells it.
-pub fn word(value: &impl Serialize) -> String {
+pub fn api_name(value: &impl Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(text)) => text,
         _ => "?".to_owned(),

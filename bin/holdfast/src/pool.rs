@@ -21,16 +21,16 @@ impl Pool {
     /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let Pool::Ls = self;
-        let pools = context.ask(|c| async move { c.pools().await })?;
+        let pools = context.call(|c| async move { c.pools().await })?;
         if context.json() {
             return output::json(&pools);
         }
-        output::table(HEAD, rows(&pools), "No pools.")
+        output::table(COLUMNS, rows(&pools), "No pools.")
     }
 }
 
 /// Columns of the table.
-pub const HEAD: [&str; 6] = ["POOL", "DISKS", "SIZE", "FREE", "PROMISED", "VOLUMES"];
+pub const COLUMNS: [&str; 6] = ["POOL", "DISKS", "SIZE", "FREE", "PROMISED", "VOLUMES"];
 
 /// Its rows.
 pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 6]> {

@@ -4,12 +4,12 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
-use holdfast_api::why::clock;
+use holdfast_api::why::format_utc;
 use holdfast_recorder::{Record, records};
 use std::path::PathBuf;
 
 /// So much before and after a time is shown.
-const NEAR_MS: u64 = 60_000;
+const WINDOW_MS: u64 = 60_000;
 
 /// Show what a host recorded of itself, from a copy of the file; no daemon is needed
 #[derive(Args)]
@@ -34,7 +34,7 @@ impl Recording {
         let Some(around) = self.at.or_else(|| records(&ring).last().map(|record| record.at_ms)) else {
             return output::line("Nothing is on record in this file.");
         };
-        for record in records(&ring).filter(|record| record.at_ms.abs_diff(around) <= NEAR_MS) {
+        for record in records(&ring).filter(|record| record.at_ms.abs_diff(around) <= WINDOW_MS) {
             match context.json() {
                 true => output::json_line(&record)?,
                 false => output::line(&text(&record))?,
@@ -45,5 +45,5 @@ impl Recording {
 }
 
 fn text(record: &Record) -> String {
-    output::printable(&format!("{}  {:?}", clock(record.at_ms), record.what))
+    output::printable(&format!("{}  {:?}", format_utc(record.at_ms), record.what))
 }

@@ -5,7 +5,9 @@ use crate::global::Context;
 use crate::output;
 use clap::Args;
 use holdfast_api::recovery::{FollowReport, RecoverReport, VolumeLoss};
-use holdfast_node::recover::{Choice, Loss, NotOne, Position, Stopped, Ticket};
+use holdfast_node::recover::{
+    Loss, ParseRecoveryError, RaftPosition, RecoveryPlan, RecoveryTicket, StoppedNode,
+};
 
 /// Bring the control plane back after a majority of its nodes is lost for good
 #[derive(Args)]
@@ -28,7 +30,7 @@ pub struct Recover {
     lost: Vec<String>,
     /// Another node that is left, and the position that `holdfast recover` says there. Repeat it for more
     #[arg(long, value_name = "NODE=POSITION", value_parser = survivor)]
-    survivor: Vec<(String, Position)>,
+    survivor: Vec<(String, RaftPosition)>,
     /// Go on although acknowledged writes may be on the lost nodes only
     #[arg(long, requires = "lost")]
     accept_loss: bool,
@@ -37,32 +39,33 @@ pub struct Recover {
     dry_run: bool,
     /// Let this node follow the one that was recovered, with the ticket that was printed there
     #[arg(long, value_name = "TICKET", conflicts_with_all = ["lost", "survivor"])]
-    follow: Option<Ticket>,
+    follow: Option<RecoveryTicket>,
     /// With --follow: give up what this node knows and the one that was recovered did not
     #[arg(long, requires = "follow")]
     discard: bool,
 }
 
-fn survivor(text: &str) -> Result<(String, Position), String> {
+fn survivor(text: &str) -> Result<(String, RaftPosition), String> {
     let (node, position) = text.split_once('=').ok_or("write NODE=POSITION, like 2=7.1234")?;
-    Ok((node.to_owned(), position.parse().map_err(|e: NotOne| e.to_string())?))
+    Ok((node.to_owned(), position.parse().map_err(|e: ParseRecoveryError| e.to_string())?))
 }
 
 impl Recover {
     /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let stopped = Stopped::open(context.dir().path())?;
+        let stopped = StoppedNode::open(context.dir().path())?;
         let dir = context.dir().path().display().to_string();
         if let Some(ticket) = &self.follow {
             return follow(context, stopped, ticket, self.discard);
         }
-        let choice = Choice { lost: self.lost, survivors: self.survivor, accept_loss: self.accept_loss };
+        let choice =
+            RecoveryPlan { lost: self.lost, survivors: self.survivor, accept_loss: self.accept_loss };
         let mut report = report(&stopped);
         if choice.lost.is_empty() && choice.survivors.is_empty() {
             let text = format!("{}\n\n{}", table(&stopped), what_next(&stopped, &dir));
             return print(context, &report, &text);
         }
-        let (lost, losses) = stopped.weigh(&choice)?;
+        let (lost, losses) = stopped.validate(&choice)?;
         report.lost = lost.iter().map(|n| n.0).collect();
         report.losses = losses.iter().map(loss).collect();
         if self.dry_run {
@@ -85,7 +88,12 @@ impl Recover {
     }
 }
 
-fn follow(context: &Context, stopped: Stopped, ticket: &Ticket, discard: bool) -> Result<(), Failure> {
+fn follow(
+    context: &Context,
+    stopped: StoppedNode,
+    ticket: &RecoveryTicket,
+    discard: bool,
+) -> Result<(), Failure> {
     let node = stopped.node().0;
     let kept = stopped.follow(ticket, discard)?.display().to_string();
     let report = FollowReport { node, follows: ticket.node.0, kept };
@@ -108,7 +116,7 @@ fn print(context: &Context, report: &RecoverReport, text: &str) -> Result<(), Fa
     }
 }
 
-fn report(stopped: &Stopped) -> RecoverReport {
+fn report(stopped: &StoppedNode) -> RecoverReport {
     let map = stopped.map();
     RecoverReport {
         cluster: map.cluster.to_string(),
@@ -120,7 +128,7 @@ fn report(stopped: &Stopped) -> RecoverReport {
     }
 }
 
-fn table(stopped: &Stopped) -> String {
+fn table(stopped: &StoppedNode) -> String {
     let map = stopped.map();
     let voters = stopped.voters();
     let rows = map.nodes.values().map(|node| {
@@ -132,12 +140,12 @@ fn table(stopped: &Stopped) -> String {
     output::table_text(["NODE", "NAME", "ADDRESS", "VOTES", ""], rows)
 }
 
-fn what_next(stopped: &Stopped, dir: &str) -> String {
+fn what_next(stopped: &StoppedNode, dir: &str) -> String {
     let Some(position) = stopped.position() else {
         return format!(
             "This node has nothing to recover from: it was never let into the control plane, or its record of it is \
              gone. If it was a member, it is left at {}.",
-            Position::NONE
+            RaftPosition::NONE
         );
     };
     let others: Vec<String> = stopped.others().map(|n| n.to_string()).collect();

@@ -32,7 +32,7 @@ impl Stats {
     /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = StatsQuery { hours: Some(self.hours) };
-        let answer = context.ask(|c| async move { c.stats(self.object.as_deref(), query).await })?;
+        let answer = context.call(|c| async move { c.stats(self.object.as_deref(), query).await })?;
         if context.json() { output::json(&answer) } else { output::line(&text(&answer)) }
     }
 }
@@ -50,7 +50,7 @@ fn text(answer: &Answer) -> String {
             show(known().next_back()),
             show(mean),
             show(known().reduce(f64::max)),
-            drawn(line),
+            sparkline(line),
         ]
     });
     let mut text = output::table_text(["WHAT", "LAST", "MEAN", "MOST", "OVER TIME"], rows.collect());
@@ -73,7 +73,7 @@ fn amount(value: f64, unit: Unit) -> String {
 }
 
 /// The highest points of each piece of the line; a blank where nothing is known.
-fn drawn(line: &Line) -> String {
+fn sparkline(line: &Line) -> String {
     let most = line.points.iter().flatten().copied().fold(0.0, f64::max);
     let height = |piece: &[Option<f64>]| match piece.iter().flatten().copied().reduce(f64::max) {
         None => ' ',
@@ -90,8 +90,8 @@ mod tests {
     #[test]
     fn a_line_goes_from_zero_to_its_highest_point() {
         let line = |points: &[Option<f64>]| Line { name: String::new(), points: points.to_vec() };
-        assert_eq!(drawn(&line(&[None, Some(0.0), Some(2.0), Some(4.0)])), " ▁▅█");
-        assert_eq!(drawn(&line(&[Some(0.0); 60])), "▁".repeat(30));
-        assert_eq!(drawn(&line(&[])), "");
+        assert_eq!(sparkline(&line(&[None, Some(0.0), Some(2.0), Some(4.0)])), " ▁▅█");
+        assert_eq!(sparkline(&line(&[Some(0.0); 60])), "▁".repeat(30));
+        assert_eq!(sparkline(&line(&[])), "");
     }
 }

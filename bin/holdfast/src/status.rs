@@ -23,7 +23,7 @@ pub struct Status {}
 impl Status {
     /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let status = context.ask(|c| async move { c.status().await })?;
+        let status = context.call(|c| async move { c.status().await })?;
         if context.json() {
             return output::json(&status);
         }
@@ -44,7 +44,7 @@ fn text(status: &cluster::Status) -> String {
         "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n",
         whole.name,
         whole.cluster,
-        output::word(&whole.health),
+        output::api_name(&whole.health),
         s.total,
         s.healthy,
         s.degraded,
@@ -59,12 +59,12 @@ fn text(status: &cluster::Status) -> String {
         };
         text.push_str(&format!(" {mark} {}\n", output::printable(&problem.to_string())));
     }
-    text.push_str(&format!("\n{}\n", output::table_text(node::HEAD, node::rows(&status.nodes))));
-    text.push_str(&format!("\n{}\n", output::table_text(pool::HEAD, pool::rows(&status.pools))));
+    text.push_str(&format!("\n{}\n", output::table_text(node::COLUMNS, node::rows(&status.nodes))));
+    text.push_str(&format!("\n{}\n", output::table_text(pool::COLUMNS, pool::rows(&status.pools))));
     if status.volumes.is_empty() {
         text.push_str("\nNo volumes; `holdfast volume create demo --size 4G` makes one.");
     } else {
-        text.push_str(&format!("\n{}", output::table_text(volume::HEAD, volume::rows(&status.volumes))));
+        text.push_str(&format!("\n{}", output::table_text(volume::COLUMNS, volume::rows(&status.volumes))));
     }
     text
 }

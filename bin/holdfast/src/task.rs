@@ -8,7 +8,7 @@ use holdfast_api::tasks::{self, TaskState, Wait};
 use holdfast_api::{ApiError, Client, ErrorKind};
 
 /// Between looks at the progress.
-const LOOK_EVERY_MS: u64 = 300;
+const POLL_INTERVAL_MS: u64 = 300;
 
 /// See what takes longer than a moment
 #[derive(Subcommand)]
@@ -39,7 +39,7 @@ impl Task {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Task::Ls => {
-                let all = context.ask(|c| async move { c.tasks().await })?;
+                let all = context.call(|c| async move { c.tasks().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -50,7 +50,7 @@ impl Task {
                             per_cent.map_or_else(|| "runs".into(), |p| format!("{p} %"))
                         }
                         (TaskState::Failed, Some(error)) => format!("failed: {error}"),
-                        (state, _) => output::word(&state),
+                        (state, _) => output::api_name(&state),
                     };
                     [
                         task.id.to_string(),
@@ -66,7 +66,7 @@ impl Task {
             }
             Task::Wait { id } => {
                 let client = context.client()?;
-                let task = context.wait(follow(&client, id, context.json()))?;
+                let task = context.block_on(follow(&client, id, context.json()))?;
                 if context.json() {
                     output::json(&task)
                 } else {
@@ -74,7 +74,7 @@ impl Task {
                 }
             }
             Task::Cancel { id } => {
-                let task = context.ask(|c| async move { c.cancel_task(id).await })?;
+                let task = context.call(|c| async move { c.cancel_task(id).await })?;
                 let said = match task.state {
                     TaskState::Done => format!("Task {id} was done already."),
                     _ => format!("Task {id} is given up."),
@@ -89,7 +89,7 @@ impl Task {
 pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task, Failure> {
     let bar = output::progress(0, quiet);
     let task = loop {
-        let task = client.task(id, Wait { wait_ms: LOOK_EVERY_MS }).await?;
+        let task = client.task(id, Wait { wait_ms: POLL_INTERVAL_MS }).await?;
         if task.state != TaskState::Running {
             break task;
         }

@@ -7,12 +7,12 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Ctrl-], as in telnet and virsh.
-const LEAVE: u8 = 0x1d;
+const DETACH_KEY: u8 = 0x1d;
 
 /// The terminal as it was, to be put back however the console ends.
-struct Raw(Option<Termios>);
+struct RawModeGuard(Option<Termios>);
 
-impl Raw {
+impl RawModeGuard {
     fn enter() -> Result<Self, Failure> {
         let input = io::stdin();
         if !isatty(&input) {
@@ -27,7 +27,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
             // A terminal that is gone needs nothing put back.
@@ -37,8 +37,8 @@ impl Drop for Raw {
 }
 
 /// Carries a console until its end, or until somebody leaves.
-pub async fn carry(console: Console) -> Result<(), Failure> {
-    let raw = Raw::enter()?;
+pub async fn attach(console: Console) -> Result<(), Failure> {
+    let raw = RawModeGuard::enter()?;
     let (mut shown, mut typed) = tokio::io::split(console);
     let showing = async {
         let (mut out, mut piece) = (tokio::io::stdout(), vec![0; 16 << 10]);
@@ -52,7 +52,7 @@ pub async fn carry(console: Console) -> Result<(), Failure> {
         let (mut input, mut piece) = (tokio::io::stdin(), vec![0; 1024]);
         while let Ok(count @ 1..) = input.read(&mut piece).await {
             let keys = &piece[..count];
-            let left = keys.iter().position(|key| *key == LEAVE);
+            let left = keys.iter().position(|key| *key == DETACH_KEY);
             typed.write_all(&keys[..left.unwrap_or(count)]).await?;
             typed.flush().await?;
             if left.is_some() {

@@ -28,7 +28,7 @@ impl Token {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Token::Create => {
-                let token = context.ask(|c| async move { c.create_token().await })?;
+                let token = context.call(|c| async move { c.create_token().await })?;
                 if context.json() {
                     return output::json(&token);
                 }
@@ -39,7 +39,7 @@ impl Token {
                 ))
             }
             Token::Rotate => {
-                let done = context.ask(|c| async move { c.rotate_admin_token().await })?;
+                let done = context.call(|c| async move { c.rotate_admin_token().await })?;
                 let said = "The admin token is another one. Copies of admin.token have to be made anew.";
                 output::done(context.json(), &done, said)
             }

@@ -1,7 +1,7 @@
 //! Values of options, checked before anything is sent.
 
 use holdfast_api::size;
-use holdfast_node::config::{MAX_NAME, is_name};
+use holdfast_node::config::{MAX_NAME, is_valid_name};
 use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -11,11 +11,11 @@ const BLOCK: u64 = 4096;
 /// The unit of a virtual machine's memory.
 const MEBIBYTE: u64 = 1 << 20;
 /// Units of time, in seconds.
-const TIMES: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
+const TIME_UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
 
 /// A name of a volume, pool, node or cluster.
 pub fn name(text: &str) -> Result<String, String> {
-    match is_name(text) {
+    match is_valid_name(text) {
         true => Ok(text.to_owned()),
         false if text.len() > MAX_NAME => Err(format!(
             "it has {} characters; a name has 1 to {MAX_NAME} of a-z, 0-9 and inner hyphens",
@@ -83,7 +83,7 @@ pub fn volume_size(text: &str) -> Result<u64, String> {
 
 /// A time such as `90s`, `30m`, `2h` or `1d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let unit = TIMES.iter().find_map(|(name, seconds)| Some((text.strip_suffix(*name)?, seconds)));
+    let unit = TIME_UNITS.iter().find_map(|(name, seconds)| Some((text.strip_suffix(*name)?, seconds)));
     let seconds = unit.and_then(|(count, seconds)| count.parse::<u64>().ok()?.checked_mul(*seconds));
     seconds
         .filter(|s| *s > 0)
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_the_last_one_of_that_name() {
+    fn a_time_without_a_date_means_its_latest_occurrence() {
         let now = OffsetDateTime::from_unix_timestamp(1_767_323_045).expect("2026-01-02 03:04:05");
         let midnight = 1_767_312_000_000;
         for (text, ms) in [

@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// How long `run` and `start` wait until a machine runs; what takes longer is told, and goes on.
-const RUNS_WITHIN: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Run virtual machines; they are started on another node when theirs fails
 #[derive(Subcommand)]
@@ -191,7 +191,7 @@ The guest needs qemu-guest-agent. Its file systems go on after that time in any 
 
 /// What any new machine is like.
 #[derive(Args)]
-pub struct Like {
+pub struct NewVmOptions {
     /// Processors
     #[arg(long, default_value_t = 1)]
     cpus: u16,
@@ -249,7 +249,7 @@ pub struct Run {
     #[arg(long, value_name = "FILE", conflicts_with = "user")]
     user_data: Option<PathBuf>,
     #[command(flatten)]
-    like: Like,
+    like: NewVmOptions,
 }
 
 /// A new machine that is installed from a CD-ROM.
@@ -268,7 +268,7 @@ pub struct Install {
     #[arg(long)]
     compatible: bool,
     #[command(flatten)]
-    like: Like,
+    like: NewVmOptions,
 }
 
 impl Vm {
@@ -276,15 +276,15 @@ impl Vm {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let client = context.client()?;
         match self {
-            Vm::Run(run) => context.wait(run.run(client, context.json())),
-            Vm::Install(install) => context.wait(install.run(client, context.json())),
-            Vm::Import(import) => context.wait(import.run(client, context.json())),
+            Vm::Run(run) => context.block_on(run.run(client, context.json())),
+            Vm::Install(install) => context.block_on(install.run(client, context.json())),
+            Vm::Import(import) => context.block_on(import.run(client, context.json())),
             Vm::Set(set) => set.run(context),
             Vm::Disk(disk) => disk.run(context),
             Vm::Interface(interface) => interface.run(context),
             Vm::Freeze { name, time } => {
                 let request = FreezeVm { seconds: time.as_secs() };
-                let frozen = context.ask(|c| async move { c.freeze_vm(&name, &request).await })?;
+                let frozen = context.call(|c| async move { c.freeze_vm(&name, &request).await })?;
                 let (count, time) = (frozen.file_systems, time.as_secs());
                 output::done(
                     context.json(),
@@ -293,48 +293,48 @@ impl Vm {
                 )
             }
             Vm::Thaw { name } => {
-                let thawed = context.ask(|c| async move { c.thaw_vm(&name).await })?;
+                let thawed = context.call(|c| async move { c.thaw_vm(&name).await })?;
                 output::done(
                     context.json(),
                     &thawed,
                     &format!("File systems that go on: {}.", thawed.file_systems),
                 )
             }
-            Vm::Screen { name, port } => context.wait(screen::show(&client, &name, port)),
+            Vm::Screen { name, port } => context.block_on(screen::show(&client, &name, port)),
             Vm::Ls => {
-                let all = context.ask(|c| async move { c.vms().await })?;
+                let all = context.call(|c| async move { c.vms().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
                 let empty = "No virtual machines; `holdfast vm run IMAGE NAME` makes one.";
-                output::table(HEAD, all.iter().map(row).collect(), empty)
+                output::table(COLUMNS, all.iter().map(row).collect(), empty)
             }
             Vm::Show { name } => {
-                let vm = context.ask(|c| async move { c.vm(&name).await })?;
+                let vm = context.call(|c| async move { c.vm(&name).await })?;
                 if context.json() { output::json(&vm) } else { output::line(&text(&vm)) }
             }
-            Vm::Start { name } => context.wait(async {
+            Vm::Start { name } => context.block_on(async {
                 client.act_on_vm(&name, VmAction::Start).await?;
-                say(&until_running(&client, &name).await?, context.json())
+                print_state(&until_running(&client, &name).await?, context.json())
             }),
             Vm::Shutdown { name } => act(context, &name, VmAction::Shutdown),
             Vm::Stop { name } => act(context, &name, VmAction::Stop),
-            Vm::PowerButton { folder } => context.wait(async {
+            Vm::PowerButton { folder } => context.block_on(async {
                 let asked = holdfast_qemu::shut_down_guest(&folder).await;
                 asked.map_err(|source| Failure::File { path: folder, source })
             }),
             Vm::Reset { name } => act(context, &name, VmAction::Reset),
-            Vm::Migrate { name, to } => context.wait(async {
+            Vm::Migrate { name, to } => context.block_on(async {
                 let task = client.migrate_vm(&name, &MigrateVm { node: to }).await?;
                 task::follow(&client, task.id, context.json()).await?;
-                say(&until_running(&client, &name).await?, context.json())
+                print_state(&until_running(&client, &name).await?, context.json())
             }),
-            Vm::Console { name } => context.wait(open_console(&client, &name)),
+            Vm::Console { name } => context.block_on(open_console(&client, &name)),
             Vm::Rm { name, yes, force } => {
                 let what = format!("This deletes virtual machine {name} and what its disks hold.");
-                crate::volume::confirmed(yes, &name, &what)?;
+                crate::volume::require_confirmation(yes, &name, &what)?;
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.delete_vm(&asked, force).await })?;
+                let done = context.call(|c| async move { c.delete_vm(&asked, force).await })?;
                 output::done(context.json(), &done, &format!("Virtual machine {name} is deleted."))
             }
         }
@@ -367,7 +367,7 @@ impl Run {
             task::follow(&client, client.add_image(&image).await?.id, json).await?;
         }
         let request = CreateVm { name, image, disk_size: disk, cloud_init, ..like.request() };
-        like.make(&client, &request, json).await
+        like.create(&client, &request, json).await
     }
 }
 
@@ -385,7 +385,7 @@ impl Install {
                 networks.into_iter().map(|network| CreateInterface { network, mac: None, model }).collect();
         }
         request.disks = vec![disk];
-        like.make(&client, &request, json).await?;
+        like.create(&client, &request, json).await?;
         if !json && io::stderr().is_terminal() {
             let next = format!("Its screen: holdfast vm screen {}", request.name);
             writeln!(io::stderr(), "{next}").map_err(Failure::Output)?;
@@ -394,7 +394,7 @@ impl Install {
     }
 }
 
-impl Like {
+impl NewVmOptions {
     /// A request for a machine like that.
     fn request(&self) -> CreateVm {
         CreateVm {
@@ -413,39 +413,39 @@ impl Like {
     }
 
     /// Makes a machine, waits until it runs, and shows it.
-    async fn make(&self, client: &Client, request: &CreateVm, json: bool) -> Result<(), Failure> {
+    async fn create(&self, client: &Client, request: &CreateVm, json: bool) -> Result<(), Failure> {
         let making = client.create_vm(request).await?;
         task::follow(client, making.id, json).await?;
         if self.stopped {
-            return say(&client.vm(&request.name).await?, json);
+            return print_state(&client.vm(&request.name).await?, json);
         }
         let vm = until_running(client, &request.name).await?;
         if !self.console {
-            return say(&vm, json);
+            return print_state(&vm, json);
         }
         open_console(client, &request.name).await
     }
 }
 
 fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
-    let vm = context.ask(|c| async move { c.act_on_vm(name, action).await })?;
-    say(&vm, context.json())
+    let vm = context.call(|c| async move { c.act_on_vm(name, action).await })?;
+    print_state(&vm, context.json())
 }
 
 /// Waits until a machine runs, or is known to wait for something.
 async fn until_running(client: &Client, name: &str) -> Result<vms::Vm, ApiError> {
-    let until = Instant::now() + RUNS_WITHIN;
+    let until = Instant::now() + START_TIMEOUT;
     loop {
         let vm = client.vm(name).await?;
         if vm.state == VmState::Running || Instant::now() >= until {
             return Ok(vm);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn open_console(client: &Client, name: &str) -> Result<(), Failure> {
-    let until = Instant::now() + RUNS_WITHIN;
+    let until = Instant::now() + START_TIMEOUT;
     let console = loop {
         match client.vm_console(name).await {
             Ok(console) => break console,
@@ -453,44 +453,51 @@ async fn open_console(client: &Client, name: &str) -> Result<(), Failure> {
             Err(error) if error.kind != holdfast_api::ErrorKind::Unreachable || Instant::now() >= until => {
                 return Err(error.into());
             }
-            Err(_) => sleep(LOOK_EVERY).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
     if io::stderr().is_terminal() {
         let told = writeln!(io::stderr(), "Console of {name}; Ctrl-] leaves it, and the machine goes on.");
         told.map_err(Failure::Output)?;
     }
-    terminal::carry(console).await
+    terminal::attach(console).await
 }
 
-fn say(vm: &vms::Vm, json: bool) -> Result<(), Failure> {
+fn print_state(vm: &vms::Vm, json: bool) -> Result<(), Failure> {
     if json {
         return output::json(vm);
     }
     let on = vm.node.map(|node| format!(" on node {node}")).unwrap_or_default();
     let why = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    output::line(&format!("Virtual machine {} is {}{on}{why}.", vm.name, words(vm.state)))
+    output::line(&format!("Virtual machine {} is {}{on}{why}.", vm.name, state_text(vm.state)))
 }
 
 /// A state as people say it.
-fn words(state: VmState) -> String {
-    output::word(&state).replace('-', " ")
+fn state_text(state: VmState) -> String {
+    output::api_name(&state).replace('-', " ")
 }
 
-const HEAD: [&str; 6] = ["NAME", "STATE", "NODE", "CPUS", "MEMORY", "WHY"];
+const COLUMNS: [&str; 6] = ["NAME", "STATE", "NODE", "CPUS", "MEMORY", "WHY"];
 
 fn row(vm: &vms::Vm) -> [String; 6] {
     let why = vm.reason.clone().unwrap_or_default();
-    [vm.name.clone(), words(vm.state), output::or_dash(vm.node), vm.cpus.to_string(), show(vm.memory), why]
+    [
+        vm.name.clone(),
+        state_text(vm.state),
+        output::or_dash(vm.node),
+        vm.cpus.to_string(),
+        show(vm.memory),
+        why,
+    ]
 }
 
 /// What is booted from, in its order.
-fn order(boot: &[BootDevice]) -> String {
-    boot.iter().map(output::word).collect::<Vec<_>>().join(", ")
+fn boot_order_text(boot: &[BootDevice]) -> String {
+    boot.iter().map(output::api_name).collect::<Vec<_>>().join(", ")
 }
 
 /// What changes with the next start.
-fn text_of_next(vm: &vms::Vm, next: &vms::VmNext) -> String {
+fn pending_changes_text(vm: &vms::Vm, next: &vms::VmNext) -> String {
     let mut all = Vec::new();
     if next.cpus != vm.cpus {
         all.push(format!("{} CPUs", next.cpus));
@@ -506,21 +513,21 @@ fn text_of_next(vm: &vms::Vm, next: &vms::VmNext) -> String {
         });
     }
     if next.boot != vm.boot {
-        all.push(format!("boots from {}", order(&next.boot)));
+        all.push(format!("boots from {}", boot_order_text(&next.boot)));
     }
     format!("{} from its next start on", all.join(", "))
 }
 
 fn text(vm: &vms::Vm) -> String {
-    let mut rows = vec![("name", format!("{} (number {})", vm.name, vm.id)), ("state", words(vm.state))];
+    let mut rows = vec![("name", format!("{} (number {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("why", reason)));
     rows.extend(vm.node.map(|node| ("node", node.to_string())));
     let cpus = if vm.cpus == 1 { "1 CPU".to_owned() } else { format!("{} CPUs", vm.cpus) };
     rows.push(("made of", format!("{cpus}, {} of memory", show(vm.memory))));
-    rows.extend(vm.next.as_ref().map(|next| ("next", text_of_next(vm, next))));
+    rows.extend(vm.next.as_ref().map(|next| ("next", pending_changes_text(vm, next))));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
     let boot = if vm.uefi { ", with UEFI" } else { "" };
-    rows.push(("boots", format!("from {}{boot}", order(&vm.boot))));
+    rows.push(("boots", format!("from {}{boot}", boot_order_text(&vm.boot))));
     let leaves = |leaves: bool| if leaves { ", goes once the guest lets it" } else { "" };
     rows.extend(vm.disks.iter().map(|disk| {
         let sata = if disk.bus == DiskBus::Sata { ", SATA" } else { "" };

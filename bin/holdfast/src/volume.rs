@@ -109,44 +109,44 @@ impl Volume {
         match self {
             Volume::Create { name, size, copies, pool } => {
                 let request = CreateVolume { name, size, pool, copies };
-                let volume = context.ask(|c| async move { c.create_volume(&request).await })?;
+                let volume = context.call(|c| async move { c.create_volume(&request).await })?;
                 changed(context, &volume, "is made")
             }
             Volume::Ls => {
-                let volumes = context.ask(|c| async move { c.volumes().await })?;
+                let volumes = context.call(|c| async move { c.volumes().await })?;
                 if context.json() {
                     return output::json(&volumes);
                 }
                 let empty = "No volumes; `holdfast volume create demo --size 4G` makes one.";
-                output::table(HEAD, rows(&volumes), empty)
+                output::table(COLUMNS, rows(&volumes), empty)
             }
             Volume::Show { name } => {
-                let detail = context.ask(|c| async move { c.volume(&name).await })?;
+                let detail = context.call(|c| async move { c.volume(&name).await })?;
                 if context.json() {
                     return output::json(&detail);
                 }
                 output::line(&text(&detail))
             }
             Volume::Resize { name, size } => {
-                let volume = context.ask(|c| async move { c.resize_volume(&name, size).await })?;
+                let volume = context.call(|c| async move { c.resize_volume(&name, size).await })?;
                 changed(context, &volume, "is resized")
             }
             Volume::Check { name } => check::run(context, &name),
             Volume::Salvage { name, yes } => {
-                confirmed(
+                require_confirmation(
                     yes,
                     &name,
                     &format!("Writes that volume {name} acknowledged may be lost by this."),
                 )?;
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.salvage_volume(&asked).await })?;
+                let done = context.call(|c| async move { c.salvage_volume(&asked).await })?;
                 let text = format!("Volume {name} goes on with the copies that are left.");
                 output::done(context.json(), &done, &text)
             }
             Volume::Rm { name, yes, disconnect } => {
-                confirmed(yes, &name, &format!("This destroys what volume {name} holds."))?;
+                require_confirmation(yes, &name, &format!("This destroys what volume {name} holds."))?;
                 let asked = name.clone();
-                let done = context.ask(|c| async move { c.delete_volume(&asked, disconnect).await })?;
+                let done = context.call(|c| async move { c.delete_volume(&asked, disconnect).await })?;
                 output::done(context.json(), &done, &format!("Volume {name} is deleted."))
             }
         }
@@ -164,7 +164,7 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
 }
 
 /// Whether the operator means it.
-pub fn confirmed(yes: bool, name: &str, what: &str) -> Result<(), Failure> {
+pub fn require_confirmation(yes: bool, name: &str, what: &str) -> Result<(), Failure> {
     // A script that does not say so did not mean it: nobody is there to be asked.
     match yes || io::stdin().is_terminal() && confirm(name, what)? {
         true => Ok(()),
@@ -182,12 +182,12 @@ fn confirm(name: &str, what: &str) -> Result<bool, Failure> {
 }
 
 /// Columns of the table.
-pub const HEAD: [&str; 5] = ["VOLUME", "SIZE", "COPIES", "POOL", "HEALTH"];
+pub const COLUMNS: [&str; 5] = ["VOLUME", "SIZE", "COPIES", "POOL", "HEALTH"];
 
 /// Its rows.
 pub fn rows(volumes: &[volumes::Volume]) -> Vec<[String; 5]> {
     let row = |v: &volumes::Volume| {
-        [v.name.clone(), show(v.size), v.copies.to_string(), v.pool.clone(), output::word(&v.health)]
+        [v.name.clone(), show(v.size), v.copies.to_string(), v.pool.clone(), output::api_name(&v.health)]
     };
     volumes.iter().map(row).collect()
 }
@@ -201,7 +201,7 @@ fn text(detail: &volumes::VolumeDetail) -> String {
         show(v.size),
         v.copies,
         v.pool,
-        output::word(&v.health),
+        output::api_name(&v.health),
         output::time(v.created_ms),
         v.iqn
     );
@@ -211,7 +211,7 @@ fn text(detail: &volumes::VolumeDetail) -> String {
     text.push_str(&output::table_text(["SEGMENT", "OWNER", "EPOCH", "COPIES"], segments));
     if !detail.sessions.is_empty() {
         let sessions = node::session_rows(&detail.sessions);
-        text.push_str(&format!("\n\n{}", output::table_text(node::SESSION_HEAD, sessions)));
+        text.push_str(&format!("\n\n{}", output::table_text(node::SESSION_COLUMNS, sessions)));
     }
     text
 }
@@ -226,7 +226,7 @@ fn segment_row(s: &volumes::Segment) -> [String; 4] {
 }
 
 fn copy_text(copy: &volumes::SegmentCopy) -> String {
-    let state = output::word(&copy.state);
+    let state = output::api_name(&copy.state);
     match &copy.resync {
         Some(r) => format!(
             "node {} {state} ({}, {} of {})",

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
-use holdfast_api::why::{Account, Claim, Evidence, WhyQuery, clock};
+use holdfast_api::why::{Account, Claim, Evidence, WhyQuery, format_utc};
 
 /// Tell what happened to a virtual machine, a node or a volume, and why
 #[derive(Args)]
@@ -28,7 +28,7 @@ impl Why {
     /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = WhyQuery { at_ms: self.at };
-        let account = context.ask(|c| async move { c.why(&self.object, query).await })?;
+        let account = context.call(|c| async move { c.why(&self.object, query).await })?;
         if context.json() { output::json(&account) } else { output::line(text(&account).trim_end()) }
     }
 }
@@ -53,7 +53,7 @@ fn text(account: &Account) -> String {
 /// Each claim, and below it the evidence that does not stand above already.
 fn claims(claims: &[Claim], above: &[Claim]) -> Vec<String> {
     let evidence = |e: &Evidence| {
-        format!("    [node {}, {}, {}] {}", e.node, output::word(&e.source), clock(e.at_ms), e.text)
+        format!("    [node {}, {}, {}] {}", e.node, output::api_name(&e.source), format_utc(e.at_ms), e.text)
     };
     let mut lines = Vec::new();
     for claim in claims {

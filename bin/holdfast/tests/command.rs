@@ -4,7 +4,7 @@
 use holdfast_api::event_log::{EventLog, NewEvent};
 use holdfast_api::fake::Fake;
 use holdfast_api::server::{Access, bind_unix, router, serve_tls, serve_unix};
-use holdfast_api::token::Accepted;
+use holdfast_api::token::AcceptedTokens;
 use holdfast_net::Identity;
 use holdfast_types::NodeId;
 use std::io::{BufRead, BufReader, Write};
@@ -37,7 +37,7 @@ fn cluster() -> Cluster {
         let fake = Arc::new(Fake::new(events_there, address));
         let identity = Identity::create(&identity_there, &fake.authority, NodeId(1)).unwrap();
         let socket = bind_unix(&socket_path).await.unwrap();
-        let guarded = router(fake.clone(), Access::Token(Accepted::of(fake.admin_token)));
+        let guarded = router(fake.clone(), Access::Token(AcceptedTokens::new(fake.admin_token)));
         let open = router(fake.clone(), Access::Socket);
         sender.send((fake, address)).unwrap();
         let tls = identity.api_acceptor().unwrap();
@@ -318,7 +318,7 @@ fn node_stop_without_a_name_stops_the_node_that_is_asked() {
 }
 
 #[test]
-fn what_is_removed_is_what_was_named() {
+fn removal_commands_pass_their_arguments_to_the_api() {
     let cluster = cluster();
     cluster.ok("node rm beta");
     cluster.ok("disk rm /dev/disk/by-id/a:1");

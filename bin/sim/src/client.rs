@@ -13,8 +13,8 @@ use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::history::{Action, Ticket, Value};
 use crate::iscsi::{Iscsi, MISCOMPARE, NOT_BEGUN};
-use crate::machine::Stake;
-use crate::nbd::{self, Nbd, Said, Verb};
+use crate::machine::VmAccess;
+use crate::nbd::{self, Nbd, ServerMessage, Verb};
 use crate::operator;
 use crate::options::FaultKind;
 use crate::world::{VOLUME, World};
@@ -31,7 +31,7 @@ const DEPTH: usize = 3;
 /// After one request in so many somebody compares the copies of a segment, whatever is going on.
 const CHECK_ONE_IN: u64 = 40;
 /// An initiator that waited longer goes on over another session, if initiators do; at most twice as long.
-const PATIENCE: Duration = Duration::from_millis(300);
+const FAILOVER_TIMEOUT: Duration = Duration::from_millis(300);
 /// NBD's "operation not permitted".
 const NOT_PERMITTED: u32 = 1;
 /// NBD's "no space left on device".
@@ -41,10 +41,10 @@ const DISCARD_ONE_IN: u64 = 12;
 /// An initiator that aborts does so with one request in so many.
 const ABORT_ONE_IN: u64 = 4;
 /// Cells of one request at most.
-const RUN_MOST: u64 = 4;
+const MAX_REQUEST_CELLS: u64 = 4;
 /// Requests that a virtual machine has under way at most, and how much more often it does something than others do.
 const GUEST_DEPTH: usize = 8;
-const GUEST_TIMES: u64 = 20;
+const GUEST_RATE_FACTOR: u64 = 20;
 /// A process that lost its machine is ended when it thinks of something, one time in so many.
 const GUEST_ENDS_ONE_IN: u64 = 400;
 
@@ -61,12 +61,12 @@ struct Request {
     /// As it was sent.
     bytes: Bytes,
     /// What it has to do with the virtual machine.
-    stake: Option<Stake>,
+    stake: Option<VmAccess>,
 }
 
 /// Whose volume a client uses, and as whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum ClientRole {
     /// The one that is always there.
     User,
     /// What the operator has.
@@ -81,15 +81,15 @@ pub(crate) enum Role {
 
 /// The initiator port under which a client that moves logs in.
 #[derive(Clone, Copy, Debug)]
-pub enum Port {
+pub enum InitiatorPort {
     /// The same each time.
-    Kept(u64),
+    Fixed(u64),
     /// Another one each time.
-    Drawn,
+    PerLogin,
 }
 
 /// Drawn ports begin here.
-const DRAWN: u64 = 1 << 32;
+const FIRST_PER_LOGIN_PORT: u64 = 1 << 32;
 
 #[derive(Debug)]
 enum Protocol {
@@ -102,21 +102,21 @@ enum Protocol {
 pub struct Client {
     home: NodeId,
     /// Where initiators move.
-    port: Option<Port>,
+    port: Option<InitiatorPort>,
     connection: Option<ConnectionId>,
     kind: FrontEndKind,
     protocol: Protocol,
     /// What cells held when they were last looked at, over iSCSI.
     known: BTreeMap<usize, Value>,
     /// What was under way over earlier sessions of its port.
-    left: Vec<Ticket>,
+    abandoned: Vec<Ticket>,
     /// What a bystander had under way when its connection broke.
     given_up: Vec<Request>,
     /// The number of its volume.
     volume: u64,
-    role: Role,
+    role: ClientRole,
     /// The next cell that a guest reads before it does anything else.
-    boots: usize,
+    next_boot_cell: usize,
     ready: bool,
     requests: BTreeMap<u64, Request>,
     next_cookie: u64,
@@ -124,7 +124,7 @@ pub struct Client {
 
 impl Client {
     /// A client that uses this node's gateway as a rule, and moves if it has a port.
-    pub fn new(home: NodeId, kind: FrontEndKind, port: Option<Port>) -> Self {
+    pub fn new(home: NodeId, kind: FrontEndKind, port: Option<InitiatorPort>) -> Self {
         Self {
             home,
             port,
@@ -132,11 +132,11 @@ impl Client {
             kind,
             protocol: Protocol::Nbd(Nbd::new(VOLUME)),
             known: BTreeMap::new(),
-            left: Vec::new(),
+            abandoned: Vec::new(),
             given_up: Vec::new(),
             volume: 0,
-            role: Role::User,
-            boots: 0,
+            role: ClientRole::User,
+            next_boot_cell: 0,
             ready: false,
             requests: BTreeMap::new(),
             next_cookie: 1,
@@ -144,17 +144,17 @@ impl Client {
     }
 
     /// It uses the volume of that number from now on.
-    pub(crate) fn takes(&mut self, role: Role, volume: u64) {
+    pub(crate) fn assign(&mut self, role: ClientRole, volume: u64) {
         (self.role, self.volume) = (role, volume);
     }
 
     /// Whose volume it uses, and as whom.
-    pub(crate) fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> ClientRole {
         self.role
     }
 
     fn is_guest(&self) -> bool {
-        matches!(self.role, Role::Process(_))
+        matches!(self.role, ClientRole::Process(_))
     }
 
     /// The number of its volume.
@@ -173,8 +173,8 @@ impl Client {
     }
 
     /// Whether its sessions are told from each other by their ports, so that none of them takes another one's place.
-    pub(crate) fn draws_port(&self) -> bool {
-        matches!(self.port, Some(Port::Drawn))
+    pub(crate) fn has_per_login_port(&self) -> bool {
+        matches!(self.port, Some(InitiatorPort::PerLogin))
     }
 
     /// Whether it uses that connection.
@@ -198,8 +198,8 @@ impl Client {
         if !self.is_guest() {
             let requests = core::mem::take(&mut self.requests).into_values();
             if self.port.is_some() {
-                self.left.extend(requests.flat_map(|r| r.tickets));
-            } else if self.role == Role::Bystander {
+                self.abandoned.extend(requests.flat_map(|r| r.tickets));
+            } else if self.role == ClientRole::Bystander {
                 self.given_up.extend(requests);
             }
         }
@@ -214,7 +214,7 @@ impl Client {
     }
 
     /// Everything that it asked for under an earlier generation, and had no answer to.
-    pub(crate) fn asked_before(&self, generation: Generation) -> impl Iterator<Item = Ticket> {
+    pub(crate) fn pending_before(&self, generation: Generation) -> impl Iterator<Item = Ticket> {
         let asked = self.requests.values().chain(&self.given_up);
         let is_before = move |r: &&Request| {
             r.stake.as_ref().is_some_and(|s| s.generation.is_some_and(|g| g < generation))
@@ -231,24 +231,24 @@ impl Client {
 
 impl World {
     /// A client does what it wants next.
-    pub(crate) fn think(&mut self, client: usize) -> Result<(), Failure> {
-        if self.clients[client].role == Role::Ended {
+    pub(crate) fn step_client(&mut self, client: usize) -> Result<(), Failure> {
+        if self.clients[client].role == ClientRole::Ended {
             return Ok(());
         }
         let is_guest = self.clients[client].is_guest();
         let most = match is_guest {
-            true if self.clients[client].boots < self.layout.len() => 0,
-            true => self.watch.think_us / GUEST_TIMES,
+            true if self.clients[client].next_boot_cell < self.layout.len() => 0,
+            true => self.watch.think_us / GUEST_RATE_FACTOR,
             false => self.watch.think_us,
         };
         let again = Duration::from_micros(500 + self.rng.below(most.max(1)));
-        self.queue.after(again, Event::Think { client });
+        self.queue.after(again, Event::ClientTurn { client });
         if is_guest && !self.has_volume(&self.clients[client]) && self.rng.one_in(GUEST_ENDS_ONE_IN) {
             self.end_process(client);
             return Ok(());
         }
         if self.clients[client].port.is_some() {
-            let patience = PATIENCE + Duration(self.rng.below(PATIENCE.0));
+            let patience = FAILOVER_TIMEOUT + Duration(self.rng.below(FAILOVER_TIMEOUT.0));
             if self.clients[client].waited(self.queue.now()) > patience {
                 self.client_moves(client);
             }
@@ -256,7 +256,7 @@ impl World {
         if self.is_deleted(client) {
             self.client_leaves(client);
         }
-        if self.clients[client].connection.is_none() && !self.picks_volume(client) {
+        if self.clients[client].connection.is_none() && !self.select_volume(client) {
             return Ok(());
         }
         let this = &self.clients[client];
@@ -277,8 +277,8 @@ impl World {
                     } else {
                         let target = format!("{IQN_PREFIX}{export}");
                         let port = match this.port {
-                            Some(Port::Kept(port)) => port,
-                            Some(Port::Drawn) | None => DRAWN + connection.0,
+                            Some(InitiatorPort::Fixed(port)) => port,
+                            Some(InitiatorPort::PerLogin) | None => FIRST_PER_LOGIN_PORT + connection.0,
                         };
                         let (iscsi, login) = Iscsi::login(&target, port);
                         this.protocol = Protocol::Iscsi(iscsi);
@@ -302,9 +302,9 @@ impl World {
     }
 
     /// A client that follows the operator uses the volume that there is. False: there is none.
-    fn picks_volume(&mut self, client: usize) -> bool {
+    fn select_volume(&mut self, client: usize) -> bool {
         let this = &mut self.clients[client];
-        if this.role == Role::OfOperator {
+        if this.role == ClientRole::OfOperator {
             let Some(volume) = self.operator.volume() else { return false };
             if this.volume != volume {
                 this.volume = volume;
@@ -317,13 +317,13 @@ impl World {
     fn export(&self, client: usize) -> String {
         let this = &self.clients[client];
         match this.role {
-            Role::User | Role::OfOperator => operator::name(this.volume),
+            ClientRole::User | ClientRole::OfOperator => operator::name(this.volume),
             role => self.export_of_machine(role),
         }
     }
 
     /// The number under which the history knows a cell of a client's volume.
-    fn name_of(&self, client: usize, cell: usize) -> usize {
+    fn history_cell(&self, client: usize, cell: usize) -> usize {
         self.clients[client].volume as usize * self.layout.len() + cell
     }
 
@@ -343,14 +343,14 @@ impl World {
         if self.options.discards && self.rng.one_in(DISCARD_ONE_IN) {
             return self.discard(client, first);
         }
-        let boots = self.clients[client].boots;
+        let boots = self.clients[client].next_boot_cell;
         if self.clients[client].is_guest() && boots < self.layout.len() {
-            let count = self.layout.run(boots, RUN_MOST);
-            self.clients[client].boots += count;
+            let count = self.layout.contiguous(boots, MAX_REQUEST_CELLS);
+            self.clients[client].next_boot_cell += count;
             return self.request(client, Verb::Read, boots, count, false);
         }
-        let most = 1 + self.rng.below(RUN_MOST);
-        let count = self.layout.run(first, most);
+        let most = 1 + self.rng.below(MAX_REQUEST_CELLS);
+        let count = self.layout.contiguous(first, most);
         let verb = match self.rng.below(20) {
             0 => Verb::Flush,
             1 | 2 => Verb::WriteZeroes,
@@ -365,11 +365,11 @@ impl World {
         let (offset, size) = self.layout.cell(first);
         let len = (count * size) as u32;
         let writes = matches!(verb, Verb::Write | Verb::WriteZeroes);
-        let named: Vec<usize> = (first..first + count).map(|cell| self.name_of(client, cell)).collect();
+        let named: Vec<usize> = (first..first + count).map(|cell| self.history_cell(client, cell)).collect();
         if writes && self.clients[client].is_guest() && self.clients[client].is_writing(&named) {
             return;
         }
-        let stake = if verb == Verb::Flush { None } else { self.stake(client, writes, offset, len) };
+        let stake = if verb == Verb::Flush { None } else { self.vm_access(client, writes, offset, len) };
         let mut data = Vec::new();
         let mut tickets = Vec::new();
         for cell in named {
@@ -425,11 +425,11 @@ impl World {
         let other = self.rng.below(self.layout.len() as u64) as usize;
         let (offset, len, cells) = self.layout.between(one, other);
         let sent = self.queue.now();
-        let named: Vec<usize> = cells.iter().map(|cell| self.name_of(client, *cell)).collect();
+        let named: Vec<usize> = cells.iter().map(|cell| self.history_cell(client, *cell)).collect();
         if self.clients[client].is_guest() && self.clients[client].is_writing(&named) {
             return;
         }
-        let stake = self.stake(client, true, offset, len);
+        let stake = self.vm_access(client, true, offset, len);
         let this = &mut self.clients[client];
         let (Some(connection), Protocol::Nbd(nbd)) = (this.connection, &mut this.protocol) else { return };
         let cookie = this.next_cookie;
@@ -452,7 +452,7 @@ impl World {
         let (offset, size) = self.layout.cell(cell);
         self.watch.values += 1;
         let write = self.watch.values;
-        let named = self.name_of(client, cell);
+        let named = self.history_cell(client, cell);
         let sent = self.queue.now();
         let this = &mut self.clients[client];
         let (Some(connection), Protocol::Iscsi(iscsi)) = (this.connection, &mut this.protocol) else {
@@ -505,14 +505,14 @@ impl World {
         send.into_iter().for_each(|bytes| self.send_to_server(connection, bytes));
         for said in said {
             match said {
-                Said::Ready => {
+                ServerMessage::Ready => {
                     self.clients[client].ready = true;
                     self.send_again(client, connection);
                 }
-                Said::NoExport => self.client_leaves(client),
-                Said::Reply { cookie, error, data } => self.replied(client, cookie, error, &data)?,
-                Said::Aborted(cookie) => self.aborted(client, cookie),
-                Said::Nonsense => {
+                ServerMessage::NoExport => self.client_leaves(client),
+                ServerMessage::Reply { cookie, error, data } => self.replied(client, cookie, error, &data)?,
+                ServerMessage::Aborted(cookie) => self.aborted(client, cookie),
+                ServerMessage::ProtocolError => {
                     let detail = format!("node {node} does not speak client {client}'s protocol");
                     return Err(Failure::new(Checker::NoError, detail));
                 }
@@ -548,7 +548,7 @@ impl World {
             refused.into_iter().for_each(|ticket| self.history.refused(ticket));
             return Ok(());
         }
-        if error == NOT_PERMITTED && self.clients[client].role == Role::Bystander && request.writes {
+        if error == NOT_PERMITTED && self.clients[client].role == ClientRole::Bystander && request.writes {
             self.note(|| format!("client {client}: the machine runs, {cookie} is refused"));
             self.watch.kept_out += 1;
             // Of one that is not whole, a part may have taken effect by now.
@@ -597,7 +597,7 @@ impl World {
     fn send_again(&mut self, client: usize, connection: ConnectionId) {
         let this = &mut self.clients[client];
         let machine = &self.machine;
-        this.requests.values_mut().filter_map(|r| r.stake.as_mut()).for_each(|s| machine.is_sent_again(s));
+        this.requests.values_mut().filter_map(|r| r.stake.as_mut()).for_each(|s| machine.on_retransmit(s));
         let again: Vec<Bytes> = this.requests.values().map(|r| r.bytes.clone()).collect();
         again.into_iter().for_each(|bytes| self.send_to_server(connection, bytes));
     }
@@ -638,7 +638,7 @@ impl World {
 
     /// Something was done over a client's session: what its earlier ones left under way happens no more.
     fn earlier_sessions_ended(&mut self, client: usize) {
-        let left = core::mem::take(&mut self.clients[client].left);
+        let left = core::mem::take(&mut self.clients[client].abandoned);
         self.watch.superseded += left.len() as u64;
         for ticket in left {
             self.history.superseded(ticket);

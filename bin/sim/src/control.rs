@@ -5,12 +5,13 @@
 use crate::disk::Openings;
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
-use crate::faults::Gone;
+use crate::faults::PermanentLoss;
 use crate::world::World;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandOf, CommandResult, Format, Liveness, Reason, Single, UnixSeconds, apply,
+    ClusterMap, Command, CommandOf, CommandResult, Format, Liveness, ReplacementReason, SingleCommand,
+    UnixSeconds, apply,
 };
-use holdfast_director::{Leader, Seen};
+use holdfast_director::{Leader, NodeObservation};
 use holdfast_engine::{DiskOpen, Input, Registration};
 use holdfast_store::{DiskIdentity, OpenReport};
 use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, SegmentCommandResult, Time};
@@ -20,7 +21,7 @@ use std::sync::Arc;
 /// Between looks of the director.
 const DIRECT_EVERY: Duration = Duration::from_millis(100);
 /// Before a call that found no majority is made again.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What a node asks of control.
 #[derive(Clone, Debug)]
@@ -32,14 +33,14 @@ pub struct Call {
     /// What is proposed.
     pub command: Command,
     /// What the answer is for.
-    pub then: Then,
+    pub then: OnReply,
     /// It was made before, and no answer came.
-    pub again: bool,
+    pub is_retry: bool,
 }
 
 /// What an answer is for.
 #[derive(Clone, Debug)]
-pub enum Then {
+pub enum OnReply {
     /// The run's number.
     Start,
     /// An owner's proposal.
@@ -60,7 +61,7 @@ pub enum Then {
 
 /// What control answers.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum CallReply {
     /// This.
     Result(Result<CommandResult, holdfast_cluster::CommandError>),
     /// There is no majority, or the answer was lost.
@@ -73,21 +74,21 @@ pub struct Control {
     /// The agreed map.
     pub map: Arc<ClusterMap>,
     /// There is no majority until it is back.
-    pub away: bool,
+    pub unavailable: bool,
     /// Followers are late, and answers get lost.
-    pub unsure: bool,
+    pub flaky: bool,
     /// A node that does not answer for so long is down.
     pub down_after: Duration,
     answered: BTreeMap<NodeId, Time>,
     /// When the disks told last how much room they have.
-    pub(crate) room_told: Time,
+    pub(crate) last_disk_report: Time,
     /// What decides.
     pub leader: Leader,
 }
 
 impl Control {
     /// Changes the map at once.
-    pub fn apply<B: Into<Vec<Single>>>(
+    pub fn apply<B: Into<Vec<SingleCommand>>>(
         &mut self,
         command: CommandOf<B>,
     ) -> Result<CommandResult, holdfast_cluster::CommandError> {
@@ -100,23 +101,23 @@ impl World {
     pub fn reaches_control(&self, node: NodeId) -> bool {
         let running = |n: &NodeId| self.nodes[n].is_running() && self.net.open(node, *n);
         let reached = self.nodes.keys().filter(|n| running(n)).count();
-        !self.control.away && self.nodes[&node].is_running() && reached * 2 > self.nodes.len()
+        !self.control.unavailable && self.nodes[&node].is_running() && reached * 2 > self.nodes.len()
     }
 
     /// Makes a call.
-    pub fn call(&mut self, node: NodeId, command: Command, then: Then) {
+    pub fn call(&mut self, node: NodeId, command: Command, then: OnReply) {
         let process = self.nodes[&node].run;
         let delay = Duration::from_micros(300 + self.rng.below(5000));
-        self.queue.after(delay, Event::Call(Call { node, process, command, then, again: false }));
+        self.queue.after(delay, Event::Call(Call { node, process, command, then, is_retry: false }));
     }
 
     /// A call reaches control, or finds no majority. One that is made again is not if its daemon died meanwhile.
-    pub(crate) fn called(&mut self, call: Call) {
+    pub(crate) fn handle_call(&mut self, call: Call) {
         let lives = self.nodes[&call.node].run == call.process && self.nodes[&call.node].process.is_some();
-        if call.again && !lives {
+        if call.is_retry && !lives {
             return;
         }
-        let mut answer = Answer::Unknown;
+        let mut answer = CallReply::Unknown;
         if self.reaches_control(call.node) {
             let grant = matches!(call.command, Command::Segment(_));
             let before = self.control.map.version;
@@ -124,9 +125,9 @@ impl World {
             if grant || self.control.map.version != before {
                 self.note(|| format!("control: node {} {:?} -> {result:?}", call.node, call.command));
             }
-            answer = Answer::Result(result);
-            if self.control.unsure && self.rng.one_in(4) {
-                answer = Answer::Unknown;
+            answer = CallReply::Result(result);
+            if self.control.flaky && self.rng.one_in(4) {
+                answer = CallReply::Unknown;
             }
         }
         let delay = Duration::from_micros(300 + self.rng.below(5000));
@@ -134,34 +135,34 @@ impl World {
     }
 
     /// An answer reaches its caller.
-    pub(crate) fn called_back(&mut self, call: Call, answer: Answer) -> Result<(), Failure> {
+    pub(crate) fn handle_call_reply(&mut self, call: Call, answer: CallReply) -> Result<(), Failure> {
         let node = call.node;
         if self.nodes[&node].run != call.process || self.nodes[&node].process.is_none() {
             return Ok(());
         }
         let result = match (answer, &call.then) {
-            (Answer::Unknown, Then::Proposed(number)) => {
+            (CallReply::Unknown, OnReply::Proposed(number)) => {
                 let input = Input::Proposed { number: *number, result: SegmentCommandResult::Unknown };
                 return self.input(node, input);
             }
-            (Answer::Unknown, _) => {
-                self.queue.after(TRY_AGAIN, Event::Call(Call { again: true, ..call }));
+            (CallReply::Unknown, _) => {
+                self.queue.after(RETRY_DELAY, Event::Call(Call { is_retry: true, ..call }));
                 return Ok(());
             }
-            (Answer::Result(result), _) => result,
+            (CallReply::Result(result), _) => result,
         };
         match (call.then, result) {
-            (Then::Proposed(number), Ok(CommandResult::Segment(result))) => {
+            (OnReply::Proposed(number), Ok(CommandResult::Segment(result))) => {
                 self.input(node, Input::Proposed { number, result })
             }
-            (Then::Proposed(number), _) => {
+            (OnReply::Proposed(number), _) => {
                 self.input(node, Input::Proposed { number, result: SegmentCommandResult::Refused })
             }
-            (Then::Start, Ok(CommandResult::Incarnation(run))) => self.start_up(node, run),
-            (Then::Renew, Ok(CommandResult::Incarnation(run))) => {
+            (OnReply::Start, Ok(CommandResult::Incarnation(run))) => self.start_up(node, run),
+            (OnReply::Renew, Ok(CommandResult::Incarnation(run))) => {
                 self.input(node, Input::GatewayRenewed(run))
             }
-            (Then::Open(identity), Ok(CommandResult::DiskIncarnation(incarnation))) => {
+            (OnReply::Open(identity), Ok(CommandResult::DiskIncarnation(incarnation))) => {
                 if incarnation == identity.incarnation {
                     self.opened_as(identity.disk, identity.boot_nonce);
                     return Ok(());
@@ -169,20 +170,20 @@ impl World {
                 self.note(|| format!("node {node}: disk {} is an older copy", identity.disk));
                 self.format(node, DiskIdentity { incarnation, ..identity })
             }
-            (Then::Wipe(disk, nonce), Ok(CommandResult::DiskIncarnation(incarnation))) => {
+            (OnReply::Wipe(disk, nonce), Ok(CommandResult::DiskIncarnation(incarnation))) => {
                 let cluster = self.control.map.cluster;
                 self.format(node, DiskIdentity { cluster, node, disk, incarnation, boot_nonce: nonce })
             }
-            (Then::Register(connection, registration), Ok(CommandResult::Fence(targets))) => {
+            (OnReply::Register(connection, registration), Ok(CommandResult::Fence(targets))) => {
                 self.registered(node, connection, registration, &targets)
             }
-            (Then::Fenced(connection, registration), Ok(_)) => {
+            (OnReply::Fenced(connection, registration), Ok(_)) => {
                 self.input(node, Input::SessionRegistered { connection, registration })
             }
-            (Then::Register(connection, _) | Then::Fenced(connection, _), Err(_)) => {
+            (OnReply::Register(connection, _) | OnReply::Fenced(connection, _), Err(_)) => {
                 self.input(node, Input::SessionMoved(connection))
             }
-            (Then::Nothing, _) => Ok(()),
+            (OnReply::Nothing, _) => Ok(()),
             (then, result) => Err(Failure::new(
                 Checker::NoError,
                 format!("control answered {result:?} to {then:?} of node {node}"),
@@ -208,9 +209,9 @@ impl World {
     }
 
     pub(crate) fn attach(&mut self, node: NodeId, disk: DiskId) -> Result<(), Failure> {
-        if self.faults.gone == Some(Gone::Disk(disk)) {
+        if self.faults.gone == Some(PermanentLoss::Disk(disk)) {
             let incarnation = self.control.map.disks.get(&disk).map(|d| d.incarnation).unwrap_or_default();
-            self.call(node, Command::DiskMissing { disk, incarnation }, Then::Nothing);
+            self.call(node, Command::DiskMissing { disk, incarnation }, OnReply::Nothing);
             return Ok(());
         }
         if let Some(identity) = self.disk(disk).format {
@@ -245,7 +246,7 @@ impl World {
         let expect_nonce = this.openings.expected(report.previous_boot_nonce, known);
         let command =
             Command::DiskOpened { disk: identity.disk, expect_nonce, new_nonce: identity.boot_nonce };
-        self.call(node, command, Then::Open(identity));
+        self.call(node, command, OnReply::Open(identity));
     }
 
     /// A store refused its disk: an operator wipes it, after the copies of others.
@@ -255,13 +256,13 @@ impl World {
         self.call(
             node,
             Command::NewDiskIncarnation { disk, expect, boot_nonce: nonce },
-            Then::Wipe(disk, nonce),
+            OnReply::Wipe(disk, nonce),
         );
     }
 
     /// What the leader's node does ten times a second.
-    pub(crate) fn direct(&mut self) {
-        self.queue.after(DIRECT_EVERY, Event::Direct);
+    pub(crate) fn run_director(&mut self) {
+        self.queue.after(DIRECT_EVERY, Event::RunDirector);
         let now = self.queue.now();
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let answers: Vec<NodeId> = nodes.iter().copied().filter(|n| self.reaches_control(*n)).collect();
@@ -273,10 +274,10 @@ impl World {
             self.control.answered.extend(nodes.iter().map(|n| (*n, now)));
             return;
         }
-        self.tell_room(&answers);
+        self.report_disks(&answers);
         let seen = nodes.into_iter().map(|node| (node, self.seen(node, &answers))).collect();
         let map = self.map();
-        self.control.leader.look(now, &map);
+        self.control.leader.observe_map(now, &map);
         let decision = self.control.leader.decide(now, UnixSeconds(now.0 / 1_000_000_000), &map, &seen);
         if decision.commands.is_empty() {
             return;
@@ -286,11 +287,12 @@ impl World {
         self.note(|| format!("director: {:?} -> {result:?}", decision.commands));
         let replaced = decision.outcome(&result).replaced;
         self.watch.replaced += replaced.len() as u64;
-        self.watch.moved_for_room += replaced.iter().filter(|r| r.reason == Reason::NoRoom).count() as u64;
+        self.watch.moved_for_room +=
+            replaced.iter().filter(|r| r.reason == ReplacementReason::NoRoom).count() as u64;
     }
 
     /// What the leader's node knows of a node.
-    fn seen(&self, node: NodeId, answers: &[NodeId]) -> Seen {
+    fn seen(&self, node: NodeId, answers: &[NodeId]) -> NodeObservation {
         let silence = self.control.answered.get(&node).map(|at| self.queue.now().since(*at));
         let liveness = match silence {
             _ if answers.contains(&node) => Liveness::Alive,
@@ -298,18 +300,18 @@ impl World {
             _ => Liveness::Dead,
         };
         let run = self.nodes[&node].process.as_ref().and_then(|p| p.incarnation).unwrap_or_default();
-        Seen { liveness, run, knows: Format::KNOWN }
+        NodeObservation { liveness, run, max_format: Format::KNOWN }
     }
 
     /// A node's follower looks for a newer map.
-    pub(crate) fn look_for_map(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
+    pub(crate) fn poll_map(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
         if self.nodes[&node].run != process {
             return Ok(());
         }
-        let late = if self.control.unsure { 1500 } else { 30 };
+        let late = if self.control.flaky { 1500 } else { 30 };
         let again = Duration::from_millis(2 + self.rng.below(late));
-        self.queue.after(again, Event::Maps { node, process });
-        if self.machine.hears_late(self.queue.now(), node) {
+        self.queue.after(again, Event::PollMap { node, process });
+        if self.machine.is_lagging(self.queue.now(), node) {
             return Ok(());
         }
         let map = self.control.map.clone();
@@ -322,7 +324,7 @@ impl World {
     }
 
     /// A node looks for the newest map.
-    pub(crate) fn look(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
+    pub(crate) fn fetch_latest_map(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
         if self.nodes[&node].run != process {
             return Ok(());
         }
@@ -331,6 +333,6 @@ impl World {
             let map = self.control.map.clone();
             self.input(node, Input::Map(map))?;
         }
-        self.input(node, Input::LookedForMap { found })
+        self.input(node, Input::MapRefreshDone { found })
     }
 }

@@ -111,7 +111,7 @@ impl Disk {
     }
 
     /// From now on it says "on stable storage" of what is only in its cache.
-    pub fn begin_to_lie(&mut self) {
+    pub fn fake_flushes(&mut self) {
         self.lies = true;
     }
 

@@ -1,7 +1,7 @@
 //! The simulated clock: what happens when. Events of the same moment happen in the order in which they were
 //! planned, so that a run is a function of its seed.
 
-use crate::control::{Answer, Call};
+use crate::control::{Call, CallReply};
 use crate::faults::Healing;
 use crate::stopping::Stop;
 use bytes::Bytes;
@@ -57,14 +57,14 @@ pub enum Event {
         number: u64,
     },
     /// A node's follower of control looks for a newer map.
-    Maps {
+    PollMap {
         /// Whose.
         node: NodeId,
         /// In which run.
         process: u64,
     },
     /// What a node asked for comes to it: the newest map, if it reaches control.
-    Look {
+    FetchMap {
         /// Which.
         node: NodeId,
         /// In which run.
@@ -73,7 +73,7 @@ pub enum Event {
     /// A call reaches control, or finds no way to it.
     Call(Call),
     /// Control's answer reaches the caller.
-    Answer(Call, Answer),
+    Answer(Call, CallReply),
     /// A node asks an owner to fence a session, or has waited long enough for the answer.
     Fence(u64),
     /// An owner's answer to that.
@@ -84,7 +84,7 @@ pub enum Event {
         done: bool,
     },
     /// The director looks at the nodes and the map.
-    Direct,
+    RunDirector,
     /// A client's bytes reach its gateway.
     ToServer {
         /// Over which connection.
@@ -104,7 +104,7 @@ pub enum Event {
     /// The gateway notices that the client's connection is gone.
     ClientGone(ConnectionId),
     /// A client does what it wants next.
-    Think {
+    ClientTurn {
         /// Which.
         client: usize,
     },

@@ -23,11 +23,11 @@ use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef};
 use std::collections::BTreeSet;
 
 /// Between two faults at most.
-const PAUSE_MOST_MS: u64 = 1500;
+const MAX_FAULT_INTERVAL_MS: u64 = 1500;
 /// How long a fault lasts at most.
-const LASTS_MOST_MS: u64 = 6000;
+const MAX_FAULT_DURATION_MS: u64 = 6000;
 /// A slow disk is for longer, at most by so many times: it is known by what many seconds have in common.
-const SLOW_LASTS: u64 = 5;
+const SLOW_DURATION_FACTOR: u64 = 5;
 
 /// What ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,11 +37,11 @@ pub enum Healing {
     /// The daemon goes on.
     Resume(NodeId),
     /// The disk answers.
-    Answer(DiskId),
+    ResumeDisk(DiskId),
     /// The disk keeps up.
-    KeepUp(DiskId),
+    RestoreDiskSpeed(DiskId),
     /// The way is open.
-    Mend(NodeId, NodeId),
+    RestorePath(NodeId, NodeId),
     /// Control has a majority and is sure of itself.
     Control,
 }
@@ -56,16 +56,16 @@ pub struct Faults {
     /// Blocks that were damaged.
     pub damaged: u64,
     /// A disk hung or was slow, or a daemon was stopped, to which its disk is like one that hung.
-    pub late: bool,
+    pub delayed_io: bool,
     /// What is lost for ever.
-    pub gone: Option<Gone>,
+    pub gone: Option<PermanentLoss>,
     /// The disk that failed, or those that an operator took for lost.
-    pub said_lost: BTreeSet<DiskId>,
+    pub declared_lost: BTreeSet<DiskId>,
 }
 
 /// What is lost for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gone {
+pub enum PermanentLoss {
     /// The node with everything on it.
     Node(NodeId),
     /// The disk; its node's daemon runs without it.
@@ -75,7 +75,7 @@ pub enum Gone {
 impl Faults {
     /// Whether something is lost, or said to be, already: one thing is in a run.
     pub fn has_lost_one(&self) -> bool {
-        self.gone.is_some() || !self.said_lost.is_empty()
+        self.gone.is_some() || !self.declared_lost.is_empty()
     }
 }
 
@@ -84,11 +84,11 @@ impl World {
     pub fn lost_copies(&self, disk: DiskId) -> bool {
         let is_failed = self.control.map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
         let is_gone = match self.faults.gone {
-            Some(Gone::Node(node)) => node == node_of(disk),
-            Some(Gone::Disk(gone)) => gone == disk,
+            Some(PermanentLoss::Node(node)) => node == node_of(disk),
+            Some(PermanentLoss::Disk(gone)) => gone == disk,
             None => false,
         };
-        is_gone || self.faults.said_lost.contains(&disk) && is_failed
+        is_gone || self.faults.declared_lost.contains(&disk) && is_failed
     }
 
     /// Begins to inject faults at random.
@@ -97,7 +97,7 @@ impl World {
             self.faults.victim = Some(NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16));
         }
         self.faults.active = !self.options.faults.is_empty();
-        let pause = Duration::from_millis(self.rng.below(PAUSE_MOST_MS));
+        let pause = Duration::from_millis(self.rng.below(MAX_FAULT_INTERVAL_MS));
         self.queue.after(pause, Event::Fault);
     }
 
@@ -121,14 +121,14 @@ impl World {
         if !self.faults.active {
             return Ok(());
         }
-        let pause = Duration::from_millis(self.rng.below(PAUSE_MOST_MS));
+        let pause = Duration::from_millis(self.rng.below(MAX_FAULT_INTERVAL_MS));
         self.queue.after(pause, Event::Fault);
         let kinds: Vec<FaultKind> = self.options.faults.iter().copied().collect();
-        let lasts = Duration::from_millis(self.rng.below(LASTS_MOST_MS));
+        let lasts = Duration::from_millis(self.rng.below(MAX_FAULT_DURATION_MS));
         let kind = kinds[self.rng.below(kinds.len() as u64) as usize];
         if kind != FaultKind::Vms && kinds.contains(&FaultKind::Vms) && self.rng.one_in(2) {
             // Hosts lose their machines when something happens to them.
-            self.give_machine();
+            self.reassign_vm();
         }
         match kind {
             FaultKind::Crash => {
@@ -149,13 +149,13 @@ impl World {
             FaultKind::Hang => {
                 let disk = self.any_disk();
                 self.hang(disk);
-                self.queue.after(lasts, Event::Heal(Healing::Answer(disk)));
+                self.queue.after(lasts, Event::Heal(Healing::ResumeDisk(disk)));
             }
             FaultKind::Slow => {
                 let disk = self.any_disk();
                 self.slow_down(disk);
-                let lasts = Duration(lasts.0 * SLOW_LASTS);
-                self.queue.after(lasts, Event::Heal(Healing::KeepUp(disk)));
+                let lasts = Duration(lasts.0 * SLOW_DURATION_FACTOR);
+                self.queue.after(lasts, Event::Heal(Healing::RestoreDiskSpeed(disk)));
             }
             FaultKind::Partition => self.partition(lasts),
             FaultKind::BitFlip => self.damage(Disk::flip_bit, "has a bit that flips"),
@@ -163,8 +163,8 @@ impl World {
             FaultKind::Control => {
                 let away = self.rng.one_in(2);
                 self.note(|| format!("fault: control is {}", if away { "away" } else { "unsure" }));
-                self.control.away |= away;
-                self.control.unsure |= !away;
+                self.control.unavailable |= away;
+                self.control.flaky |= !away;
                 self.queue.after(lasts, Event::Heal(Healing::Control));
             }
             FaultKind::Disconnect => {
@@ -173,10 +173,10 @@ impl World {
             }
             FaultKind::Gone => self.lose_something(),
             FaultKind::Volumes => self.operate(),
-            FaultKind::Lost => self.say_lost(),
+            FaultKind::Lost => self.declare_lost(),
             FaultKind::Fail => self.fail_some_disk(),
             FaultKind::Add => self.add_disk()?,
-            FaultKind::Vms => self.give_machine(),
+            FaultKind::Vms => self.reassign_vm(),
             // Clients do it all the time.
             FaultKind::Abort => {}
             FaultKind::Stop => {
@@ -198,7 +198,7 @@ impl World {
         let others: Vec<NodeId> = self.nodes.keys().copied().collect();
         for other in others.into_iter().filter(|o| *o != node && one.is_none_or(|one| one == *o)) {
             self.cut(node, other);
-            self.queue.after(lasts, Event::Heal(Healing::Mend(node, other)));
+            self.queue.after(lasts, Event::Heal(Healing::RestorePath(node, other)));
         }
     }
 
@@ -209,9 +209,9 @@ impl World {
     }
 
     /// They reach each other again.
-    pub fn mend(&mut self, a: NodeId, b: NodeId) {
+    pub fn restore_path(&mut self, a: NodeId, b: NodeId) {
         self.note(|| format!("nodes {a} and {b} reach each other"));
-        self.net.mend(&mut self.queue, a, b);
+        self.net.restore_path(&mut self.queue, a, b);
     }
 
     /// Loses a node or a disk for ever, once in a run.
@@ -226,8 +226,11 @@ impl World {
         // One that matters.
         let carries: Vec<ReplicaRef> = self.map().segments.values().flat_map(|s| s.members.clone()).collect();
         let copy = carries[self.rng.below(carries.len() as u64) as usize];
-        let gone =
-            if spare_node && self.rng.one_in(2) { Gone::Node(copy.node) } else { Gone::Disk(copy.disk) };
+        let gone = if spare_node && self.rng.one_in(2) {
+            PermanentLoss::Node(copy.node)
+        } else {
+            PermanentLoss::Disk(copy.disk)
+        };
         self.lose(gone);
     }
 
@@ -239,17 +242,17 @@ impl World {
         }
         let (disk, writes) = (self.any_disk(), self.rng.one_in(2));
         self.note(|| format!("fault: disk {disk} fails {}", if writes { "writes" } else { "flushes" }));
-        self.faults.said_lost.insert(disk);
+        self.faults.declared_lost.insert(disk);
         self.disk(disk).fail(writes, true);
     }
 
     /// Loses a node or a disk for ever.
-    pub fn lose(&mut self, gone: Gone) {
+    pub fn lose(&mut self, gone: PermanentLoss) {
         self.note(|| format!("fault: {gone:?} is lost for ever"));
         self.faults.gone = Some(gone);
         let node = match gone {
-            Gone::Node(node) => node,
-            Gone::Disk(disk) => node_of(disk),
+            PermanentLoss::Node(node) => node,
+            PermanentLoss::Disk(disk) => node_of(disk),
         };
         self.crash(node, Cut::LoseAll);
         // A node that is gone does not start.
@@ -274,12 +277,12 @@ impl World {
         match healing {
             Healing::Start(node) => self.start(node),
             Healing::Resume(node) => self.resume(node),
-            Healing::Answer(disk) => self.disk_answers(disk),
-            Healing::KeepUp(disk) => self.disk(disk).slow = false,
-            Healing::Mend(a, b) => self.mend(a, b),
+            Healing::ResumeDisk(disk) => self.resume_disk(disk),
+            Healing::RestoreDiskSpeed(disk) => self.disk(disk).slow = false,
+            Healing::RestorePath(a, b) => self.restore_path(a, b),
             Healing::Control => {
-                self.control.away = false;
-                self.control.unsure = false;
+                self.control.unavailable = false;
+                self.control.flaky = false;
             }
         }
     }
@@ -289,13 +292,13 @@ impl World {
         self.note(|| "everything heals".to_owned());
         self.faults.active = false;
         self.heal(Healing::Control);
-        self.net.mend_all(&mut self.queue);
+        self.net.restore_all_paths(&mut self.queue);
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for node in nodes {
             self.resume(node);
             let disks: Vec<DiskId> = self.nodes[&node].disks.keys().copied().collect();
             for disk in disks {
-                self.disk_answers(disk);
+                self.resume_disk(disk);
                 self.disk(disk).slow = false;
                 self.disk(disk).fail(false, false);
             }

@@ -16,13 +16,13 @@ const COMPLETE: &str = "every copy that some disk has room for is in its set, an
 /// Longer than a store waits until it writes back.
 const WRITTEN_BACK_WITHIN: Duration = Duration::from_secs(2);
 /// Longer than control waits until it places a copy anew that lacks room.
-const GIVEN_UP_WITHIN: Duration = Duration::from_secs(12);
+const RELOCATED_WITHIN: Duration = Duration::from_secs(12);
 /// A comparison of all copies of a segment may take so long.
 const CHECKED_WITHIN: Duration = Duration::from_secs(60);
 /// Comparisons of a segment before it is a failure that a copy takes no part.
 const ATTEMPTS: u64 = 6;
 /// The number of comparisons that nobody waits for.
-pub(crate) const UNDER_WAY: u64 = u64::MAX;
+pub(crate) const BACKGROUND_CHECK: u64 = u64::MAX;
 /// Longer than a link takes to break late and come back.
 const BETWEEN_ATTEMPTS: Duration = Duration::from_secs(1);
 
@@ -31,21 +31,21 @@ impl World {
     pub fn finish(&mut self) -> Result<(), Failure> {
         self.watch.requests_left = 0;
         self.heal_all();
-        self.save_machine();
+        self.recover_vm();
         let idle =
             |w: &World| w.clients.iter().all(|c| c.is_ready() && c.outstanding() == 0 || !w.has_volume(c));
         self.run_until(ANSWERED_WITHIN, "every request is answered", idle)?;
         // What was discarded last is given back: only then is it known what has no room.
         self.run_for(WRITTEN_BACK_WITHIN)?;
-        let complete = |w: &World| w.all_that_can_be_in_set() && w.all_replaced_freed();
+        let complete = |w: &World| w.all_placeable_copies_in_set() && w.all_replaced_freed();
         self.run_until(COMPLETE_WITHIN, COMPLETE, complete)?;
-        if self.without_room() > 0 {
+        if self.count_unplaceable_copies() > 0 {
             // What has no room now is not merely late: nothing changes any more, however long control is given.
-            self.run_for(GIVEN_UP_WITHIN)?;
+            self.run_for(RELOCATED_WITHIN)?;
             self.run_until(COMPLETE_WITHIN, COMPLETE, complete)?;
         }
         self.read_everything()?;
-        self.judge_history()?;
+        self.check_history()?;
         self.compare_copies()
     }
 
@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Whether the history so far is one of registers.
-    pub fn judge_history(&self) -> Result<(), Failure> {
+    pub fn check_history(&self) -> Result<(), Failure> {
         self.history.check().map_err(|violation| {
             let checker = if violation.last { Checker::Durability } else { Checker::Linearizability };
             Failure::new(checker, format!("cell {}:\n  {}", violation.cell, violation.around.join("\n  ")))
@@ -84,7 +84,7 @@ impl World {
                 self.note(|| format!("attempt {attempt}: {failure}"));
                 attempt += 1;
                 self.run_for(BETWEEN_ATTEMPTS)?;
-                self.run_until(COMPLETE_WITHIN, COMPLETE, World::all_that_can_be_in_set)?;
+                self.run_until(COMPLETE_WITHIN, COMPLETE, World::all_placeable_copies_in_set)?;
             }
         }
         Ok(())
@@ -101,7 +101,7 @@ impl World {
         let Some(report) = report else {
             return Ok(Err(Failure::new(Checker::EqualCopies, format!("node {owner} does not own {key:?}"))));
         };
-        self.judge_check(&report)?;
+        self.verify_check_report(&report)?;
         if !report.skipped.is_empty() {
             let detail = format!("segment {key:?}, owner {owner}: skipped {:?}", report.skipped);
             return Ok(Err(Failure::new(Checker::EqualCopies, detail)));
@@ -121,11 +121,11 @@ impl World {
         if self.nodes[&owner].paused.is_some() {
             return Ok(());
         }
-        self.input(owner, Input::Check { number: UNDER_WAY, segment: *key, pace: Duration::ZERO })
+        self.input(owner, Input::Check { number: BACKGROUND_CHECK, segment: *key, pace: Duration::ZERO })
     }
 
     /// Whether what a comparison found is explained: copies that pass their checksums never differ.
-    pub(crate) fn judge_check(&self, report: &CheckReport) -> Result<(), Failure> {
+    pub(crate) fn verify_check_report(&self, report: &CheckReport) -> Result<(), Failure> {
         let right = |kind| kind == DifferenceKind::WrongChecksum && self.faults.damaged > 0;
         match report.differences.iter().find(|d| !right(d.kind)) {
             Some(bad) => Err(Failure::new(Checker::EqualCopies, format!("{bad:?}"))),

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub type Value = u64;
 
 /// More explanations at once than this are not followed.
-const EXPLANATIONS_MOST: usize = 1_000_000;
+const MAX_EXPLANATIONS: usize = 1_000_000;
 /// Stands for every value that nobody read or expected: no answer tells one of them from another.
-const UNTOLD: Value = Value::MAX;
+const UNOBSERVED: Value = Value::MAX;
 
 /// What a client did to a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,7 +177,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         Action::Read(_) | Action::Write(_) => None,
     };
     let told: BTreeSet<Value> = seen.iter().copied().chain(operations.iter().filter_map(expected)).collect();
-    let name = |value: Value| if told.contains(&value) { value } else { UNTOLD };
+    let name = |value: Value| if told.contains(&value) { value } else { UNOBSERVED };
     let named = |action: Action| match action {
         Action::Write(value) => Action::Write(name(value)),
         Action::CompareAndWrite { expect, write, done } => {
@@ -222,7 +222,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
             open.insert(index, Open { action, bit, after, until, is_answered });
             continue;
         }
-        let Some(all) = close(explanations, &open) else {
+        let Some(all) = reachable_states(explanations, &open) else {
             return Err(violation(cell, operations, index, moment, true));
         };
         let bit = open.remove(&index).expect("what is answered was sent before").bit;
@@ -258,7 +258,10 @@ struct Open {
 /// Every explanation that some open operations in some order lead to. What changes nothing, a read or a comparison that
 /// fails, takes effect as soon as it can: whatever could follow without it can follow after it, so that explanations that
 /// put it off need not be followed. None: there are too many.
-fn close(from: BTreeSet<Explanation>, open: &BTreeMap<usize, Open>) -> Option<BTreeSet<Explanation>> {
+fn reachable_states(
+    from: BTreeSet<Explanation>,
+    open: &BTreeMap<usize, Open>,
+) -> Option<BTreeSet<Explanation>> {
     let settled = |(value, mut done): Explanation| {
         for Open { action, bit, .. } in open.values() {
             let shows = match action {
@@ -289,7 +292,7 @@ fn close(from: BTreeSet<Explanation>, open: &BTreeMap<usize, Open>) -> Option<BT
                 todo.push(after);
             }
         }
-        if all.len() > EXPLANATIONS_MOST {
+        if all.len() > MAX_EXPLANATIONS {
             return None;
         }
     }

@@ -3,7 +3,7 @@
 //! Source: RFC 7143 11 (PDUs), SBC-4 5.3 (COMPARE AND WRITE), SPC-4 4.5 (sense data).
 
 use crate::client::NO_SPACE;
-use crate::nbd::Said;
+use crate::nbd::ServerMessage;
 use bytes::{Buf, Bytes, BytesMut};
 use holdfast_types::SECTOR_BYTES;
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ const TASK_SET_FULL: u8 = 0x28;
 pub struct Iscsi {
     input: BytesMut,
     command_sn: u32,
-    heard_sn: u32,
+    last_stat_sn: u32,
     /// What came for each read so far.
     reads: BTreeMap<u32, BytesMut>,
 }
@@ -55,7 +55,8 @@ pub struct Iscsi {
 impl Iscsi {
     /// A connection that was just made, and its login. It takes the place of an earlier one of the same `port`.
     pub fn login(target: &str, port: u64) -> (Self, Bytes) {
-        let mut this = Self { input: BytesMut::new(), command_sn: 1, heard_sn: 0, reads: BTreeMap::new() };
+        let mut this =
+            Self { input: BytesMut::new(), command_sn: 1, last_stat_sn: 0, reads: BTreeMap::new() };
         let text = format!("InitiatorName=iqn.2026-11.sim:a\0TargetName={target}\0SessionType=Normal\0");
         let mut header = [0; HEADER_LEN];
         (header[0], header[1]) = (LOGIN, LOGIN_FLAGS);
@@ -68,7 +69,7 @@ impl Iscsi {
     fn pdu(&mut self, mut header: [u8; HEADER_LEN], data: &[u8]) -> Bytes {
         header[5..8].copy_from_slice(&(data.len() as u32).to_be_bytes()[1..]);
         header[24..28].copy_from_slice(&self.command_sn.to_be_bytes());
-        header[28..32].copy_from_slice(&self.heard_sn.wrapping_add(1).to_be_bytes());
+        header[28..32].copy_from_slice(&self.last_stat_sn.wrapping_add(1).to_be_bytes());
         let mut bytes = BytesMut::from(&header[..]);
         bytes.extend_from_slice(data);
         bytes.resize(bytes.len().next_multiple_of(4), 0);
@@ -117,7 +118,7 @@ impl Iscsi {
     }
 
     /// Takes what the target sent; `send` gets what is to be sent back.
-    pub fn received(&mut self, bytes: &[u8], send: &mut Vec<Bytes>) -> Vec<Said> {
+    pub fn received(&mut self, bytes: &[u8], send: &mut Vec<Bytes>) -> Vec<ServerMessage> {
         self.input.extend_from_slice(bytes);
         let mut said = Vec::new();
         while self.input.len() >= HEADER_LEN {
@@ -129,24 +130,24 @@ impl Iscsi {
             let mut pdu = self.input.split_to(whole).freeze();
             let header = pdu.split_to(HEADER_LEN);
             pdu.truncate(len);
-            said.extend(self.heard(&header, &pdu, send));
+            said.extend(self.handle_pdu(&header, &pdu, send));
         }
         said
     }
 
-    fn heard(&mut self, header: &[u8], data: &Bytes, send: &mut Vec<Bytes>) -> Option<Said> {
+    fn handle_pdu(&mut self, header: &[u8], data: &Bytes, send: &mut Vec<Bytes>) -> Option<ServerMessage> {
         let word = |at: usize| (&header[at..at + 4]).get_u32();
         let (opcode, status, tag) = (header[0] & 0x3f, header[3], word(16));
         if opcode != NOP_IN || tag != NO_TAG {
-            self.heard_sn = word(24);
+            self.last_stat_sn = word(24);
         }
         match opcode {
-            LOGIN_RESPONSE if header[36] != 0 => Some(Said::NoExport),
+            LOGIN_RESPONSE if header[36] != 0 => Some(ServerMessage::NoExport),
             LOGIN_RESPONSE => {
                 send.push(self.command(FIRST, 0, &[0; 6], 0, &[]));
                 None
             }
-            SCSI_RESPONSE if tag == FIRST => Some(Said::Ready),
+            SCSI_RESPONSE if tag == FIRST => Some(ServerMessage::Ready),
             SCSI_RESPONSE => Some(self.reply(tag, status, data)),
             DATA_IN => {
                 self.reads.get_mut(&tag)?.extend_from_slice(data);
@@ -162,13 +163,15 @@ impl Iscsi {
                 }
                 None
             }
-            TASK_MANAGEMENT_RESPONSE if header[2] <= 1 => Some(Said::Aborted(u64::from(tag & !ABORTS))),
+            TASK_MANAGEMENT_RESPONSE if header[2] <= 1 => {
+                Some(ServerMessage::Aborted(u64::from(tag & !ABORTS)))
+            }
             ASYNC_MESSAGE => None,
-            _ => Some(Said::Nonsense),
+            _ => Some(ServerMessage::ProtocolError),
         }
     }
 
-    fn reply(&mut self, tag: u32, status: u8, sense: &Bytes) -> Said {
+    fn reply(&mut self, tag: u32, status: u8, sense: &Bytes) -> ServerMessage {
         let data = self.reads.remove(&tag).unwrap_or_default().freeze();
         let sense = sense.get(2..).unwrap_or_default();
         let error = match (status, sense) {
@@ -179,7 +182,7 @@ impl Iscsi {
             (CHECK_CONDITION, [0x70 | 0xf0, _, 7, _, _, _, _, _, _, _, _, _, 0x27, 0x07, ..]) => NO_SPACE,
             _ => 0x1000 + u32::from(status) + sense.get(2).map_or(0, |k| u32::from(*k) << 16),
         };
-        Said::Reply { cookie: tag.into(), error, data: if error == 0 { data } else { Bytes::new() } }
+        ServerMessage::Reply { cookie: tag.into(), error, data: if error == 0 { data } else { Bytes::new() } }
     }
 }
 

@@ -50,7 +50,7 @@ impl Layout {
     }
 
     /// How many cells from this one on lie one after the other, at most `most`.
-    pub(crate) fn run(&self, first: usize, most: u64) -> usize {
+    pub(crate) fn contiguous(&self, first: usize, most: u64) -> usize {
         let (at, size) = self.cells[first];
         let follows = |n: &usize| self.cells.get(first + n) == Some(&(at + (*n * size) as u64, size));
         (0..most as usize).take_while(follows).count()

@@ -38,7 +38,7 @@ pub(crate) fn cookie(bytes: &[u8]) -> Option<u64> {
 
 /// What the server said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum ServerMessage {
     /// Commands may be sent.
     Ready,
     /// There is no such export (yet).
@@ -55,7 +55,7 @@ pub enum Said {
     /// A command was aborted, or there is none of that number any more.
     Aborted(u64),
     /// What came is not the protocol.
-    Nonsense,
+    ProtocolError,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,19 +103,19 @@ impl Nbd {
     }
 
     /// Takes what the server sent; `send` gets what is to be sent back.
-    pub fn received(&mut self, bytes: &[u8], send: &mut Vec<Bytes>) -> Vec<Said> {
+    pub fn received(&mut self, bytes: &[u8], send: &mut Vec<Bytes>) -> Vec<ServerMessage> {
         self.input.extend_from_slice(bytes);
         let mut said = Vec::new();
         while let Some(heard) = self.take(send) {
             said.extend(heard);
-            if said.last() == Some(&Said::Nonsense) {
+            if said.last() == Some(&ServerMessage::ProtocolError) {
                 break;
             }
         }
         said
     }
 
-    fn take(&mut self, send: &mut Vec<Bytes>) -> Option<Option<Said>> {
+    fn take(&mut self, send: &mut Vec<Bytes>) -> Option<Option<ServerMessage>> {
         match self.phase {
             Phase::Greeting => self.take_greeting(send),
             Phase::Option => self.take_answer(),
@@ -123,13 +123,13 @@ impl Nbd {
         }
     }
 
-    fn take_greeting(&mut self, send: &mut Vec<Bytes>) -> Option<Option<Said>> {
+    fn take_greeting(&mut self, send: &mut Vec<Bytes>) -> Option<Option<ServerMessage>> {
         if self.input.len() < GREETING_LEN {
             return None;
         }
         let mut greeting = self.input.split_to(GREETING_LEN);
         if greeting.get_u64() != INIT_MAGIC || greeting.get_u64() != OPTION_MAGIC {
-            return Some(Some(Said::Nonsense));
+            return Some(Some(ServerMessage::ProtocolError));
         }
         let mut hello = BytesMut::new();
         hello.put_u32(CLIENT_FLAGS);
@@ -144,14 +144,14 @@ impl Nbd {
         Some(None)
     }
 
-    fn take_answer(&mut self) -> Option<Option<Said>> {
+    fn take_answer(&mut self) -> Option<Option<ServerMessage>> {
         if self.input.len() < OPTION_REPLY_LEN {
             return None;
         }
         let mut head = &self.input[..OPTION_REPLY_LEN];
         let (magic, _option, kind, len) = (head.get_u64(), head.get_u32(), head.get_u32(), head.get_u32());
         if magic != OPTION_REPLY_MAGIC {
-            return Some(Some(Said::Nonsense));
+            return Some(Some(ServerMessage::ProtocolError));
         }
         if self.input.len() < OPTION_REPLY_LEN + len as usize {
             return None;
@@ -160,21 +160,21 @@ impl Nbd {
         Some(match kind {
             ANSWER_ACK => {
                 self.phase = Phase::Commands;
-                Some(Said::Ready)
+                Some(ServerMessage::Ready)
             }
-            error if error & ANSWER_ERROR != 0 => Some(Said::NoExport),
+            error if error & ANSWER_ERROR != 0 => Some(ServerMessage::NoExport),
             _ => None,
         })
     }
 
-    fn take_reply(&mut self) -> Option<Option<Said>> {
+    fn take_reply(&mut self) -> Option<Option<ServerMessage>> {
         if self.input.len() < REPLY_LEN {
             return None;
         }
         let mut head = &self.input[..REPLY_LEN];
         let (magic, error, cookie) = (head.get_u32(), head.get_u32(), head.get_u64());
         if magic != SIMPLE_REPLY_MAGIC {
-            return Some(Some(Said::Nonsense));
+            return Some(Some(ServerMessage::ProtocolError));
         }
         let len = if error == 0 { self.reads.get(&cookie).copied().unwrap_or(0) } else { 0 };
         if self.input.len() < REPLY_LEN + len {
@@ -183,6 +183,6 @@ impl Nbd {
         self.reads.remove(&cookie);
         self.input.advance(REPLY_LEN);
         let data = self.input.split_to(len).freeze();
-        Some(Some(Said::Reply { cookie, error, data }))
+        Some(Some(ServerMessage::Reply { cookie, error, data }))
     }
 }

@@ -109,7 +109,7 @@ impl Net {
 
     /// The way is open again: what waited goes on. What is planned to break still does, later than what waited
     /// arrives, which real links do as well.
-    pub fn mend(&mut self, queue: &mut Queue, a: NodeId, b: NodeId) {
+    pub fn restore_path(&mut self, queue: &mut Queue, a: NodeId, b: NodeId) {
         self.cuts.remove(&pair(a, b));
         for (from, to) in [(a, b), (b, a)] {
             let Some(link) = self.links.get_mut(&(from, to)) else { continue };
@@ -122,9 +122,9 @@ impl Net {
     }
 
     /// All ways are open again.
-    pub fn mend_all(&mut self, queue: &mut Queue) {
+    pub fn restore_all_paths(&mut self, queue: &mut Queue) {
         for (a, b) in self.cuts.clone() {
-            self.mend(queue, a, b);
+            self.restore_path(queue, a, b);
         }
     }
 

@@ -9,7 +9,7 @@ use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessIncarnation, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Clocks of hosts drift apart by at most so much, in millionths: less than the owners allow for.
-pub const DRIFT_MOST_PPM: u64 = 4000;
+pub const MAX_DRIFT_PPM: u64 = 4000;
 
 /// A boot clock: its own zero and its own pace.
 #[derive(Clone, Copy, Debug, Default)]
@@ -17,7 +17,7 @@ pub struct Clock {
     /// The true time at which it started.
     pub started: Time,
     /// What it showed then.
-    pub showed: u64,
+    pub initial: u64,
     /// How much it is fast, in millionths; [`DRIFT_MOST_PPM`] is right.
     pub pace: u64,
 }
@@ -26,18 +26,18 @@ const MILLION: u64 = 1_000_000;
 
 impl Clock {
     fn rate(&self) -> u128 {
-        u128::from(MILLION - DRIFT_MOST_PPM + self.pace)
+        u128::from(MILLION - MAX_DRIFT_PPM + self.pace)
     }
 
     /// What it shows at a true time.
     pub fn local(&self, now: Time) -> Time {
         let passed = u128::from(now.since(self.started).0) * self.rate() / u128::from(MILLION);
-        Time(self.showed + passed as u64)
+        Time(self.initial + passed as u64)
     }
 
     /// The first true time at which it shows at least `local`.
     pub fn global(&self, local: Time) -> Time {
-        let left = u128::from(local.0.saturating_sub(self.showed)) * u128::from(MILLION);
+        let left = u128::from(local.0.saturating_sub(self.initial)) * u128::from(MILLION);
         Time(self.started.0.saturating_add(left.div_ceil(self.rate()) as u64))
     }
 }

@@ -2,7 +2,7 @@
 //! one that there is: its cells are others than those of every volume before it, and hold zero at first, whatever was
 //! on the disks.
 
-use crate::client::{Client, Role};
+use crate::client::{Client, ClientRole};
 use crate::disk::{Disk, disk_id};
 use crate::event::Event;
 use crate::failure::Failure;
@@ -21,17 +21,17 @@ pub(crate) const CLIENTS: usize = 2;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Operator {
     /// How many were made so far; zero is the volume of the other clients.
-    made: u64,
+    created: u64,
     /// A disk was added.
     pub(crate) added: bool,
     /// The one that there is.
-    has: Option<(u64, VolumeId)>,
+    current: Option<(u64, VolumeId)>,
 }
 
 impl Operator {
     /// The number of the volume that there is.
     pub(crate) fn volume(&self) -> Option<u64> {
-        self.has.map(|(number, _)| number)
+        self.current.map(|(number, _)| number)
     }
 }
 
@@ -43,17 +43,17 @@ pub(crate) fn name(number: u64) -> String {
 impl World {
     /// The operator does something.
     pub(crate) fn operate(&mut self) {
-        if self.control.away {
+        if self.control.unavailable {
             return;
         }
-        let Some((_, volume)) = self.operator.has else { return self.make_volume() };
+        let Some((_, volume)) = self.operator.current else { return self.make_volume() };
         let command = match self.rng.one_in(3) {
             true => {
                 let size = self.map().volumes.get(&volume).map_or(0, |v| v.size) + MORE_BYTES;
                 Command::ResizeVolume { volume, size }
             }
             false => {
-                self.operator.has = None;
+                self.operator.current = None;
                 Command::DeleteVolume { volume }
             }
         };
@@ -62,12 +62,12 @@ impl World {
     }
 
     /// The operator takes a node, or a slow disk, for lost. Control refuses that where it would cost anything.
-    pub(crate) fn say_lost(&mut self) {
-        if self.control.away || self.faults.has_lost_one() {
+    pub(crate) fn declare_lost(&mut self) {
+        if self.control.unavailable || self.faults.has_lost_one() {
             return;
         }
         let map = self.map();
-        let nodes = map.nodes.values().filter(|n| !n.state.answers());
+        let nodes = map.nodes.values().filter(|n| !n.state.is_responsive());
         let disks_of = |node: NodeId| self.nodes[&node].disks.keys().copied().collect();
         let nodes = nodes.map(|n| (disks_of(n.id), Command::NodeLost { node: n.id, accept_loss: false }));
         let disks = map.disks.values().filter(|d| d.slow);
@@ -79,7 +79,7 @@ impl World {
         let result = self.control.apply(command.clone());
         self.note(|| format!("operator: {command:?} -> {result:?}"));
         if result.is_ok() {
-            self.faults.said_lost = disks;
+            self.faults.declared_lost = disks;
         }
     }
 
@@ -115,7 +115,7 @@ impl World {
         ]);
         let most = self.options.nodes.min(3) as u8;
         let copies = if fragile { most } else { 1 + self.rng.below(most.into()) as u8 };
-        let number = self.operator.made + 1;
+        let number = self.operator.created + 1;
         let (name, pool) = (name(number), POOL.to_owned());
         let command =
             Command::CreateVolume { name, size: VOLUME_BYTES, copies, pool, created: UnixSeconds(0) };
@@ -123,25 +123,27 @@ impl World {
         self.note(|| format!("operator: {command:?} -> {result:?}"));
         if let Ok(CommandResult::Volume(volume)) = result {
             self.watch.volumes += 1;
-            self.operator.made = number;
-            self.operator.has = Some((number, volume));
+            self.operator.created = number;
+            self.operator.current = Some((number, volume));
         }
     }
 
     /// Whether there is a volume for a client, which thus gets its answers.
     pub(crate) fn has_volume(&self, client: &Client) -> bool {
         match client.role() {
-            Role::User | Role::Bystander => true,
-            Role::OfOperator => self.operator.volume().is_some(),
-            Role::Process(process) => self.has_machine(process),
-            Role::Ended => false,
+            ClientRole::User | ClientRole::Bystander => true,
+            ClientRole::OfOperator => self.operator.volume().is_some(),
+            ClientRole::Process(process) => self.is_current_process(process),
+            ClientRole::Ended => false,
         }
     }
 
     /// Whether a client's volume was deleted.
     pub(crate) fn is_deleted(&self, client: usize) -> bool {
         let this = &self.clients[client];
-        this.role() == Role::OfOperator && this.volume() != 0 && self.operator.volume() != Some(this.volume())
+        this.role() == ClientRole::OfOperator
+            && this.volume() != 0
+            && self.operator.volume() != Some(this.volume())
     }
 
     /// The clients that use the operator's volumes, if there is one.
@@ -149,8 +151,8 @@ impl World {
         if self.options.faults.contains(&FaultKind::Volumes) {
             for _ in 0..CLIENTS {
                 let client = self.add_client();
-                self.clients[client].takes(Role::OfOperator, 0);
-                self.queue.after(Duration::ZERO, Event::Think { client });
+                self.clients[client].assign(ClientRole::OfOperator, 0);
+                self.queue.after(Duration::ZERO, Event::ClientTurn { client });
             }
         }
     }

@@ -8,9 +8,9 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Requests under faults go on for so long at most; what then is not sent is not.
-const FAULTS_MOST: Duration = Duration::from_secs(120);
+const MAX_FAULT_PHASE: Duration = Duration::from_secs(120);
 /// How long clients wait between two looks at most: about this times the requests gives the time under faults.
-const THINK_MOST_US: u64 = 200_000;
+const MAX_THINK_US: u64 = 200_000;
 
 /// What a run that held everything amounts to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,23 +129,23 @@ impl World {
             vms_taken_over: self.watch.vms_taken_over,
             vms_ended: self.watch.vms_ended,
             kept_out: self.watch.kept_out,
-            said_lost: (!self.faults.said_lost.is_empty()).into(),
+            said_lost: (!self.faults.declared_lost.is_empty()).into(),
             damaged: self.faults.damaged,
             added: self.operator.added.into(),
             stopped: self.watch.stopped,
             volumes: self.watch.volumes,
             replaced: self.watch.replaced,
             moved_for_room: self.watch.moved_for_room,
-            without_room: self.without_room() as u64,
+            without_room: self.count_unplaceable_copies() as u64,
             simulated_ms: self.queue.now().0 / 1_000_000,
         }
     }
 
     fn under_faults(&mut self) -> Result<(), Failure> {
         self.watch.requests_left = self.options.steps;
-        self.watch.think_us = THINK_MOST_US;
+        self.watch.think_us = MAX_THINK_US;
         self.inject_faults();
-        let until = self.queue.now() + FAULTS_MOST;
+        let until = self.queue.now() + MAX_FAULT_PHASE;
         while self.watch.requests_left > 0 && self.queue.now() < until {
             self.run_for(Duration::from_millis(50))?;
         }

@@ -1,10 +1,10 @@
 //! One event: whom it is for, what the engine makes of it, and how what the engine orders is carried out.
 
-use crate::control::Then;
+use crate::control::OnReply;
 use crate::disk::node_of;
 use crate::event::Event;
 use crate::failure::Failure;
-use crate::finish::UNDER_WAY;
+use crate::finish::BACKGROUND_CHECK;
 use crate::stopping::Stop;
 use crate::world::World;
 use bytes::Bytes;
@@ -15,11 +15,11 @@ use holdfast_types::{CloseReason, DiskOrderKind, Duration, NodeId};
 /// What a slow disk takes more for each order, at least; at most twice as long, and for a sector that it reads again and again
 /// so many times that.
 const SLOW_DISK: Duration = Duration::from_millis(200);
-const READ_AGAIN: u64 = 5;
+const READ_RETRY_FACTOR: u64 = 5;
 
 impl World {
     /// Lets an event happen.
-    pub(crate) fn happen(&mut self, event: Event) -> Result<(), Failure> {
+    pub(crate) fn handle_event(&mut self, event: Event) -> Result<(), Failure> {
         self.watch.event(self.queue.now())?;
         let Some(event) = self.hold_if_paused(event) else { return Ok(()) };
         match event {
@@ -50,22 +50,22 @@ impl World {
             }
             Event::Disk { .. } => Ok(()),
             Event::Timer { node, number } => self.timer(node, number),
-            Event::Maps { node, process } => self.look_for_map(node, process),
-            Event::Look { node, process } => self.look(node, process),
+            Event::PollMap { node, process } => self.poll_map(node, process),
+            Event::FetchMap { node, process } => self.fetch_latest_map(node, process),
             Event::Call(call) => {
-                self.called(call);
+                self.handle_call(call);
                 Ok(())
             }
-            Event::Answer(call, answer) => self.called_back(call, answer),
-            Event::Stopping(stop) => self.go_on_stopping(stop),
+            Event::Answer(call, answer) => self.handle_call_reply(call, answer),
+            Event::Stopping(stop) => self.advance_stop(stop),
             Event::Checkpoint { node, process } if self.nodes[&node].run == process => {
                 self.input(node, Input::Checkpoint)
             }
             Event::Checkpoint { .. } => Ok(()),
             Event::Fence(number) => self.fence(number),
             Event::Fenced { number, done } => self.fenced(number, done),
-            Event::Direct => {
-                self.direct();
+            Event::RunDirector => {
+                self.run_director();
                 self.watch_engines()
             }
             Event::ToServer { connection, bytes } => match self.connections.get(&connection).copied() {
@@ -84,7 +84,7 @@ impl World {
                 Some((_, node)) => self.input(node, Input::SessionClosed(connection)),
                 None => Ok(()),
             },
-            Event::Think { client } => self.think(client),
+            Event::ClientTurn { client } => self.step_client(client),
             Event::Fault => self.inject(),
             Event::Heal(healing) => {
                 self.heal(healing);
@@ -99,7 +99,7 @@ impl World {
             Event::Frame { to, .. } => *to,
             Event::LinkLost { from, .. } | Event::Dial { from, .. } => *from,
             Event::Disk { disk, .. } => node_of(*disk),
-            Event::Timer { node, .. } | Event::Maps { node, .. } | Event::Look { node, .. } => *node,
+            Event::Timer { node, .. } | Event::PollMap { node, .. } | Event::FetchMap { node, .. } => *node,
             Event::Stopping(Stop { node, .. }) | Event::Checkpoint { node, .. } => *node,
             Event::Answer(call, _) => call.node,
             Event::ToServer { connection, .. } | Event::ClientGone(connection) => {
@@ -156,7 +156,7 @@ impl World {
         process.engine.handle(local, input, &mut outputs);
         process.engine.pump(local, &mut outputs);
         for output in outputs {
-            self.carry_out(node, output)?;
+            self.execute_output(node, output)?;
         }
         self.plan_timer(node);
         Ok(())
@@ -175,14 +175,14 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, node: NodeId, output: Output) -> Result<(), Failure> {
+    fn execute_output(&mut self, node: NodeId, output: Output) -> Result<(), Failure> {
         match output {
             Output::Disk { disk, order } => {
                 let slow = if self.rng.one_in(100) { 10_000 } else { 0 };
                 let mut delay = Duration::from_micros(10 + self.rng.below(150) + self.rng.below(slow + 1));
                 if self.disk(disk).slow {
                     let is_read = matches!(order.kind, DiskOrderKind::Read { .. });
-                    let times = if is_read && self.rng.one_in(4) { READ_AGAIN } else { 1 };
+                    let times = if is_read && self.rng.one_in(4) { READ_RETRY_FACTOR } else { 1 };
                     delay = delay + Duration((SLOW_DISK.0 + self.rng.below(SLOW_DISK.0)) * times);
                 }
                 self.disk(disk).order(order);
@@ -199,32 +199,32 @@ impl World {
                 if let Some(process) = self.node(node).process.as_mut() {
                     process.connections.remove(&connection);
                 }
-                let in_use = self.clients.iter().any(|c| c.draws_port() && c.uses(connection));
+                let in_use = self.clients.iter().any(|c| c.has_per_login_port() && c.uses(connection));
                 self.watch.ended_in_use += u64::from(in_use && reason == CloseReason::Logout);
                 self.send_to_client(connection, None);
             }
-            Output::LookForMap => {
+            Output::RefreshMap => {
                 let delay = Duration::from_micros(300 + self.rng.below(5000));
                 let process = self.nodes[&node].run;
-                self.queue.after(delay, Event::Look { node, process });
+                self.queue.after(delay, Event::FetchMap { node, process });
             }
             Output::Propose { number, command } => {
-                self.call(node, Command::Segment(command), Then::Proposed(number))
+                self.call(node, Command::Segment(command), OnReply::Proposed(number))
             }
             Output::RenewGateway => {
                 let incarnation =
                     self.control.map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
-                self.call(node, Command::GatewayRenewed { node, incarnation }, Then::Renew);
+                self.call(node, Command::GatewayRenewed { node, incarnation }, OnReply::Renew);
             }
             Output::Freed { segment, disk } => {
-                self.call(node, Command::SegmentFreed { segment, disk }, Then::Nothing);
+                self.call(node, Command::SegmentFreed { segment, disk }, OnReply::Nothing);
             }
             Output::DiskOpened { report, .. } => self.disk_opened(node, &report),
             Output::DiskRefused { disk, error } => self.disk_refused(node, disk, error)?,
-            Output::Checked { number: UNDER_WAY, report } => {
+            Output::Checked { number: BACKGROUND_CHECK, report } => {
                 if let Some(report) = report {
                     self.watch.checks += 1;
-                    self.judge_check(&report)?;
+                    self.verify_check_report(&report)?;
                 }
             }
             Output::Checked { number, report } => {
@@ -239,11 +239,11 @@ impl World {
                     None => Command::RegisterSession { nexus, gateway, session, volume, seen },
                     Some(was) => Command::RenewSession { nexus, gateway, session, volume, was },
                 };
-                self.call(node, command, Then::Register(connection, registration));
+                self.call(node, command, OnReply::Register(connection, registration));
             }
             Output::EndSession(registration) => {
                 let Registration { nexus, volume, gateway, session, .. } = registration;
-                self.call(node, Command::EndSession { nexus, gateway, session, volume }, Then::Nothing);
+                self.call(node, Command::EndSession { nexus, gateway, session, volume }, OnReply::Nothing);
             }
             Output::SessionFenced { number, done } => self.fence_answered(node, number, done),
         }

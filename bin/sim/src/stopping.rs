@@ -14,23 +14,23 @@ use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
 /// How long ownership is handed over.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
 /// How long the others may take to do without this node's copies.
-const LET_GO_WITHIN: Duration = Duration::from_secs(1);
+const RELEASED_WITHIN: Duration = Duration::from_secs(1);
 /// How long writing back may take.
 const WRITTEN_BACK_WITHIN: Duration = Duration::from_secs(6);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How far a stop has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Ownership is handed over.
-    HandsOver {
+    Handover {
         /// How many segments were owned at the last look.
         left: usize,
     },
     /// The others learn to do without its copies.
-    LetsGo,
+    AwaitingRelease,
     /// Everything is written back.
-    WritesBack,
+    Writeback,
 }
 
 /// A stop under way.
@@ -45,7 +45,7 @@ pub struct Stop {
     /// Since when.
     pub since: Time,
     /// How long the node stays away then.
-    pub away: Duration,
+    pub downtime: Duration,
 }
 
 impl World {
@@ -57,15 +57,19 @@ impl World {
         self.note(|| format!("fault: node {node} is asked to stop"));
         let others = self.map().nodes.values().any(|n| n.id != node && n.state == NodeState::Up);
         let stopping = |node, incarnation| Command::NodeStopping { node, incarnation };
-        let announced = others && self.tell(node, stopping);
-        let stage = if announced { Stage::HandsOver { left: 0 } } else { Stage::WritesBack };
+        let announced = others && self.notify_control(node, stopping);
+        let stage = if announced { Stage::Handover { left: 0 } } else { Stage::Writeback };
         let (process, since) = (self.nodes[&node].run, self.queue.now());
         self.node(node).stopping = true;
-        self.enter(Stop { node, process, stage, since, away });
+        self.enter(Stop { node, process, stage, since, downtime: away });
     }
 
     /// Tells control something of this run, if it reaches control and has a number.
-    fn tell(&mut self, node: NodeId, command: impl Fn(NodeId, ProcessIncarnation) -> Command) -> bool {
+    fn notify_control(
+        &mut self,
+        node: NodeId,
+        command: impl Fn(NodeId, ProcessIncarnation) -> Command,
+    ) -> bool {
         let run = self.nodes[&node].process.as_ref().and_then(|p| p.incarnation);
         let Some(incarnation) = run.filter(|_| self.reaches_control(node)) else { return false };
         let result = self.control.apply(command(node, incarnation));
@@ -74,39 +78,42 @@ impl World {
     }
 
     fn enter(&mut self, stop: Stop) {
-        if stop.stage == Stage::WritesBack {
+        if stop.stage == Stage::Writeback {
             self.queue.after(Duration::ZERO, Event::Checkpoint { node: stop.node, process: stop.process });
         }
-        self.queue.after(LOOK_AGAIN, Event::Stopping(stop));
+        self.queue.after(POLL_INTERVAL, Event::Stopping(stop));
     }
 
     /// A look at how far it has come.
-    pub(crate) fn go_on_stopping(&mut self, stop: Stop) -> Result<(), Failure> {
-        let Stop { node, process, stage, since, away } = stop;
+    pub(crate) fn advance_stop(&mut self, stop: Stop) -> Result<(), Failure> {
+        let Stop { node, process, stage, since, downtime: away } = stop;
         let now = self.queue.now();
         let this = &self.nodes[&node];
         let Some(running) = this.process.as_ref().filter(|_| this.run == process) else { return Ok(()) };
         let waited = now.since(since);
         match stage {
-            Stage::HandsOver { left } => {
+            Stage::Handover { left } => {
                 let owned = running.engine.status().owned.len();
                 if owned > 0 && waited < HAND_OVER_WITHIN {
-                    self.enter(Stop { stage: Stage::HandsOver { left: owned }, ..stop });
+                    self.enter(Stop { stage: Stage::Handover { left: owned }, ..stop });
                     return if owned >= left { self.input(node, Input::HandOver) } else { Ok(()) };
                 }
-                let stage = match self.tell(node, |node, incarnation| Command::NodeDown { node, incarnation })
+                let stage = match self
+                    .notify_control(node, |node, incarnation| Command::NodeDown { node, incarnation })
                 {
-                    true => Stage::LetsGo,
-                    false => Stage::WritesBack,
+                    true => Stage::AwaitingRelease,
+                    false => Stage::Writeback,
                 };
                 self.enter(Stop { stage, since: now, ..stop });
             }
-            Stage::LetsGo if self.map().is_needed(node) && waited < LET_GO_WITHIN => self.enter(stop),
-            Stage::LetsGo => self.enter(Stop { stage: Stage::WritesBack, since: now, ..stop }),
-            Stage::WritesBack if !running.engine.is_checkpointed() && waited < WRITTEN_BACK_WITHIN => {
-                self.queue.after(LOOK_AGAIN, Event::Stopping(stop));
+            Stage::AwaitingRelease if self.map().is_needed(node) && waited < RELEASED_WITHIN => {
+                self.enter(stop)
             }
-            Stage::WritesBack => {
+            Stage::AwaitingRelease => self.enter(Stop { stage: Stage::Writeback, since: now, ..stop }),
+            Stage::Writeback if !running.engine.is_checkpointed() && waited < WRITTEN_BACK_WITHIN => {
+                self.queue.after(POLL_INTERVAL, Event::Stopping(stop));
+            }
+            Stage::Writeback => {
                 self.watch.stopped += 1;
                 self.crash(node, Cut::KeepAll);
                 self.queue.after(away, Event::Heal(Healing::Start(node)));

@@ -1,7 +1,7 @@
 //! What is judged as it happens: events that no fault explains, one owner to an epoch, memory, and that events come
 //! to an end.
 
-use crate::control::Then;
+use crate::control::OnReply;
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::faults::Healing;
@@ -15,9 +15,9 @@ use holdfast_types::{DiskId, Duration, Epoch, NodeId, ProcessIncarnation, Segmen
 use std::collections::BTreeMap;
 
 /// Events in one simulated second; more means that something turns in circles.
-const EVENTS_PER_SECOND_MOST: u64 = 400_000;
+const MAX_EVENTS_PER_SECOND: u64 = 400_000;
 /// How long it takes to look after a disk that cannot be opened.
-const AWAY_FOR_REPAIR: Duration = Duration::from_secs(1);
+const REPAIR_DOWNTIME: Duration = Duration::from_secs(1);
 /// What an owner may hold beyond its limits, for the records of one burst.
 const SLACK_BYTES: usize = 4 << 20;
 
@@ -77,7 +77,7 @@ impl Watch {
         }
         self.events += 1;
         match self.events {
-            EVENTS_PER_SECOND_MOST => {
+            MAX_EVENTS_PER_SECOND => {
                 Err(Failure::new(Checker::Progress, format!("{} events in one second", self.events)))
             }
             _ => Ok(()),
@@ -107,7 +107,7 @@ impl World {
                         return fail(Checker::NoError, event.to_string());
                     }
                     ReplicationEvent::Unreadable { .. } => return fail(Checker::NoError, event.to_string()),
-                    ReplicationEvent::StoreRefused { .. } if !self.faults.said_lost.is_empty() => {}
+                    ReplicationEvent::StoreRefused { .. } if !self.faults.declared_lost.is_empty() => {}
                     ReplicationEvent::BadBlock { .. } | ReplicationEvent::StoreRefused { .. } if !damaged => {
                         return fail(Checker::NoError, event.to_string());
                     }
@@ -115,12 +115,12 @@ impl World {
                 }
             }
             EngineEvent::Store { disk, event: StoreEvent::DiskFailed { .. } }
-                if self.faults.said_lost.contains(disk) =>
+                if self.faults.declared_lost.contains(disk) =>
             {
                 self.note(|| format!("node {node}: {event:?}"));
                 let known = self.control.map.disks.get(disk).map(|d| d.incarnation);
                 let failed = known.map(|incarnation| Command::DiskFailed { disk: *disk, incarnation });
-                failed.into_iter().for_each(|command| self.call(node, command, Then::Nothing));
+                failed.into_iter().for_each(|command| self.call(node, command, OnReply::Nothing));
             }
             EngineEvent::Store { event, .. } => {
                 self.note(|| format!("node {node}: {event:?}"));
@@ -131,7 +131,7 @@ impl World {
                         | StoreEvent::DiskSlow { .. }
                         | StoreEvent::DiskKeepsUp { .. }
                 );
-                if !(damaged || is_late && self.faults.late) {
+                if !(damaged || is_late && self.faults.delayed_io) {
                     return fail(Checker::NoError, format!("{event:?}"));
                 }
             }
@@ -155,11 +155,11 @@ impl World {
             self.wipe(node, disk);
             return Ok(());
         }
-        if self.faults.said_lost.contains(&disk) && matches!(error, OpenError::Io(_)) {
+        if self.faults.declared_lost.contains(&disk) && matches!(error, OpenError::Io(_)) {
             self.note(|| format!("node {node} cannot open disk {disk}: {error}"));
             // Its operator changes the cable and starts it again.
             self.crash(node, Cut::KeepAll);
-            self.queue.after(AWAY_FOR_REPAIR, Event::Heal(Healing::Start(node)));
+            self.queue.after(REPAIR_DOWNTIME, Event::Heal(Healing::Start(node)));
             return Ok(());
         }
         Err(Failure::new(Checker::NoError, format!("node {node} refuses disk {disk}: {error}")))

@@ -1,25 +1,25 @@
 //! The cluster: nodes, network, control, clients and the clock, and the loop that lets one event happen after the
 //! other.
 
-use crate::client::{Client, Port};
-use crate::control::{Control, Then};
+use crate::client::{Client, InitiatorPort};
+use crate::control::{Control, OnReply};
 use crate::disk::{Disk, disk_id, node_of};
 use crate::event::{Event, Queue};
 use crate::failure::{Checker, Failure, Trace};
-use crate::faults::{Faults, Gone};
+use crate::faults::{Faults, PermanentLoss};
 use crate::fencing::Fencing;
 use crate::history::History;
 use crate::layout::Layout;
-use crate::machine::Machine;
+use crate::machine::SimVm;
 use crate::net::Net;
-use crate::node::{Clock, DRIFT_MOST_PPM, Node, Process};
+use crate::node::{Clock, MAX_DRIFT_PPM, Node, Process};
 use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
-use crate::room::CLAIMED_EXTENT_BYTES;
+use crate::space::CLAIMED_EXTENT_BYTES;
 use crate::watch::Watch;
 use holdfast_cluster::{ClusterMap, Command, NewNode, UnixSeconds};
-use holdfast_director::{Leader, STUCK_AFTER, Terms};
-use holdfast_engine::{Engine, EngineConfig, FrontEndKind, Input, Opening};
+use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
+use holdfast_engine::{ConnectionInfo, Engine, EngineConfig, FrontEndKind, Input};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::testing::{Cut, Rng};
 use holdfast_store::{DiskIdentity, StoreConfig};
@@ -77,7 +77,7 @@ pub struct World {
     /// The volumes that come and go.
     pub(crate) operator: Operator,
     /// The virtual machine.
-    pub(crate) machine: Machine,
+    pub(crate) machine: SimVm,
     pub(crate) next_connection: u64,
     pub(crate) timers: u64,
 }
@@ -102,7 +102,7 @@ impl World {
             last_bytes: BTreeMap::new(),
             fencing: Fencing::default(),
             operator: Operator::default(),
-            machine: Machine::default(),
+            machine: SimVm::default(),
             next_connection: 1,
             timers: 0,
             options: options.clone(),
@@ -111,7 +111,7 @@ impl World {
         world.set_up()?;
         if options.disks_lie {
             // Only now: a disk that lost its format is refused, and the checkers would have nothing to do.
-            world.disks().for_each(|(_, disk)| disk.begin_to_lie());
+            world.disks().for_each(|(_, disk)| disk.fake_flushes());
         }
         Ok(world)
     }
@@ -121,7 +121,7 @@ impl World {
         let mut commands = Vec::new();
         // Shorter and longer than most faults last: copies of nodes that come back are replaced as well.
         let replace_after = Duration::from_secs(2 + self.rng.below(8));
-        self.control.leader = Leader::new(Terms { stuck_after: STUCK_AFTER, replace_after });
+        self.control.leader = Leader::new(LeaderTimeouts { stuck_after: ACTIVATION_TIMEOUT, replace_after });
         // Shorter than a lease, too: a node that others do not reach may still read under one.
         self.control.down_after = Duration::from_millis(200 + self.rng.below(1000));
         let config = self.engine_config();
@@ -204,7 +204,7 @@ impl World {
     fn set_up(&mut self) -> Result<(), Failure> {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         nodes.iter().for_each(|n| self.start(*n));
-        self.queue.after(Duration::from_millis(100), Event::Direct);
+        self.queue.after(Duration::from_millis(100), Event::RunDirector);
         let formatted =
             |w: &World| w.nodes.values().flat_map(|n| n.disks.values()).all(|d| d.format.is_none());
         self.run_until(SET_UP_WITHIN, "every disk is formatted", formatted)?;
@@ -218,10 +218,10 @@ impl World {
         self.control.apply(volume).map_err(error)?;
         for _ in 0..nodes.len() * CLIENTS_PER_NODE {
             let client = self.add_client();
-            self.queue.after(Duration::from_millis(self.rng.below(50)), Event::Think { client });
+            self.queue.after(Duration::from_millis(self.rng.below(50)), Event::ClientTurn { client });
         }
         self.add_operators_clients();
-        self.make_machine();
+        self.create_vm();
         self.run_until(SET_UP_WITHIN, "every segment is active", World::all_copies_in_set)
     }
 
@@ -233,7 +233,11 @@ impl World {
         let kind = if is_iscsi { FrontEndKind::Iscsi } else { FrontEndKind::Nbd };
         let home = NodeId((client % self.nodes.len()) as u16 + 1);
         // Some name their port anew at each login, as libiscsi does.
-        let port = if client.is_multiple_of(2) { Port::Kept(client as u64) } else { Port::Drawn };
+        let port = if client.is_multiple_of(2) {
+            InitiatorPort::Fixed(client as u64)
+        } else {
+            InitiatorPort::PerLogin
+        };
         self.clients.push(Client::new(home, kind, moves.then_some(port)));
         client
     }
@@ -273,10 +277,10 @@ impl World {
     pub fn start(&mut self, node: NodeId) {
         let clock = Clock {
             started: self.queue.now(),
-            showed: self.rng.below(1 << 40),
-            pace: self.rng.below(2 * DRIFT_MOST_PPM),
+            initial: self.rng.below(1 << 40),
+            pace: self.rng.below(2 * MAX_DRIFT_PPM),
         };
-        let gone = self.faults.gone == Some(Gone::Node(node));
+        let gone = self.faults.gone == Some(PermanentLoss::Node(node));
         let this = self.node(node);
         if gone || this.process.is_some() {
             return;
@@ -297,8 +301,8 @@ impl World {
         self.seen.remove(&node);
         let boot_nonce = self.rng.draw().max(1);
         let address = format!("10.0.0.{node}:1");
-        self.call(node, Command::NodeStarted { node, boot_nonce, address }, Then::Start);
-        self.queue.after(Duration::from_millis(1), Event::Maps { node, process });
+        self.call(node, Command::NodeStarted { node, boot_nonce, address }, OnReply::Start);
+        self.queue.after(Duration::from_millis(1), Event::PollMap { node, process });
         let peers: Vec<NodeId> = self.nodes.keys().copied().filter(|n| *n != node).collect();
         for to in peers {
             self.dial_later(node, to);
@@ -329,7 +333,7 @@ impl World {
     pub fn pause(&mut self, node: NodeId) {
         if self.nodes[&node].is_running() {
             self.note(|| format!("fault: node {node} is stopped"));
-            self.faults.late = true;
+            self.faults.delayed_io = true;
             self.node(node).paused = Some(Vec::new());
         }
     }
@@ -345,19 +349,19 @@ impl World {
     /// A disk does nothing that it is ordered to do, and says nothing.
     pub fn hang(&mut self, disk: DiskId) {
         self.note(|| format!("fault: disk {disk} hangs"));
-        self.faults.late = true;
+        self.faults.delayed_io = true;
         self.disk(disk).hung.get_or_insert_default();
     }
 
     /// A disk takes long for everything from here on.
     pub fn slow_down(&mut self, disk: DiskId) {
         self.note(|| format!("fault: disk {disk} is slow"));
-        self.faults.late = true;
+        self.faults.delayed_io = true;
         self.disk(disk).slow = true;
     }
 
     /// It does what it was ordered to do.
-    pub fn disk_answers(&mut self, disk: DiskId) {
+    pub fn resume_disk(&mut self, disk: DiskId) {
         if let Some(held) = self.disk(disk).hung.take() {
             self.note(|| format!("disk {disk} answers"));
             held.into_iter().for_each(|event| self.queue.at(Time(0), event));
@@ -368,7 +372,7 @@ impl World {
     pub fn run_for(&mut self, duration: Duration) -> Result<(), Failure> {
         let until = self.queue.now() + duration;
         while let Some(event) = self.queue.next(until) {
-            self.happen(event)?;
+            self.handle_event(event)?;
         }
         Ok(())
     }
@@ -391,7 +395,7 @@ impl World {
                 );
                 return Err(Failure::new(Checker::Progress, detail));
             };
-            self.happen(event)?;
+            self.handle_event(event)?;
         }
         Ok(())
     }
@@ -422,7 +426,7 @@ impl World {
             process.connections.insert(connection);
         }
         let kind = self.clients[client].kind();
-        let opening = Opening { kind, for_vms: true, portal: String::new(), entropy: [0; 32] };
+        let opening = ConnectionInfo { kind, for_vms: true, portal: String::new(), entropy: [0; 32] };
         self.input(node, Input::SessionOpened { connection, opening })?;
         Ok(Some(connection))
     }

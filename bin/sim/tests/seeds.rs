@@ -3,9 +3,9 @@
 
 mod common;
 
-use common::{assert_happened, run, searches, seeds};
+use common::{assert_happened, run, runs_all_seeds, seeds};
 use holdfast_sim::disk::disk_id;
-use holdfast_sim::faults::{Gone, Healing};
+use holdfast_sim::faults::{Healing, PermanentLoss};
 use holdfast_sim::run::drive;
 use holdfast_sim::{Checker, Failure, FaultKind, Options, World};
 use holdfast_store::testing::Cut;
@@ -65,7 +65,7 @@ fn an_owner_that_is_cut_off_reads_nothing_stale() {
 /// Initiators go on over another session while their earlier gateway stands still. When a gateway that was given a new
 /// number sends before it holds all of its sessions, two of these runs show a write of a session that was left.
 #[test]
-fn what_a_session_left_under_way_does_not_land_after_its_initiator_went_on() {
+fn writes_of_an_abandoned_session_do_not_take_effect_after_failover() {
     let mut superseded = 0;
     for (range, faults) in [
         (9300..9380, [FaultKind::Move, FaultKind::Pause].as_slice()),
@@ -94,7 +94,7 @@ fn an_initiators_sessions_that_are_in_use_outlive_the_login_of_one_more() {
 }
 
 #[test]
-fn what_was_aborted_does_not_take_effect_after_its_initiator_was_told() {
+fn an_aborted_command_does_not_take_effect_after_the_abort_is_confirmed() {
     let mut aborted = 0;
     for (range, faults) in [
         (9460..9480, [FaultKind::Abort, FaultKind::Move, FaultKind::Partition].as_slice()),
@@ -125,7 +125,7 @@ fn planned_stops_and_changes_of_volumes_lose_nothing() {
 
 /// An operator takes a node for lost that comes back, or that only its disk slows down.
 #[test]
-fn what_is_taken_for_lost_and_comes_back_does_no_harm() {
+fn a_node_or_disk_wrongly_declared_lost_does_no_harm() {
     let of_five: &[FaultKind] = &[FaultKind::Lost, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition];
     let of_three: &[FaultKind] = &[FaultKind::Lost, FaultKind::Crash, FaultKind::Slow];
     let mut taken = 0;
@@ -141,7 +141,7 @@ fn what_is_taken_for_lost_and_comes_back_does_no_harm() {
 
 /// A failed flush is the end of what is on that disk, for every copy on it.
 #[test]
-fn a_disk_that_fails_is_done_without() {
+fn the_cluster_survives_a_failed_disk() {
     let mut failed = 0;
     for (range, nodes) in [(9700..9715, 3), (9715..9730, 5)] {
         for seed in seeds(range) {
@@ -184,7 +184,7 @@ fn full_disks_refuse_new_data_and_lose_nothing() {
 #[test]
 fn a_copy_that_its_full_disk_cannot_hold_goes_where_there_is_room_or_there_is_none() {
     let (mut moved, mut left) = (0, 0);
-    let all = if searches() { 10_400..13_400 } else { 10_400..10_410 };
+    let all = if runs_all_seeds() { 10_400..13_400 } else { 10_400..10_410 };
     for seed in all {
         let options = Options { seed, nodes: 5, small_disks: true, ..Options::default() };
         let summary = run(&options);
@@ -293,12 +293,12 @@ fn a_paused_owner_that_goes_on_after_a_takeover_reads_nothing_stale() {
         assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
         world.resume(owner);
         world.run_for(BUSY)?;
-        world.judge_history()
+        world.check_history()
     });
 }
 
 /// Others own what that node did, and go on to, as its disk does no better.
-fn others_serve(world: &mut World, owner: NodeId) -> Result<(), Failure> {
+fn assert_others_serve(world: &mut World, owner: NodeId) -> Result<(), Failure> {
     assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
     let before = world.watch.answered;
     world.run_for(Duration::from_secs(8))?;
@@ -314,10 +314,10 @@ fn while_an_owners_disk_hangs_another_node_serves() {
         let owner = world.owner_of(first_segment(world));
         world.hang(disk_id(owner, 0));
         world.run_for(Duration::from_secs(4))?;
-        others_serve(world, owner)?;
-        world.disk_answers(disk_id(owner, 0));
+        assert_others_serve(world, owner)?;
+        world.resume_disk(disk_id(owner, 0));
         world.run_for(BUSY)?;
-        world.judge_history()
+        world.check_history()
     });
 }
 
@@ -335,12 +335,12 @@ fn ownership_leaves_a_slow_disk_until_it_keeps_up() {
         let owner = world.owner_of(first_segment(world));
         world.slow_down(disk_id(owner, 0));
         world.run_for(Duration::from_secs(15))?;
-        others_serve(world, owner)?;
-        world.heal(Healing::KeepUp(disk_id(owner, 0)));
+        assert_others_serve(world, owner)?;
+        world.heal(Healing::RestoreDiskSpeed(disk_id(owner, 0)));
         let keeps_up = |w: &World| w.map().disks.values().all(|d| !d.slow);
         world.run_until(Duration::from_secs(60), "the disk keeps up", keeps_up)?;
         world.run_until(Duration::from_secs(30), "every copy is in S", World::all_copies_in_set)?;
-        world.judge_history()
+        world.check_history()
     });
 }
 
@@ -356,7 +356,7 @@ fn slow_disks_lose_nothing_under_random_faults() {
 /// numbers for its own. When it takes the outcome of such an order for its own, five of these runs
 /// lose or confuse what was written.
 #[test]
-fn what_a_slow_disk_did_for_an_earlier_epoch_is_nobodys_answer() {
+fn disk_completions_from_an_earlier_epoch_are_ignored() {
     random_faults(40060..40130, 3, &[FaultKind::Slow, FaultKind::Partition]);
 }
 
@@ -370,7 +370,7 @@ fn a_replica_that_missed_writes_is_resynced() {
         let left = |w: &World| w.map().segments.values().all(|s| s.active.set.len() == 2);
         world.run_until(Duration::from_secs(30), "the copy has left S", left)?;
         world.run_for(BUSY)?;
-        nodes.iter().for_each(|n| world.mend(cut_off, *n));
+        nodes.iter().for_each(|n| world.restore_path(cut_off, *n));
         world.run_until(Duration::from_secs(30), "the copy is back in S", World::all_copies_in_set)?;
         assert!(world.watch.resyncs > 0, "it came back by a resync");
         Ok(())
@@ -378,7 +378,7 @@ fn a_replica_that_missed_writes_is_resynced() {
 }
 
 /// Five busy nodes and three copies; one of them is lost for ever.
-fn lost_for_ever(all: std::ops::Range<u64>, gone: impl Fn(NodeId) -> Gone) {
+fn check_permanent_loss(all: std::ops::Range<u64>, gone: impl Fn(NodeId) -> PermanentLoss) {
     for seed in seeds(all) {
         let options =
             Options { seed, nodes: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
@@ -403,16 +403,16 @@ fn lost_for_ever(all: std::ops::Range<u64>, gone: impl Fn(NodeId) -> Gone) {
 
 #[test]
 fn a_host_that_is_gone_for_good_is_replaced() {
-    lost_for_ever(80..89, Gone::Node);
+    check_permanent_loss(80..89, PermanentLoss::Node);
 }
 
 #[test]
 fn a_disk_that_died_is_replaced() {
-    lost_for_ever(90..99, |node| Gone::Disk(disk_id(node, 0)));
+    check_permanent_loss(90..99, |node| PermanentLoss::Disk(disk_id(node, 0)));
 }
 
 #[test]
-fn a_node_that_is_back_after_its_copies_were_placed_anew_frees_them() {
+fn a_returning_node_frees_its_replaced_copies() {
     for seed in seeds(100..106) {
         let options =
             Options { seed, nodes: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
@@ -513,5 +513,5 @@ fn a_healing_that_is_not_due_changes_nothing() {
     let mut world = world(70);
     world.heal_all();
     assert!(world.nodes.values().all(|n| n.run == 1), "no node started twice: {:?}", Healing::Control);
-    assert!(world.judge_history().is_ok(), "{}", Checker::Linearizability);
+    assert!(world.check_history().is_ok(), "{}", Checker::Linearizability);
 }

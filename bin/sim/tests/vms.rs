@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 
 /// What happened in some runs.
 #[derive(Default)]
-struct Happened {
+struct Totals {
     taken_over: u64,
     ended: u64,
     kept_out: u64,
     superseded: u64,
 }
 
-impl Happened {
+impl Totals {
     fn run(&mut self, all: std::ops::Range<u64>, nodes: u16, faults: &[FaultKind]) {
         for seed in seeds(all) {
             let faults = faults.iter().copied().chain([FaultKind::Vms]).collect();
@@ -34,7 +34,7 @@ impl Happened {
 /// When an owner serves whoever asks, every other one of these runs shows it; when only writes fence, every third.
 #[test]
 fn of_two_processes_of_a_machine_only_the_later_one_reads_and_writes() {
-    let mut happened = Happened::default();
+    let mut happened = Totals::default();
     happened.run(11_000..11_060, 3, &[FaultKind::Pause]);
     assert_happened("a machine was taken over", happened.taken_over, 100);
     assert_happened("a process ended", happened.ended, 30);
@@ -45,7 +45,7 @@ fn of_two_processes_of_a_machine_only_the_later_one_reads_and_writes() {
 #[test]
 fn machines_are_taken_over_under_random_faults() {
     use FaultKind::{Control, Crash, Disconnect, Partition, Pause, Stop};
-    let mut happened = Happened::default();
+    let mut happened = Totals::default();
     happened.run(11_100..11_160, 3, &[Crash, Partition, Pause, Control, Disconnect, Stop]);
     happened.run(11_200..11_230, 5, &[Crash, Partition, Pause, Control, Disconnect]);
     assert_happened("a machine was taken over", happened.taken_over, 100);
@@ -67,7 +67,7 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
             let others: Vec<NodeId> = world.nodes.keys().copied().filter(|n| *n != owner).collect();
             world.start_machine_on(others[0]);
             world.run_for(Duration::from_millis(400))?;
-            world.tell_late(others[0], Duration::from_millis(100));
+            world.delay_map_updates(others[0], Duration::from_millis(100));
             world.start_machine_on(owner);
             let version = world.map().version;
             let knows = |w: &World| w.nodes[&owner].process.as_ref().is_some_and(|p| p.map >= version);
@@ -76,7 +76,7 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
             let replaced = |w: &World| w.owner_of(segment) != owner;
             world.run_until(Duration::from_secs(30), "another node takes over", replaced)?;
             world.run_for(Duration::from_secs(1))?;
-            others.iter().for_each(|n| world.mend(owner, *n));
+            others.iter().for_each(|n| world.restore_path(owner, *n));
             world.finish()
         });
         if let Err(failure) = result {

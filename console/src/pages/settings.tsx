@@ -8,7 +8,7 @@ import { Age, SeverityMark, State, Text } from "../parts.js";
 import { param } from "../place.js";
 import { all, may, nodeName } from "../store.js";
 import { Table } from "../table.js";
-import type { ApiToken, Target } from "../types.js";
+import type { ApiToken, AlarmTarget } from "../types.js";
 
 export function Settings() {
   const tabs = ["images", "networks", "alarms", ...(may("admin") ? ["tokens"] : [])];
@@ -57,9 +57,9 @@ const Networks = () => (
 );
 
 function Targets() {
-  const targets = useAnswer<{ items: Target[] }>("/alarm-targets").is?.items ?? [];
-  const path = ({ name }: Target) => `/alarm-targets/${encodeURIComponent(name)}`;
-  const test = (target: Target) => void ask("POST", `${path(target)}/test`).then(() => note(`${target.name} was sent a test`), complain);
+  const targets = useAnswer<{ items: AlarmTarget[] }>("/alarm-targets").is?.items ?? [];
+  const path = ({ name }: AlarmTarget) => `/alarm-targets/${encodeURIComponent(name)}`;
+  const test = (target: AlarmTarget) => void ask("POST", `${path(target)}/test`).then(() => note(`${target.name} was sent a test`), complain);
   return (
     <Table title="Who is told of alarms" rows={targets} id={(target) => target.name} sort="name" tools={<Creations of="target" />}
       empty="Nobody is told yet: alarms are seen by whoever looks here."

@@ -1,6 +1,6 @@
 //! The account: the conclusion first, then what happened in order, why, what does not fit, and what would decide more.
 
-use crate::facts::{Event, Facts};
+use crate::facts::{AccountFacts, Event};
 use alloc::{format, string::String, vec, vec::Vec};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
@@ -90,7 +90,7 @@ pub struct Missing {
 }
 
 /// A time as people read it.
-pub fn clock(ms: u64) -> String {
+pub fn format_utc(ms: u64) -> String {
     let time = i64::try_from(ms / 1000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
     let Some(time) = time else { return format!("{ms} ms after 1970") };
     let (date, (hour, minute, second)) = (time.date(), time.to_hms());
@@ -113,7 +113,7 @@ impl Claim {
     }
 
     /// An event, in its own words.
-    pub(crate) fn of(event: &Event) -> Self {
+    pub(crate) fn from_event(event: &Event) -> Self {
         Self::new(event.what.clone(), vec![event.evidence()])
     }
 }
@@ -126,7 +126,7 @@ impl Account {
     }
 
     /// The timeline in order, each claim once, and every host that did not answer named.
-    pub(crate) fn settle(&mut self, facts: &Facts) {
+    pub(crate) fn finalise(&mut self, facts: &AccountFacts) {
         self.timeline.sort_by(|a, b| (a.at_ms, &a.text).cmp(&(b.at_ms, &b.text)));
         self.timeline.dedup();
         for host in facts.hosts.iter().filter(|host| host.events.is_none()) {

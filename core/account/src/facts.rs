@@ -5,11 +5,11 @@ use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 /// An event counts for a time that was asked for if it came no later than so long after it: people name the minute.
-const ASKED_WITHIN_MS: u64 = 60_000;
+const TIME_TOLERANCE_MS: u64 = 60_000;
 
 /// All that is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct AccountFacts {
     /// What the account is to be about.
     pub object: Object,
     /// The time that was asked for. None: the latest.
@@ -17,7 +17,7 @@ pub struct Facts {
     /// The node that was asked, and when, in milliseconds since 1970: what is so now is so by its map.
     pub asked: (u16, u64),
     /// Every node.
-    pub hosts: Vec<Host>,
+    pub hosts: Vec<HostRecords>,
 }
 
 /// What an account can be about, as it is now.
@@ -61,18 +61,18 @@ pub struct VolumeNow {
     /// Its copies: nodes, and ids of disks.
     pub copies: Vec<(u16, String)>,
     /// Some of it cannot be written now.
-    pub waits: bool,
+    pub is_stalled: bool,
 }
 
 /// What a host has on record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Host {
+pub struct HostRecords {
     /// Its node.
     pub node: u16,
     /// Its events. None: it does not answer.
     pub events: Option<Vec<Event>>,
     /// What its flight recorder has. None: it has nothing, or does not answer.
-    pub recorded: Option<Recorded>,
+    pub recorded: Option<RecorderHistory>,
 }
 
 /// An event of a host's log.
@@ -94,9 +94,9 @@ pub struct Event {
 
 /// What a flight recorder has around a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recorded {
+pub struct RecorderHistory {
     /// Times of which there is every second, oldest first. Between two of them there is nothing.
-    pub stretches: Vec<Stretch>,
+    pub stretches: Vec<RecordedPeriod>,
     /// Nodes that were not heard.
     pub silences: Vec<Silence>,
     /// Interfaces that got or lost their carrier.
@@ -109,7 +109,7 @@ pub struct Recorded {
 
 /// Seconds on record without a gap, of one daemon.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stretch {
+pub struct RecordedPeriod {
     /// Which boot of the host.
     pub boot: u32,
     /// Which daemon of that boot.
@@ -183,9 +183,9 @@ impl Event {
     }
 }
 
-impl Host {
+impl HostRecords {
     /// Something that its flight recorder has.
-    pub(crate) fn recorded(&self, at_ms: u64, text: String) -> Evidence {
+    pub(crate) fn recorder_evidence(&self, at_ms: u64, text: String) -> Evidence {
         Evidence { node: self.node, at_ms, source: Source::Recorder, text }
     }
 
@@ -196,20 +196,20 @@ impl Host {
     }
 
     /// A message of its kernel as evidence.
-    pub(crate) fn said(&self, message: &KernelMessage) -> Evidence {
+    pub(crate) fn kernel_evidence(&self, message: &KernelMessage) -> Evidence {
         let KernelMessage { at_ms, text } = message.clone();
         Evidence { node: self.node, at_ms, source: Source::Kernel, text }
     }
 }
 
-impl Facts {
-    pub(crate) fn host(&self, node: u16) -> Option<&Host> {
+impl AccountFacts {
+    pub(crate) fn host(&self, node: u16) -> Option<&HostRecords> {
         self.hosts.iter().find(|host| host.node == node)
     }
 
     /// The latest event of all hosts that is so, of those that count for the time that was asked for.
     pub(crate) fn latest(&self, is_so: impl Fn(&Event) -> bool) -> Option<&Event> {
-        let until = self.at_ms.map_or(u64::MAX, |at| at.saturating_add(ASKED_WITHIN_MS));
+        let until = self.at_ms.map_or(u64::MAX, |at| at.saturating_add(TIME_TOLERANCE_MS));
         self.before(until, u64::MAX, is_so)
     }
 

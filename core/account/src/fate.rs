@@ -1,17 +1,19 @@
 //! What became of a host that the others did not hear, or whose daemon began anew: its own record decides, the others' say when.
 
-use crate::answer::{Claim, Evidence, Missing, clock};
-use crate::facts::{Event, Facts, Host, KernelMessage, Recorded, Silence, Stretch};
+use crate::answer::{Claim, Evidence, Missing, format_utc};
+use crate::facts::{
+    AccountFacts, Event, HostRecords, KernelMessage, RecordedPeriod, RecorderHistory, Silence,
+};
 use alloc::{format, string::String, vec, vec::Vec};
 
 /// Clocks of hosts, and what is noted once a second, may be apart by so much.
-const APART_MS: u64 = 5_000;
+const SKEW_TOLERANCE_MS: u64 = 5_000;
 /// Before a takeover, or a start of its daemon, a host was lost at most so long ago, if nobody heard when.
 const LOST_WITHIN_MS: u64 = 60_000;
 /// What the kernel said so long before the end belongs to it.
-const LAST_WORDS_MS: u64 = 60_000;
+const KERNEL_LOOKBACK_MS: u64 = 60_000;
 /// Words of a kernel that gives up.
-const GIVES_UP: [&str; 4] = ["Kernel panic", "hard LOCKUP", "Oops:", "kernel BUG at"];
+const KERNEL_CRASH_PATTERNS: [&str; 4] = ["Kernel panic", "hard LOCKUP", "Oops:", "kernel BUG at"];
 
 /// See the module's text.
 #[derive(Debug, Default)]
@@ -27,39 +29,42 @@ pub(crate) struct Fate {
 }
 
 /// Finds out what became of a node at that time or soon before.
-pub(crate) fn fate(facts: &Facts, node: u16, around_ms: u64) -> Fate {
+pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
     let silences = silences(facts, node, around_ms);
     let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
-    let claims = unheard(node, &silences).into_iter().collect();
+    let claims = silence_claim(node, &silences).into_iter().collect();
     let mut fate = Fate { claims, ..Fate::default() };
     let host = facts.host(node);
     let Some((host, recorded)) = host.and_then(|host| Some((host, host.recorded.as_ref()?))) else {
-        fate.silent(facts, node, heard, around_ms);
+        fate.explain_unreachable(facts, node, heard, around_ms);
         return fate;
     };
     let lost_ms = heard.unwrap_or(around_ms);
-    let has_it = |stretch: &Stretch| stretch.from_ms <= lost_ms && stretch.to_ms > lost_ms + APART_MS;
+    let has_it =
+        |stretch: &RecordedPeriod| stretch.from_ms <= lost_ms && stretch.to_ms > lost_ms + SKEW_TOLERANCE_MS;
     match gap(recorded, heard, around_ms) {
-        Some((before, after)) => fate.ended(facts, host, before, after),
-        None if recorded.stretches.iter().any(has_it) => fate.ran_on(host, recorded, lost_ms),
-        None => fate.unrecorded(node, lost_ms),
+        Some((before, after)) => fate.explain_gap(facts, host, before, after),
+        None if recorded.stretches.iter().any(has_it) => fate.explain_still_running(host, recorded, lost_ms),
+        None => fate.explain_unrecorded(node, lost_ms),
     }
     fate
 }
 
 /// Who did not hear the node, of those times the latest that began before.
-fn silences(facts: &Facts, node: u16, around_ms: u64) -> Vec<(&Host, Silence)> {
+fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecords, Silence)> {
     let of = |host| {
-        let all = Host::silences(host).filter(|s| s.node == node && s.since_ms <= around_ms + APART_MS);
+        let all = HostRecords::silences(host)
+            .filter(|s| s.node == node && s.since_ms <= around_ms + SKEW_TOLERANCE_MS);
         Some((host, *all.max_by_key(|s| s.since_ms)?))
     };
     facts.hosts.iter().filter_map(of).collect()
 }
 
-fn unheard(node: u16, silences: &[(&Host, Silence)]) -> Option<Claim> {
-    let of = |(host, silence): &(&Host, Silence)| {
-        let until = silence.until_ms.map_or("since then".into(), |until| format!("until {}", clock(until)));
-        host.recorded(silence.since_ms, format!("no heartbeat of node {node} {until}"))
+fn silence_claim(node: u16, silences: &[(&HostRecords, Silence)]) -> Option<Claim> {
+    let of = |(host, silence): &(&HostRecords, Silence)| {
+        let until =
+            silence.until_ms.map_or("since then".into(), |until| format!("until {}", format_utc(until)));
+        host.recorder_evidence(silence.since_ms, format!("no heartbeat of node {node} {until}"))
     };
     let mut evidence: Vec<Evidence> = silences.iter().map(of).collect();
     evidence.sort_by_key(|evidence| evidence.at_ms);
@@ -67,9 +72,13 @@ fn unheard(node: u16, silences: &[(&Host, Silence)]) -> Option<Claim> {
 }
 
 /// The gap in a host's record at the time at which it was heard last, or else the latest before that.
-fn gap(recorded: &Recorded, heard: Option<u64>, around_ms: u64) -> Option<(&Stretch, &Stretch)> {
+fn gap(
+    recorded: &RecorderHistory,
+    heard: Option<u64>,
+    around_ms: u64,
+) -> Option<(&RecordedPeriod, &RecordedPeriod)> {
     let (from, to) = match heard {
-        Some(heard) => (heard.saturating_sub(APART_MS), heard + APART_MS),
+        Some(heard) => (heard.saturating_sub(SKEW_TOLERANCE_MS), heard + SKEW_TOLERANCE_MS),
         None => (around_ms.saturating_sub(LOST_WITHIN_MS), around_ms),
     };
     let pairs = recorded.stretches.iter().zip(recorded.stretches.iter().skip(1));
@@ -77,8 +86,8 @@ fn gap(recorded: &Recorded, heard: Option<u64>, around_ms: u64) -> Option<(&Stre
 }
 
 /// The kernel killed a process of that name or number, as it had no memory left.
-pub(crate) fn killed<'a>(
-    host: &'a Host,
+pub(crate) fn find_oom_kill<'a>(
+    host: &'a HostRecords,
     from_ms: u64,
     to_ms: u64,
     process: &str,
@@ -90,7 +99,7 @@ pub(crate) fn killed<'a>(
     host.kernel(from_ms, to_ms).find(is_it)
 }
 
-impl Host {
+impl HostRecords {
     fn silences(&self) -> impl Iterator<Item = &Silence> {
         self.recorded.iter().flat_map(|recorded| &recorded.silences)
     }
@@ -98,14 +107,14 @@ impl Host {
 
 impl Fate {
     /// It does not answer: what others know is all there is.
-    fn silent(&mut self, facts: &Facts, node: u16, heard: Option<u64>, around_ms: u64) {
+    fn explain_unreachable(&mut self, facts: &AccountFacts, node: u16, heard: Option<u64>, around_ms: u64) {
         let is_dead = |event: &Event| {
             event.is("liveness", "node", &format!("{node}")) && event.about("liveness") == Some("dead")
         };
-        let dead = facts.before(around_ms + APART_MS, LOST_WITHIN_MS, is_dead);
-        self.claims.extend(dead.map(Claim::of));
+        let dead = facts.before(around_ms + SKEW_TOLERANCE_MS, LOST_WITHIN_MS, is_dead);
+        self.claims.extend(dead.map(Claim::from_event));
         self.text = match heard.or(dead.map(|event| event.at_ms)) {
-            Some(since) => format!("was not heard any more from {} on", clock(since)),
+            Some(since) => format!("was not heard any more from {} on", format_utc(since)),
             None => "did not answer".into(),
         };
         let decides = "whether its host lost its power, stood still or was cut off; it tells once its daemon runs again";
@@ -113,8 +122,8 @@ impl Fate {
     }
 
     /// It answers, and has nothing on record of that time: it may have begun to record again just now.
-    fn unrecorded(&mut self, node: u16, lost_ms: u64) {
-        self.text = format!("was not heard any more from {} on", clock(lost_ms));
+    fn explain_unrecorded(&mut self, node: u16, lost_ms: u64) {
+        self.text = format!("was not heard any more from {} on", format_utc(lost_ms));
         let what = format!("a record of node {node} of that time");
         self.missing.push(Missing {
             what,
@@ -123,16 +132,22 @@ impl Fate {
     }
 
     /// Its record ends there, and goes on later.
-    fn ended(&mut self, facts: &Facts, host: &Host, before: &Stretch, after: &Stretch) {
+    fn explain_gap(
+        &mut self,
+        facts: &AccountFacts,
+        host: &HostRecords,
+        before: &RecordedPeriod,
+        after: &RecordedPeriod,
+    ) {
         let (node, end) = (host.node, before.to_ms);
-        let at = clock(end);
+        let at = format_utc(end);
         self.is_known = true;
         let mut evidence = vec![
-            host.recorded(
+            host.recorder_evidence(
                 end,
                 format!("the last second on record; {} MiB of memory were free", before.memory_free_mib),
             ),
-            host.recorded(after.from_ms, {
+            host.recorder_evidence(after.from_ms, {
                 let of = match (after.boot != before.boot, after.began_ms != before.began_ms) {
                     (true, _) => "the first second of another boot of the host",
                     (false, true) => "the first second of another daemon, in the same boot of the host",
@@ -142,11 +157,13 @@ impl Fate {
             }),
         ];
         let is_stop = |event: &Event| event.kind == "node-stopped" && event.node == node;
-        let stop = facts.before(after.from_ms, after.from_ms.saturating_sub(end) + APART_MS, is_stop);
+        let stop =
+            facts.before(after.from_ms, after.from_ms.saturating_sub(end) + SKEW_TOLERANCE_MS, is_stop);
         let has_booted = after.boot != before.boot;
-        let gives_up = |message: &&KernelMessage| GIVES_UP.iter().any(|words| message.text.contains(words));
-        let last_words = host.kernel(end.saturating_sub(LAST_WORDS_MS), after.from_ms).find(gives_up);
-        let no_memory = killed(host, end.saturating_sub(APART_MS), after.from_ms, "holdfast");
+        let gives_up =
+            |message: &&KernelMessage| KERNEL_CRASH_PATTERNS.iter().any(|words| message.text.contains(words));
+        let last_words = host.kernel(end.saturating_sub(KERNEL_LOOKBACK_MS), after.from_ms).find(gives_up);
+        let no_memory = find_oom_kill(host, end.saturating_sub(SKEW_TOLERANCE_MS), after.from_ms, "holdfast");
         self.text = match (has_booted, stop, last_words, no_memory) {
             (_, Some(stop), _, _) => {
                 evidence.push(stop.evidence());
@@ -155,10 +172,10 @@ impl Fate {
                 } else {
                     "had its daemon stopped in good order"
                 };
-                format!("{what} at {}", clock(stop.at_ms))
+                format!("{what} at {}", format_utc(stop.at_ms))
             }
             (true, None, Some(words), _) => {
-                evidence.push(host.said(words));
+                evidence.push(host.kernel_evidence(words));
                 format!("went down at {at}, as its kernel gave up")
             }
             (true, None, None, _) => {
@@ -172,7 +189,7 @@ impl Fate {
                 format!("stood still for {seconds} s from {at} on")
             }
             (false, None, _, Some(message)) => {
-                evidence.push(host.said(message));
+                evidence.push(host.kernel_evidence(message));
                 format!("lost its daemon at {at}: the kernel killed it, as the host had no memory left")
             }
             (false, None, _, None) => {
@@ -185,25 +202,30 @@ impl Fate {
     }
 
     /// Its record has every second: it ran, and the others did not hear it.
-    fn ran_on(&mut self, host: &Host, recorded: &Recorded, lost_ms: u64) {
+    fn explain_still_running(&mut self, host: &HostRecords, recorded: &RecorderHistory, lost_ms: u64) {
         let node = host.node;
         let near = |at: u64| at.abs_diff(lost_ms) <= LOST_WITHIN_MS;
         let links = recorded.links.iter().filter(|link| !link.up && near(link.at_ms));
-        let links =
-            links.map(|link| host.recorded(link.at_ms, format!("interface {} has no carrier", link.name)));
+        let links = links.map(|link| {
+            host.recorder_evidence(link.at_ms, format!("interface {} has no carrier", link.name))
+        });
         let silences = recorded.silences.iter().filter(|silence| near(silence.since_ms));
-        let silences = silences
-            .map(|s| host.recorded(s.since_ms, format!("no heartbeat of node {} since then", s.node)));
+        let silences = silences.map(|s| {
+            host.recorder_evidence(s.since_ms, format!("no heartbeat of node {} since then", s.node))
+        });
         let evidence: Vec<Evidence> = links.chain(silences).collect();
         self.is_known = !evidence.is_empty();
         if self.is_known {
-            self.text = format!("was cut off from the others at {}; it ran on", clock(lost_ms));
+            self.text = format!("was cut off from the others at {}; it ran on", format_utc(lost_ms));
             self.claims.push(Claim::new(format!("Node {node} {}.", self.text), evidence));
             return;
         }
-        self.text = format!("was not heard by the others at {}", clock(lost_ms));
+        self.text = format!("was not heard by the others at {}", format_utc(lost_ms));
         let evidence =
-            vec![host.recorded(lost_ms, "every second of that time, with heartbeats of the others".into())];
+            vec![host.recorder_evidence(
+                lost_ms,
+                "every second of that time, with heartbeats of the others".into(),
+            )];
         self.contradictions
             .push(Claim::new(format!("Node {node} ran at that time, and heard the others."), evidence));
     }

@@ -15,28 +15,28 @@ mod node;
 mod vm;
 mod volume;
 
-pub use answer::{Account, Claim, Evidence, Missing, Source, Verdict, clock};
+pub use answer::{Account, Claim, Evidence, Missing, Source, Verdict, format_utc};
 pub use facts::{
-    Event, Facts, Host, KernelMessage, LinkChange, NodeNow, Object, Recorded, Silence, Stretch, StuckDisk,
-    VmNow, VolumeNow,
+    AccountFacts, Event, HostRecords, KernelMessage, LinkChange, NodeNow, Object, RecordedPeriod,
+    RecorderHistory, Silence, StuckDisk, VmNow, VolumeNow,
 };
 
 /// When that of importance happened to the object which the account is about. None: nothing is on record. It takes no more than events.
-pub fn moment(facts: &Facts) -> Option<u64> {
+pub fn incident_time(facts: &AccountFacts) -> Option<u64> {
     match &facts.object {
-        Object::Vm(vm) => vm::moment(facts, vm),
-        Object::Node(node) => node::moment(facts, node),
-        Object::Volume(volume) => volume::moment(facts, volume),
+        Object::Vm(vm) => vm::incident_time(facts, vm),
+        Object::Node(node) => node::incident_time(facts, node),
+        Object::Volume(volume) => volume::incident_time(facts, volume),
     }
 }
 
 /// What happened, and why.
-pub fn account(facts: &Facts) -> Account {
+pub fn account(facts: &AccountFacts) -> Account {
     let mut account = match &facts.object {
         Object::Vm(vm) => vm::account(facts, vm),
         Object::Node(node) => node::account(facts, node),
         Object::Volume(volume) => volume::account(facts, volume),
     };
-    account.settle(facts);
+    account.finalise(facts);
     account
 }

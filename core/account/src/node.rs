@@ -1,15 +1,15 @@
 //! A node: why it was away, and whether it is back.
 
-use crate::answer::{Account, Claim, Verdict, clock};
-use crate::facts::{Event, Facts, NodeNow};
+use crate::answer::{Account, Claim, Verdict, format_utc};
+use crate::facts::{AccountFacts, Event, NodeNow};
 use crate::fate::fate;
 use alloc::format;
 
 /// Between the loss of a node and what is said of it.
-const LATER_MS: u64 = 60_000;
+const LIVENESS_LOOKBACK_MS: u64 = 60_000;
 
 /// The others took it for lost, or its daemon began or ended.
-fn last<'a>(facts: &'a Facts, node: &NodeNow) -> Option<&'a Event> {
+fn last<'a>(facts: &'a AccountFacts, node: &NodeNow) -> Option<&'a Event> {
     let number = format!("{}", node.node);
     facts.latest(|event| {
         let is_lost = event.is("liveness", "node", &number) && event.about("liveness") == Some("dead");
@@ -17,11 +17,11 @@ fn last<'a>(facts: &'a Facts, node: &NodeNow) -> Option<&'a Event> {
     })
 }
 
-pub(crate) fn moment(facts: &Facts, node: &NodeNow) -> Option<u64> {
+pub(crate) fn incident_time(facts: &AccountFacts, node: &NodeNow) -> Option<u64> {
     last(facts, node).map(|event| event.at_ms)
 }
 
-pub(crate) fn account(facts: &Facts, node: &NodeNow) -> Account {
+pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Account {
     let number = node.node;
     let Some(event) = last(facts, node) else { return Account::nothing(&format!("node {number}")) };
     let is_start = |event: &Event| event.kind == "node-started" && event.node == number;
@@ -34,23 +34,23 @@ pub(crate) fn account(facts: &Facts, node: &NodeNow) -> Account {
             verdict: Verdict::CauseFound,
             headline: format!(
                 "Node {number} began at {}; nothing is on record from before.",
-                clock(event.at_ms)
+                format_utc(event.at_ms)
             ),
             at_ms: Some(event.at_ms),
-            timeline: [Claim::of(event)].into(),
+            timeline: [Claim::from_event(event)].into(),
             ..Account::default()
         };
     }
     let fate = fate(facts, number, event.at_ms);
     let now = match start {
-        Some(start) => format!("its daemon runs since {}", clock(start.at_ms)),
+        Some(start) => format!("its daemon runs since {}", format_utc(start.at_ms)),
         None if node.is_up => "it is up now".into(),
         None => "it is away since".into(),
     };
     let is_told = |other: &Event| other.is("liveness", "node", &format!("{number}"));
-    let lost = facts.before(event.at_ms, LATER_MS, is_told);
+    let lost = facts.before(event.at_ms, LIVENESS_LOOKBACK_MS, is_told);
     let mut timeline = fate.claims.clone();
-    timeline.extend(lost.into_iter().chain([event]).chain(start).map(Claim::of));
+    timeline.extend(lost.into_iter().chain([event]).chain(start).map(Claim::from_event));
     Account {
         verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("Node {number} {}; {now}.", fate.text),

@@ -1,36 +1,38 @@
 //! A virtual machine: why it was started anew, ended or moved, and what it waits for.
 
-use crate::answer::{Account, Claim, Evidence, Missing, Source, Verdict, clock};
-use crate::facts::{Event, Facts, Host, VmNow};
-use crate::fate::{Fate, fate, killed};
+use crate::answer::{Account, Claim, Evidence, Missing, Source, Verdict, format_utc};
+use crate::facts::{AccountFacts, Event, HostRecords, VmNow};
+use crate::fate::{Fate, fate, find_oom_kill};
 use alloc::{format, string::String, vec, vec::Vec};
 
 /// What happens to a machine.
-const HAPPENS: [&str; 5] = ["vm-started", "vm-ended", "vm-migrated", "vm-reset", "vm-paused"];
+const INCIDENT_KINDS: [&str; 5] = ["vm-started", "vm-ended", "vm-migrated", "vm-reset", "vm-paused"];
 /// A command is carried out within so long: a guest takes its time to shut down.
 const COMMAND_MS: u64 = 600_000;
 /// A machine that ended by itself is started again within so long.
-const AGAIN_MS: u64 = 600_000;
+const RESTART_WINDOW_MS: u64 = 600_000;
 /// The kernel says that it killed a process so long before, or after, that is noticed.
-const KILLED_MS: u64 = 10_000;
+const OOM_WINDOW_MS: u64 = 10_000;
 
-fn last<'a>(facts: &'a Facts, vm: &VmNow) -> Option<&'a Event> {
-    facts.latest(|event| HAPPENS.contains(&&*event.kind) && event.about("vm") == Some(&vm.name))
+fn last<'a>(facts: &'a AccountFacts, vm: &VmNow) -> Option<&'a Event> {
+    facts.latest(|event| INCIDENT_KINDS.contains(&&*event.kind) && event.about("vm") == Some(&vm.name))
 }
 
-pub(crate) fn moment(facts: &Facts, vm: &VmNow) -> Option<u64> {
+pub(crate) fn incident_time(facts: &AccountFacts, vm: &VmNow) -> Option<u64> {
     last(facts, vm).map(|event| event.at_ms)
 }
 
-pub(crate) fn account(facts: &Facts, vm: &VmNow) -> Account {
+pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Account {
     let name = &vm.name;
     let mut account = match last(facts, vm) {
         None => Account::nothing(&format!("virtual machine {name}")),
         Some(event) => match (&*event.kind, event.about("gone").and_then(|node| node.parse().ok())) {
-            ("vm-migrated", _) => moved(facts, name, event),
+            ("vm-migrated", _) => migrated(facts, name, event),
             ("vm-ended", _) => ended(facts, name, event),
-            ("vm-reset", _) => by_itself(event, format!("Virtual machine {name} was reset by command")),
-            ("vm-paused", _) => by_itself(
+            ("vm-reset", _) => {
+                from_single_event(event, format!("Virtual machine {name} was reset by command"))
+            }
+            ("vm-paused", _) => from_single_event(
                 event,
                 format!(
                     "Virtual machine {name} was paused by node {}, which was cut off from the others,",
@@ -58,28 +60,28 @@ pub(crate) fn account(facts: &Facts, vm: &VmNow) -> Account {
 }
 
 /// What an event tells without any other.
-fn by_itself(event: &Event, what: String) -> Account {
+fn from_single_event(event: &Event, what: String) -> Account {
     Account {
         verdict: Verdict::CauseFound,
-        headline: format!("{what} at {}.", clock(event.at_ms)),
+        headline: format!("{what} at {}.", format_utc(event.at_ms)),
         at_ms: Some(event.at_ms),
-        timeline: vec![Claim::of(event)],
-        causes: vec![Claim::of(event)],
+        timeline: vec![Claim::from_event(event)],
+        causes: vec![Claim::from_event(event)],
         ..Account::default()
     }
 }
 
 /// Its host was lost, and another one has it.
-fn taken_over(facts: &Facts, name: &str, start: &Event, gone: u16) -> Account {
+fn taken_over(facts: &AccountFacts, name: &str, start: &Event, gone: u16) -> Account {
     let fate = fate(facts, gone, start.at_ms);
     let headline = format!(
         "Virtual machine {name} was started anew on node {} at {}, because its host, node {gone}, {}.",
         start.about("node").unwrap_or("?"),
-        clock(start.at_ms),
+        format_utc(start.at_ms),
         fate.text
     );
     let mut timeline = fate.claims.clone();
-    timeline.push(Claim::of(start));
+    timeline.push(Claim::from_event(start));
     Account {
         verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline,
@@ -92,19 +94,19 @@ fn taken_over(facts: &Facts, name: &str, start: &Event, gone: u16) -> Account {
 }
 
 /// It was started, and no host was lost for it: its process had ended, or somebody wanted it to run.
-fn started(facts: &Facts, name: &str, start: &Event) -> Account {
+fn started(facts: &AccountFacts, name: &str, start: &Event) -> Account {
     let of_it = |event: &Event, kind| event.is(kind, "vm", name);
-    if let Some(end) = facts.before(start.at_ms, AGAIN_MS, |event| of_it(event, "vm-ended")) {
+    if let Some(end) = facts.before(start.at_ms, RESTART_WINDOW_MS, |event| of_it(event, "vm-ended")) {
         let is_wanted = |event: &Event| event.at_ms >= end.at_ms && of_it(event, "vm-wanted");
         let mut account = ended(facts, name, end);
-        match facts.before(start.at_ms, AGAIN_MS, is_wanted) {
-            Some(wanted) => account.timeline.push(Claim::of(wanted)),
+        match facts.before(start.at_ms, RESTART_WINDOW_MS, is_wanted) {
+            Some(wanted) => account.timeline.push(Claim::from_event(wanted)),
             None => account.headline.insert_str(
                 account.headline.len() - 1,
-                &format!("; it was started again at {}", clock(start.at_ms)),
+                &format!("; it was started again at {}", format_utc(start.at_ms)),
             ),
         }
-        account.timeline.push(Claim::of(start));
+        account.timeline.push(Claim::from_event(start));
         return account;
     }
     let is_command = |event: &Event| of_it(event, "vm-wanted") || of_it(event, "vm-created");
@@ -112,16 +114,16 @@ fn started(facts: &Facts, name: &str, start: &Event) -> Account {
     let by = if command.is_some() { ", as somebody wanted it to run" } else { "; why is not on record" };
     Account {
         verdict: if command.is_some() { Verdict::CauseFound } else { Verdict::NothingConclusive },
-        headline: format!("Virtual machine {name} was started at {}{by}.", clock(start.at_ms)),
+        headline: format!("Virtual machine {name} was started at {}{by}.", format_utc(start.at_ms)),
         at_ms: Some(start.at_ms),
-        timeline: command.into_iter().chain([start]).map(Claim::of).collect(),
-        causes: command.into_iter().map(Claim::of).collect(),
+        timeline: command.into_iter().chain([start]).map(Claim::from_event).collect(),
+        causes: command.into_iter().map(Claim::from_event).collect(),
         ..Account::default()
     }
 }
 
 /// Its process ended, and no other host has taken it over.
-fn ended(facts: &Facts, name: &str, end: &Event) -> Account {
+fn ended(facts: &AccountFacts, name: &str, end: &Event) -> Account {
     let mut evidence = vec![end.evidence()];
     let (why, fate) = match end.about("how").unwrap_or_default() {
         "gone" => {
@@ -138,7 +140,7 @@ fn ended(facts: &Facts, name: &str, end: &Event) -> Account {
     let cause = Claim::new(format!("Virtual machine {name} ended: {why}."), evidence);
     Account {
         verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
-        headline: format!("Virtual machine {name} ended at {}: {why}.", clock(end.at_ms)),
+        headline: format!("Virtual machine {name} ended at {}: {why}.", format_utc(end.at_ms)),
         at_ms: Some(end.at_ms),
         timeline,
         causes: fate.claims.into_iter().chain([cause]).collect(),
@@ -149,7 +151,7 @@ fn ended(facts: &Facts, name: &str, end: &Event) -> Account {
 
 /// Why a process ended on a host that lives, with what carries that and what would say more.
 fn why_ended(
-    facts: &Facts,
+    facts: &AccountFacts,
     name: &str,
     how: &str,
     end: &Event,
@@ -169,7 +171,7 @@ fn why_ended(
         "refused" => format!("node {node} could not start it ({})", end.why),
         "shut-down" if is_command("shutdown") => "somebody had its guest shut down by command".into(),
         "shut-down" => "its guest shut down by itself".into(),
-        "crashed" => match no_memory(facts.host(node), end) {
+        "crashed" => match oom_evidence(facts.host(node), end) {
             Some(said) => {
                 evidence.push(said);
                 format!("the kernel of node {node} killed its QEMU, as the host had no memory left")
@@ -187,14 +189,15 @@ fn why_ended(
 }
 
 /// The kernel killed that very process.
-fn no_memory(host: Option<&Host>, end: &Event) -> Option<Evidence> {
+fn oom_evidence(host: Option<&HostRecords>, end: &Event) -> Option<Evidence> {
     let (host, pid) = (host?, end.about("pid")?);
-    let message = killed(host, end.at_ms.saturating_sub(KILLED_MS), end.at_ms + KILLED_MS, pid)?;
-    Some(host.said(message))
+    let message =
+        find_oom_kill(host, end.at_ms.saturating_sub(OOM_WINDOW_MS), end.at_ms + OOM_WINDOW_MS, pid)?;
+    Some(host.kernel_evidence(message))
 }
 
 /// It went on with its memory on another host.
-fn moved(facts: &Facts, name: &str, moved: &Event) -> Account {
+fn migrated(facts: &AccountFacts, name: &str, moved: &Event) -> Account {
     let (from, to) = (moved.node, moved.about("node").unwrap_or("?"));
     let ordered = facts.before(moved.at_ms, COMMAND_MS, |event| event.is("vm-migrates", "vm", name));
     // A host takes its time to empty.
@@ -211,11 +214,11 @@ fn moved(facts: &Facts, name: &str, moved: &Event) -> Account {
         verdict: if command.is_some() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!(
             "Virtual machine {name} moved from node {from} to node {to} at {}{by}.",
-            clock(moved.at_ms)
+            format_utc(moved.at_ms)
         ),
         at_ms: Some(moved.at_ms),
-        timeline: command.into_iter().chain([moved]).map(Claim::of).collect(),
-        causes: command.into_iter().map(Claim::of).collect(),
+        timeline: command.into_iter().chain([moved]).map(Claim::from_event).collect(),
+        causes: command.into_iter().map(Claim::from_event).collect(),
         ..Account::default()
     }
 }

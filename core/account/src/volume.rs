@@ -1,20 +1,20 @@
 //! A volume: since when its requests waited, and for which host or disk.
 
-use crate::answer::{Account, Claim, Missing, Verdict, clock};
-use crate::facts::{Event, Facts, StuckDisk, VolumeNow};
+use crate::answer::{Account, Claim, Missing, Verdict, format_utc};
+use crate::facts::{AccountFacts, Event, StuckDisk, VolumeNow};
 use crate::fate::fate;
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 
 /// What made requests wait began so long before they did.
-const BEFORE_MS: u64 = 60_000;
+const LOOKBACK_MS: u64 = 60_000;
 
 /// Requests waited: a segment could not commit, or too few copies of one were in reach.
-fn is_wait(event: &Event, volume: &VolumeNow) -> bool {
+fn is_stall(event: &Event, volume: &VolumeNow) -> bool {
     let is_so = event.is("replication", "state", "stalled") || event.kind == "segments-wait";
-    is_so && is_of(event, volume)
+    is_so && mentions_volume(event, volume)
 }
 
-fn is_of(event: &Event, volume: &VolumeNow) -> bool {
+fn mentions_volume(event: &Event, volume: &VolumeNow) -> bool {
     let id = format!("{}", volume.id);
     event.about("volume").is_some_and(|volumes| volumes.split(' ').any(|of| of == id))
 }
@@ -24,15 +24,15 @@ fn is_silent_disk(event: &Event, volume: &VolumeNow) -> bool {
     volume.copies.iter().any(|(_, disk)| event.is("disk-silent", "disk", disk))
 }
 
-fn last<'a>(facts: &'a Facts, volume: &VolumeNow) -> Option<&'a Event> {
-    facts.latest(|event| is_wait(event, volume) || is_silent_disk(event, volume))
+fn last<'a>(facts: &'a AccountFacts, volume: &VolumeNow) -> Option<&'a Event> {
+    facts.latest(|event| is_stall(event, volume) || is_silent_disk(event, volume))
 }
 
-pub(crate) fn moment(facts: &Facts, volume: &VolumeNow) -> Option<u64> {
+pub(crate) fn incident_time(facts: &AccountFacts, volume: &VolumeNow) -> Option<u64> {
     last(facts, volume).map(|event| event.at_ms)
 }
 
-pub(crate) fn account(facts: &Facts, volume: &VolumeNow) -> Account {
+pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Account {
     let name = &volume.name;
     let Some(last) = last(facts, volume) else {
         return Account::nothing(&format!("volume {name}: no request of it is known to have waited"));
@@ -41,26 +41,26 @@ pub(crate) fn account(facts: &Facts, volume: &VolumeNow) -> Account {
     let mut reasons = disks(facts, volume, last, &mut account);
     reasons.extend(hosts(facts, volume, last, &mut account));
     account.timeline = account.causes.clone();
-    account.timeline.push(Claim::of(last));
+    account.timeline.push(Claim::from_event(last));
     account.verdict = if reasons.is_empty() { Verdict::NothingConclusive } else { Verdict::CauseFound };
     // One wait is told of by several events: the first of them has its time.
-    let from = last.at_ms.saturating_sub(BEFORE_MS);
-    let Some(began) = facts.after(from, BEFORE_MS, |event| is_wait(event, volume)) else {
+    let from = last.at_ms.saturating_sub(LOOKBACK_MS);
+    let Some(began) = facts.after(from, LOOKBACK_MS, |event| is_stall(event, volume)) else {
         let what = reasons.join("; ");
         account.headline = format!("No request to volume {name} is known to have waited, but {what}.");
         return account;
     };
     let waited_ms = began.about("waited_ms").and_then(|ms| ms.parse().ok()).unwrap_or(0);
-    let since = clock(began.at_ms.saturating_sub(waited_ms));
+    let since = format_utc(began.at_ms.saturating_sub(waited_ms));
     let goes_on = |event: &Event| {
-        is_of(event, volume) && event.about("state") == Some("resumed")
+        mentions_volume(event, volume) && event.about("state") == Some("resumed")
             || event.is("segments-wait", "volume", "")
     };
     let resumed = facts.after(last.at_ms, u64::MAX, goes_on);
-    account.timeline.extend([began].into_iter().chain(resumed).map(Claim::of));
+    account.timeline.extend([began].into_iter().chain(resumed).map(Claim::from_event));
     let time = match resumed {
-        Some(event) => format!("waited from {since} until {}", clock(event.at_ms)),
-        None if volume.waits => format!("wait since {since}"),
+        Some(event) => format!("waited from {since} until {}", format_utc(event.at_ms)),
+        None if volume.is_stalled => format!("wait since {since}"),
         None => format!("waited from {since} on"),
     };
     if reasons.is_empty() {
@@ -73,21 +73,21 @@ pub(crate) fn account(facts: &Facts, volume: &VolumeNow) -> Account {
 }
 
 /// Disks with copies that did not answer then.
-fn disks(facts: &Facts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
+fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
     let mut reasons = Vec::new();
     for (node, disk) in &volume.copies {
         let is_silent = |event: &Event| event.is("disk-silent", "disk", disk);
-        let Some(event) = facts.before(last.at_ms, BEFORE_MS, is_silent) else { continue };
+        let Some(event) = facts.before(last.at_ms, LOOKBACK_MS, is_silent) else { continue };
         let mut evidence = vec![event.evidence()];
         if let Some(host) = facts.host(*node) {
             let stuck = host.recorded.iter().flat_map(|recorded| &recorded.disks);
             evidence.extend(stuck.map(|stuck| {
                 let StuckDisk { name, since_ms, seconds, queue } = stuck;
                 let text = format!("{name} owed up to {queue} answers and gave none for {seconds} s");
-                host.recorded(*since_ms, text)
+                host.recorder_evidence(*since_ms, text)
             }));
         }
-        let what = format!("disk {disk} of node {node} did not answer from {} on", clock(event.at_ms));
+        let what = format!("disk {disk} of node {node} did not answer from {} on", format_utc(event.at_ms));
         account.causes.push(Claim::new(format!("Volume {}: {what}.", volume.name), evidence));
         reasons.push(what);
     }
@@ -95,7 +95,7 @@ fn disks(facts: &Facts, volume: &VolumeNow, last: &Event, account: &mut Account)
 }
 
 /// Hosts with copies that were away then.
-fn hosts(facts: &Facts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
+fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
     let nodes: BTreeSet<u16> = volume.copies.iter().map(|(node, _)| *node).collect();
     let mut reasons = Vec::new();
     for node in nodes {
@@ -109,7 +109,7 @@ fn hosts(facts: &Facts, volume: &VolumeNow, last: &Event, account: &mut Account)
         let Some(event) = word.filter(is_away) else { continue };
         let fate = fate(facts, node, event.at_ms);
         reasons.push(format!("node {node} {}", fate.text));
-        account.causes.push(Claim::of(event));
+        account.causes.push(Claim::from_event(event));
         account.causes.extend(fate.claims);
         account.contradictions.extend(fate.contradictions);
         account.missing_evidence.extend(fate.missing);

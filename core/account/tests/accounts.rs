@@ -15,25 +15,25 @@ fn event(node: u16, seconds: u64, kind: &str, why: &str, about: &[(&str, &str)])
     Event { at_ms: at(seconds), node, kind: kind.into(), what: kind.into(), why: why.into(), about }
 }
 
-fn stretch(boot: u32, began_ms: u64, from: u64, to: u64) -> Stretch {
-    Stretch { boot, began_ms, from_ms: at(from), to_ms: at(to), memory_free_mib: 64 }
+fn stretch(boot: u32, began_ms: u64, from: u64, to: u64) -> RecordedPeriod {
+    RecordedPeriod { boot, began_ms, from_ms: at(from), to_ms: at(to), memory_free_mib: 64 }
 }
 
 /// Three hosts that ran all night and answer. Node 1 was lost by the others at the seventh second, unless it ran on itself.
-fn hosts(events: Vec<Event>, of_1: Recorded) -> Vec<Host> {
+fn hosts(events: Vec<Event>, of_1: RecorderHistory) -> Vec<HostRecords> {
     let is_lost = !of_1.stretches.is_empty();
     let silence = Silence { node: 1, since_ms: at(7), until_ms: Some(at(90)) };
     let host = |node| {
         let events = events.iter().filter(|event| event.node == node).cloned().collect();
         let recorded = match node {
             1 => of_1.clone(),
-            _ => Recorded {
+            _ => RecorderHistory {
                 stretches: vec![stretch(5, 0, 0, 600)],
                 silences: is_lost.then_some(silence).into_iter().collect(),
-                ..Recorded::default()
+                ..RecorderHistory::default()
             },
         };
-        Host { node, events: Some(events), recorded: Some(recorded) }
+        HostRecords { node, events: Some(events), recorded: Some(recorded) }
     };
     (1..=3).map(host).collect()
 }
@@ -54,8 +54,8 @@ fn ended(how: &str, why: &str) -> Event {
 }
 
 /// The account of these facts; every claim in it has evidence.
-fn told(object: Object, hosts: Vec<Host>) -> Account {
-    let account = account(&Facts { object, at_ms: None, asked: (1, at(600)), hosts });
+fn checked_account(object: Object, hosts: Vec<HostRecords>) -> Account {
+    let account = account(&AccountFacts { object, at_ms: None, asked: (1, at(600)), hosts });
     for claim in account.timeline.iter().chain(&account.causes).chain(&account.contradictions) {
         assert!(!claim.evidence.is_empty(), "{claim:?}");
     }
@@ -63,25 +63,28 @@ fn told(object: Object, hosts: Vec<Host>) -> Account {
     account
 }
 
-fn check(object: Object, hosts: Vec<Host>, verdict: Verdict, headline: &str) -> Account {
-    let account = told(object, hosts);
+fn check(object: Object, hosts: Vec<HostRecords>, verdict: Verdict, headline: &str) -> Account {
+    let account = checked_account(object, hosts);
     assert_eq!((account.headline.as_str(), account.verdict), (headline, verdict), "{account:#?}");
     account
 }
 
 #[test]
 fn a_machine_whose_host_was_lost() {
-    let recorded = |stretches: &[Stretch]| Recorded { stretches: stretches.into(), ..Recorded::default() };
+    let recorded = |stretches: &[RecordedPeriod]| RecorderHistory {
+        stretches: stretches.into(),
+        ..RecorderHistory::default()
+    };
     let panic = KernelMessage { at_ms: at(7), text: "Kernel panic - not syncing: Fatal exception".into() };
     let killed =
         KernelMessage { at_ms: at(7), text: "Out of memory: Killed process 99 (holdfast) total-vm:1".into() };
     let no_carrier = LinkChange { at_ms: at(7), name: "eth0".into(), up: false };
     let heard_none = Silence { node: 2, since_ms: at(7), until_ms: None };
     let (before, boot) = (stretch(1, 0, 0, 7), stretch(2, 0, 80, 600));
-    let cases: Vec<(Recorded, Verdict, &str)> = vec![
+    let cases: Vec<(RecorderHistory, Verdict, &str)> = vec![
         (recorded(&[before, boot]), Verdict::CauseFound, "was reset or lost its power at"),
         (
-            Recorded { kernel: vec![panic], ..recorded(&[before, boot]) },
+            RecorderHistory { kernel: vec![panic], ..recorded(&[before, boot]) },
             Verdict::CauseFound,
             "went down at 2027-01-15 03:12:07 UTC, as its kernel gave up",
         ),
@@ -91,7 +94,7 @@ fn a_machine_whose_host_was_lost() {
             "lost its daemon at 2027-01-15 03:12:07 UTC, which was killed or crashed",
         ),
         (
-            Recorded { kernel: vec![killed], ..recorded(&[before, stretch(1, 9, 40, 600)]) },
+            RecorderHistory { kernel: vec![killed], ..recorded(&[before, stretch(1, 9, 40, 600)]) },
             Verdict::CauseFound,
             "the kernel killed it, as the host had no memory left",
         ),
@@ -101,7 +104,7 @@ fn a_machine_whose_host_was_lost() {
             "stood still for 33 s from 2027-01-15 03:12:07 UTC on",
         ),
         (
-            Recorded {
+            RecorderHistory {
                 links: vec![no_carrier],
                 silences: vec![heard_none],
                 ..recorded(&[stretch(1, 0, 0, 600)])
@@ -116,7 +119,7 @@ fn a_machine_whose_host_was_lost() {
         ),
     ];
     for (of_1, verdict, fate) in cases {
-        let account = told(web("running", None), hosts(takeover(), of_1));
+        let account = checked_account(web("running", None), hosts(takeover(), of_1));
         let start = "Virtual machine web was started anew on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, ";
         assert!(
             account.headline.starts_with(start) && account.headline.contains(fate),
@@ -130,8 +133,8 @@ fn a_machine_whose_host_was_lost() {
 
 #[test]
 fn a_host_that_is_back_and_has_not_recorded_anything_yet_is_not_guessed_about() {
-    let of_1 = Recorded { stretches: vec![stretch(1, 0, 0, 7)], ..Recorded::default() };
-    let account = told(web("running", None), hosts(takeover(), of_1));
+    let of_1 = RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() };
+    let account = checked_account(web("running", None), hosts(takeover(), of_1));
     assert!(
         account.headline.ends_with("node 1, was not heard any more from 2027-01-15 03:12:07 UTC on."),
         "{account:#?}"
@@ -141,19 +144,23 @@ fn a_host_that_is_back_and_has_not_recorded_anything_yet_is_not_guessed_about() 
 }
 
 #[test]
-fn a_machine_that_went_with_its_only_host() {
+fn a_vm_that_died_with_its_only_host() {
     let end = event(1, 85, "vm-ended", "its host has none of it any more", &[WEB, ("how", "gone")]);
-    let reset =
-        Recorded { stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)], ..Recorded::default() };
+    let reset = RecorderHistory {
+        stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
+        ..RecorderHistory::default()
+    };
     let headline = "Virtual machine web ended at 2027-01-15 03:13:25 UTC: its host, node 1, was reset or lost its power at 2027-01-15 03:12:07 UTC.";
     check(web("stopped", None), hosts(vec![end], reset), Verdict::CauseFound, headline);
 }
 
 #[test]
 fn a_host_that_does_not_answer_is_not_guessed_about() {
-    let mut hosts =
-        hosts(takeover(), Recorded { stretches: vec![stretch(1, 0, 0, 7)], ..Recorded::default() });
-    hosts[0] = Host { node: 1, ..Host::default() };
+    let mut hosts = hosts(
+        takeover(),
+        RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() },
+    );
+    hosts[0] = HostRecords { node: 1, ..HostRecords::default() };
     let headline = "Virtual machine web was started anew on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, was not heard any \
                     more from 2027-01-15 03:12:07 UTC on.";
     let account = check(web("running", None), hosts, Verdict::NothingConclusive, headline);
@@ -195,7 +202,7 @@ fn a_machine_that_ended_on_a_host_that_lives() {
         (vec![ended("refused", "no such file")], None, "node 1 could not start it (no such file)"),
     ];
     for (events, message, why) in cases {
-        let of_1 = Recorded { kernel: message.into_iter().collect(), ..Recorded::default() };
+        let of_1 = RecorderHistory { kernel: message.into_iter().collect(), ..RecorderHistory::default() };
         let headline = format!("Virtual machine web ended at 2027-01-15 03:12:19 UTC: {why}.");
         check(web("stopped", None), hosts(events.clone(), of_1.clone()), Verdict::CauseFound, &headline);
 
@@ -215,7 +222,7 @@ fn a_machine_that_ended_on_a_host_that_lives() {
 fn a_machine_that_its_host_paused_says_why() {
     let events = vec![event(1, 60, "vm-paused", "", &[WEB])];
     let said = "Virtual machine web was paused by node 1, which was cut off from the others, at 2027-01-15 03:13:00 UTC.";
-    check(web("running", None), hosts(events, Recorded::default()), Verdict::CauseFound, said);
+    check(web("running", None), hosts(events, RecorderHistory::default()), Verdict::CauseFound, said);
 }
 
 #[test]
@@ -231,19 +238,29 @@ fn a_machine_that_moved_waits_or_was_never_heard_of() {
     ];
     for (why, verdict, by) in cases {
         let events = [Some(moved.clone()), why].into_iter().flatten().collect();
-        check(web("running", None), hosts(events, Recorded::default()), verdict, &format!("{said}{by}"));
+        check(
+            web("running", None),
+            hosts(events, RecorderHistory::default()),
+            verdict,
+            &format!("{said}{by}"),
+        );
     }
     let headline = "Virtual machine web is waiting now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest's \
                     kernel gave up.";
     let events = vec![ended("panicked", "")];
     check(
         web("waiting", Some("no host has room")),
-        hosts(events, Recorded::default()),
+        hosts(events, RecorderHistory::default()),
         Verdict::CauseFound,
         headline,
     );
     let nothing = "Nothing is on record that happened to virtual machine web.";
-    check(web("running", None), hosts(Vec::new(), Recorded::default()), Verdict::NothingConclusive, nothing);
+    check(
+        web("running", None),
+        hosts(Vec::new(), RecorderHistory::default()),
+        Verdict::NothingConclusive,
+        nothing,
+    );
 }
 
 #[test]
@@ -253,8 +270,10 @@ fn a_node_that_was_away() {
     let back = event(1, 82, "node-started", "", &[]);
     let stopped = event(1, 7, "node-stopped", "asked to", &[]);
     let node = |is_up| Object::Node(NodeNow { node: 1, is_up });
-    let reset =
-        Recorded { stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)], ..Recorded::default() };
+    let reset = RecorderHistory {
+        stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
+        ..RecorderHistory::default()
+    };
     let since = "its daemon runs since 2027-01-15 03:13:22 UTC.";
     let events = vec![first.clone(), dead.clone(), back.clone()];
     let headline = format!("Node 1 was reset or lost its power at 2027-01-15 03:12:07 UTC; {since}");
@@ -264,18 +283,18 @@ fn a_node_that_was_away() {
         format!("Node 1 was shut down or rebooted in good order at 2027-01-15 03:12:07 UTC; {since}");
     check(node(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
     let mut away = hosts(vec![dead], reset);
-    away[0] = Host { node: 1, ..Host::default() };
+    away[0] = HostRecords { node: 1, ..HostRecords::default() };
     let headline = "Node 1 was not heard any more from 2027-01-15 03:12:07 UTC on; it is away since.";
     check(node(false), away, Verdict::NothingConclusive, headline);
     let headline = "Node 1 began at 2027-01-15 03:12:00 UTC; nothing is on record from before.";
-    check(node(true), hosts(vec![first], Recorded::default()), Verdict::CauseFound, headline);
+    check(node(true), hosts(vec![first], RecorderHistory::default()), Verdict::CauseFound, headline);
 }
 
 #[test]
 fn a_volume_whose_requests_waited() {
     let volume = |waits| {
         let copies = vec![(1, "aa".into()), (2, "bb".into())];
-        Object::Volume(VolumeNow { name: "demo".into(), id: 3, copies, waits })
+        Object::Volume(VolumeNow { name: "demo".into(), id: 3, copies, is_stalled: waits })
     };
     let stalled =
         event(2, 20, "replication", "", &[("volume", "3"), ("state", "stalled"), ("waited_ms", "10000")]);
@@ -285,32 +304,44 @@ fn a_volume_whose_requests_waited() {
     let other = event(2, 99, "replication", "", &[("volume", "33"), ("state", "stalled")]);
     let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: what for is not on record.";
     let events = vec![stalled.clone(), resumed.clone(), other];
-    check(volume(false), hosts(events.clone(), Recorded::default()), Verdict::NothingConclusive, headline);
+    check(
+        volume(false),
+        hosts(events.clone(), RecorderHistory::default()),
+        Verdict::NothingConclusive,
+        headline,
+    );
     let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: disk aa of node 1 did not answer from 2027-01-15 03:12:12 UTC on.";
     let with = |event| [events.clone(), vec![event]].concat();
-    check(volume(false), hosts(with(silent.clone()), Recorded::default()), Verdict::CauseFound, headline);
+    check(
+        volume(false),
+        hosts(with(silent.clone()), RecorderHistory::default()),
+        Verdict::CauseFound,
+        headline,
+    );
     let headline = "No request to volume demo is known to have waited, but disk aa of node 1 did not answer from 2027-01-15 03:12:12 UTC on.";
-    check(volume(false), hosts(vec![silent], Recorded::default()), Verdict::CauseFound, headline);
-    let reset =
-        Recorded { stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)], ..Recorded::default() };
+    check(volume(false), hosts(vec![silent], RecorderHistory::default()), Verdict::CauseFound, headline);
+    let reset = RecorderHistory {
+        stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
+        ..RecorderHistory::default()
+    };
     let headline = "Requests to volume demo wait since 2027-01-15 03:12:10 UTC: node 1 was reset or lost its power at 2027-01-15 03:12:07 UTC.";
     check(volume(true), hosts(vec![stalled, dead], reset), Verdict::CauseFound, headline);
     let nothing =
         "Nothing is on record that happened to volume demo: no request of it is known to have waited.";
-    check(volume(false), hosts(Vec::new(), Recorded::default()), Verdict::NothingConclusive, nothing);
+    check(volume(false), hosts(Vec::new(), RecorderHistory::default()), Verdict::NothingConclusive, nothing);
 }
 
 #[test]
-fn a_time_that_is_asked_for_counts() {
+fn the_requested_time_selects_the_incident() {
     let late = event(1, 7200, "vm-ended", "", &[WEB, ("how", "panicked")]);
     let events = vec![ended("shut-down", ""), late];
-    let facts = |at_ms| Facts {
+    let facts = |at_ms| AccountFacts {
         object: web("stopped", None),
         at_ms,
         asked: (1, at(600)),
-        hosts: hosts(events.clone(), Recorded::default()),
+        hosts: hosts(events.clone(), RecorderHistory::default()),
     };
-    assert_eq!(moment(&facts(None)), Some(at(7200)));
-    assert_eq!(moment(&facts(Some(at(0)))), Some(at(19)), "people name the minute");
-    assert_eq!(moment(&facts(Some(at(0) - 86_400_000))), None);
+    assert_eq!(incident_time(&facts(None)), Some(at(7200)));
+    assert_eq!(incident_time(&facts(Some(at(0)))), Some(at(19)), "people name the minute");
+    assert_eq!(incident_time(&facts(Some(at(0) - 86_400_000))), None);
 }

@@ -45,7 +45,7 @@ pub enum Code {
 
 /// What the table says of a code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct CodeInfo {
     /// The code as it is written.
     pub word: &'static str,
     /// How grave it is.
@@ -103,7 +103,7 @@ impl Code {
     }
 
     /// What the table says of it.
-    pub const fn entry(self) -> Entry {
+    pub const fn entry(self) -> CodeInfo {
         use Severity::{Critical, Info, Warning};
         let (word, severity, title, impact, advice) = match self {
             Code::NoQuorum => (
@@ -337,7 +337,7 @@ impl Code {
                 "`holdfast alarm target test` says what is wrong",
             ),
         };
-        Entry { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
+        CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
 
     const fn hold_seconds(self) -> u64 {

@@ -9,14 +9,16 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
-mod book;
 mod code;
+mod debouncer;
 mod message;
 mod problem;
-mod watchman;
+mod registry;
 
-pub use book::{Alarm, Book, Change, Kind, Missing, Mute, Target};
-pub use code::{Code, Entry};
-pub use message::{About, COLLECT_SECONDS, Message, due};
+pub use code::{Code, CodeInfo};
+pub use debouncer::Debouncer;
+pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};
 pub use problem::{Noun, Problem, Severity, Subject};
-pub use watchman::Watchman;
+pub use registry::{
+    Alarm, AlarmChange, AlarmRegistry, DeliveryMethod, EntryNotFound, Mute, NotificationTarget,
+};

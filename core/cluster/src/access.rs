@@ -58,9 +58,9 @@ impl fmt::Debug for RequestKey {
 
 /// A request that its client may repeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+pub struct IdempotentRequest {
     /// What was asked for, hashed: another request under the same key is a mistake.
-    pub asked: u64,
+    pub request_hash: u64,
     /// The random number of the attempt that is carried out.
     pub attempt: u64,
     /// When it came.

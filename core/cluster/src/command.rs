@@ -4,8 +4,8 @@
 //! The order of variants is part of the format of the log: append, never insert.
 
 use crate::{
-    AddedDisk, ApiToken, Chap, Ended, Format, Host, Interface, Network, NewImage, NewTask, NewVm, Request,
-    RequestKey, TaskId, TokenHash, UnixSeconds, VmChange, VmDevice, Wanted,
+    AddedDisk, ApiToken, Chap, DesiredState, Format, HostCapabilities, IdempotentRequest, Interface, Network,
+    NewImage, NewTask, NewVm, RequestKey, TaskId, TokenHash, UnixSeconds, VmChange, VmDevice, VmExit,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{
@@ -16,9 +16,9 @@ use holdfast_types::{
 use serde::{Deserialize, Serialize};
 
 /// A change of the cluster map, or several at once.
-pub type Command = CommandOf<Vec<Single>>;
+pub type Command = CommandOf<Vec<SingleCommand>>;
 /// One change of the cluster map: no batch. That a batch holds these is what bounds the depth of what is decoded.
-pub type Single = CommandOf<NoBatch>;
+pub type SingleCommand = CommandOf<NoBatch>;
 /// What a command came to.
 pub type CommandResult = ResultOf<Vec<Result<SingleResult, crate::CommandError>>>;
 /// What a single command came to.
@@ -28,13 +28,13 @@ pub type SingleResult = ResultOf<NoBatch>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoBatch {}
 
-impl AsRef<[Single]> for NoBatch {
-    fn as_ref(&self) -> &[Single] {
+impl AsRef<[SingleCommand]> for NoBatch {
+    fn as_ref(&self) -> &[SingleCommand] {
         match *self {}
     }
 }
 
-impl From<NoBatch> for Vec<Single> {
+impl From<NoBatch> for Vec<SingleCommand> {
     fn from(never: NoBatch) -> Self {
         match never {}
     }
@@ -137,17 +137,17 @@ pub enum CommandOf<B> {
     /// Every node knows this format: what is new in it may be proposed.
     RaiseFormat { to: Format },
     /// What a host has for virtual machines.
-    HostFacts { node: NodeId, facts: Growing<Host> },
+    SetHostCapabilities { node: NodeId, facts: Growing<HostCapabilities> },
     /// Makes a virtual machine, its disks, and the task that fills them. A repeat of its identity finds it. -> `Vm`
     CreateVm(Growing<NewVm>),
     /// Deletes a virtual machine that does not run, and its disks.
     DeleteVm { vm: VmId },
     /// What a virtual machine is to do.
-    WantVm { vm: VmId, wanted: Wanted, now: UnixSeconds },
+    SetVmDesiredState { vm: VmId, wanted: DesiredState, now: UnixSeconds },
     /// The machine's process is a new one from now on, on that node; `expect` is the one that it had. A compare-and-set.
     StartVm { vm: VmId, expect: Option<ProcessId>, node: NodeId, now: UnixSeconds },
     /// A process of a virtual machine has ended.
-    VmEnded { vm: VmId, process: ProcessId, ended: Growing<Ended> },
+    VmEnded { vm: VmId, process: ProcessId, ended: Growing<VmExit> },
     /// Makes an image, its volume, and the task that fills it. -> `Task`
     CreateImage(Growing<NewImage>),
     /// Deletes an image.
@@ -161,7 +161,7 @@ pub enum CommandOf<B> {
     /// That process has the whole memory: it goes on, and the other one never does.
     VmLoaded { vm: VmId, process: ProcessId, now: UnixSeconds },
     /// The node is to have no virtual machines, or may have some again.
-    Maintain { node: NodeId, on: bool, now: UnixSeconds },
+    SetMaintenance { node: NodeId, on: bool, now: UnixSeconds },
     /// Until then the machines of a host that does not answer are started nowhere else.
     DisarmHa { until: UnixSeconds },
     /// Makes a network of virtual machines; control names the bridge of one that has an uplink.
@@ -189,21 +189,21 @@ pub enum CommandOf<B> {
     /// A task has ended well, with a result.
     TaskDone { task: TaskId, result: String, now: UnixSeconds },
     /// A request that may be repeated is about to be carried out; refused if another attempt is or was.
-    BeginRequest { key: RequestKey, request: Growing<Request> },
+    BeginRequest { key: RequestKey, request: Growing<IdempotentRequest> },
     /// It was answered.
-    EndRequest { key: RequestKey, answer: Growing<Request> },
+    EndRequest { key: RequestKey, answer: Growing<IdempotentRequest> },
     /// It was not carried out: it may be tried anew.
     ForgetRequest { key: RequestKey, attempt: u64 },
     /// As a batch, and refused if the map has another version by now. -> `Batch`
     AtVersion { version: u64, commands: B },
     /// Changes the book of alarms.
-    Alarm(Growing<holdfast_alarm::Change>),
+    Alarm(Growing<holdfast_alarm::AlarmChange>),
 }
 
-impl<B: AsRef<[Single]>> CommandOf<B> {
+impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
     /// Whether a repeat, after an answer that was lost, brings the same answer or at least does no harm. The
     /// others would report their own first success as an error.
-    pub fn is_repeatable(&self) -> bool {
+    pub fn is_idempotent(&self) -> bool {
         match self {
             CommandOf::DeleteVm { .. }
             | CommandOf::StartVm { .. }
@@ -223,7 +223,7 @@ impl<B: AsRef<[Single]>> CommandOf<B> {
             | CommandOf::CreatePool { .. }
             | CommandOf::CreateVolume { .. }
             | CommandOf::DeleteVolume { .. } => false,
-            CommandOf::Batch(commands) => commands.as_ref().iter().all(Single::is_repeatable),
+            CommandOf::Batch(commands) => commands.as_ref().iter().all(SingleCommand::is_idempotent),
             _ => true,
         }
     }
@@ -232,12 +232,12 @@ impl<B: AsRef<[Single]>> CommandOf<B> {
     pub fn format(&self) -> Format {
         match self {
             CommandOf::RaiseFormat { .. } => Format::AGREED,
-            CommandOf::CreateVm(new) if new.has_devices_of_later() => Format::DEVICES,
+            CommandOf::CreateVm(new) if new.needs_devices_format() => Format::DEVICES,
             CommandOf::CreateVm(new) if new.priority > 0 => Format::MIGRATION,
-            CommandOf::HostFacts { .. }
+            CommandOf::SetHostCapabilities { .. }
             | CommandOf::CreateVm(_)
             | CommandOf::DeleteVm { .. }
-            | CommandOf::WantVm { .. }
+            | CommandOf::SetVmDesiredState { .. }
             | CommandOf::StartVm { .. }
             | CommandOf::VmEnded { .. }
             | CommandOf::CreateImage(_)
@@ -246,7 +246,7 @@ impl<B: AsRef<[Single]>> CommandOf<B> {
             CommandOf::MigrateVm { .. }
             | CommandOf::SwitchVm { .. }
             | CommandOf::VmLoaded { .. }
-            | CommandOf::Maintain { .. }
+            | CommandOf::SetMaintenance { .. }
             | CommandOf::DisarmHa { .. }
             | CommandOf::CreateNetwork(_)
             | CommandOf::DeleteNetwork { .. } => Format::MIGRATION,
@@ -266,7 +266,7 @@ impl<B: AsRef<[Single]>> CommandOf<B> {
             | CommandOf::AtVersion { .. }
             | CommandOf::Alarm(_) => Format::ACCESS,
             CommandOf::Batch(commands) => {
-                commands.as_ref().iter().map(Single::format).max().unwrap_or_default()
+                commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
             }
             _ => Format::FIRST,
         }
@@ -332,7 +332,7 @@ mod tests {
     #[test]
     fn a_batch_in_a_batch_is_not_decoded_however_deep_it_claims_to_be() {
         let done = SingleResult::Done;
-        let batch = Command::Batch(vec![Single::RemoveNode { node: NodeId(1) }]);
+        let batch = Command::Batch(vec![SingleCommand::RemoveNode { node: NodeId(1) }]);
         let bytes = postcard::to_allocvec(&batch).expect("it can be written");
         assert_eq!(postcard::from_bytes::<Command>(&bytes), Ok(batch));
         // A batch of one batch of one batch ...: the number of the variant, then a length of one.

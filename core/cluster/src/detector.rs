@@ -49,7 +49,7 @@ pub enum Liveness {
 
 /// A change of mind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct LivenessChange {
     /// About this node.
     pub node: NodeId,
     /// What is thought of it now.
@@ -60,7 +60,7 @@ pub struct Verdict {
 struct Peer {
     /// This run of it.
     run: ProcessIncarnation,
-    heard: Time,
+    last_heartbeat: Time,
     /// Since when every attempt to connect was refused.
     refused: Option<Time>,
     liveness: Liveness,
@@ -89,13 +89,13 @@ impl Detector {
         &mut self,
         now: Time,
         nodes: impl IntoIterator<Item = (NodeId, ProcessIncarnation)>,
-    ) -> Vec<Verdict> {
+    ) -> Vec<LivenessChange> {
         let (mut kept, mut verdicts) = (BTreeMap::new(), Vec::new());
         for (node, run) in nodes {
-            let fresh = Peer { run, heard: now, refused: None, liveness: Liveness::Alive };
+            let fresh = Peer { run, last_heartbeat: now, refused: None, liveness: Liveness::Alive };
             let known = self.peers.get(&node).copied();
             if known.is_some_and(|p| p.run != run && p.liveness != fresh.liveness) {
-                verdicts.push(Verdict { node, liveness: fresh.liveness });
+                verdicts.push(LivenessChange { node, liveness: fresh.liveness });
             }
             kept.insert(node, known.filter(|p| p.run == run).unwrap_or(fresh));
         }
@@ -106,7 +106,7 @@ impl Detector {
     /// A heartbeat arrived.
     pub fn heartbeat(&mut self, now: Time, from: NodeId) {
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.heard = peer.heard.max(now);
+            peer.last_heartbeat = peer.last_heartbeat.max(now);
             peer.refused = None;
         }
     }
@@ -119,9 +119,9 @@ impl Detector {
     }
 
     /// Looks at the clock, and says whom it thinks of differently now. To be called once per interval.
-    pub fn tick(&mut self, now: Time) -> Vec<Verdict> {
+    pub fn tick(&mut self, now: Time) -> Vec<LivenessChange> {
         if now.since(self.ticked) >= self.config.suspect_after {
-            self.forgive(now);
+            self.restart_timeouts(now);
         }
         self.ticked = self.ticked.max(now);
         let config = self.config;
@@ -130,7 +130,7 @@ impl Detector {
             let liveness = judge(&config, peer, now);
             if liveness != peer.liveness {
                 peer.liveness = liveness;
-                verdicts.push(Verdict { node: *node, liveness });
+                verdicts.push(LivenessChange { node: *node, liveness });
             }
         }
         verdicts
@@ -143,16 +143,16 @@ impl Detector {
 
     /// This process did not run for a while; what it did not hear meanwhile means nothing. Whoever was dead
     /// before stays so until it is heard.
-    fn forgive(&mut self, now: Time) {
+    fn restart_timeouts(&mut self, now: Time) {
         for peer in self.peers.values_mut().filter(|p| p.liveness != Liveness::Dead) {
-            peer.heard = peer.heard.max(now);
+            peer.last_heartbeat = peer.last_heartbeat.max(now);
             peer.refused = None;
         }
     }
 }
 
 fn judge(config: &DetectorConfig, peer: &Peer, now: Time) -> Liveness {
-    let silent = now.since(peer.heard);
+    let silent = now.since(peer.last_heartbeat);
     let refused = peer.refused.is_some_and(|since| now.since(since) >= config.refused_after);
     if silent >= config.dead_after || (refused && silent >= config.refused_after) {
         return Liveness::Dead;
@@ -249,7 +249,7 @@ mod tests {
         d.refused(ms(50), A);
         run(&mut d, 100, 900, &[]);
         assert_eq!(d.liveness(A), Some(Liveness::Dead));
-        let alive = Verdict { node: A, liveness: Liveness::Alive };
+        let alive = LivenessChange { node: A, liveness: Liveness::Alive };
         assert_eq!(d.watch(ms(950), [run_of(A, 2)]), vec![alive]);
         assert_eq!(d.liveness(A), Some(Liveness::Alive));
         assert_eq!(d.watch(ms(960), [run_of(A, 2)]), vec![]);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_not_watched_is_nobody() {
+    fn an_unmonitored_node_has_no_liveness() {
         let mut d = watching(&[A]);
         d.heartbeat(ms(10), B);
         d.refused(ms(10), B);

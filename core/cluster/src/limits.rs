@@ -22,7 +22,7 @@ pub const MAX_API_TOKENS: usize = 256;
 /// So many requests that may be repeated are remembered.
 pub const MAX_REQUESTS: usize = 1024;
 /// For so long.
-pub const REQUEST_SECONDS: u64 = 24 * 3600;
+pub const REQUEST_RETENTION_SECONDS: u64 = 24 * 3600;
 /// The longest answer to one of them that is remembered, and the longest result of a task.
 pub const MAX_ANSWER_BYTES: usize = 64 << 10;
 /// The most initiator sessions that are registered at a time.
@@ -38,7 +38,7 @@ pub const MAX_BATCH: usize = 4096;
 /// A disk with less than this part of its size free takes no new segments.
 pub const FULL_FRACTION: u64 = 64;
 /// Control hears of a disk's free room when such a part of the disk was taken or given back.
-pub const ROOM_TOLD_FRACTION: u64 = 100;
+pub const FREE_SPACE_REPORT_FRACTION: u64 = 100;
 /// RFC 3720 8.2.1 wants CHAP secrets of 96 bits and more.
 pub const CHAP_SECRET_BYTES: core::ops::RangeInclusive<usize> = 12..=255;
 /// The most virtual machines of a cluster.
@@ -67,6 +67,6 @@ pub const MAX_TASKS: usize = 256;
 pub const ENDED_TASKS: usize = 200;
 /// A guest that was shutting down when its machine was asked to run takes no longer for that: then the machine starts anew. One that shuts down
 /// later means it.
-pub const RESTART_SECONDS: u64 = 120;
+pub const RESTART_WINDOW_SECONDS: u64 = 120;
 /// A virtual machine that crashed and has run for so long since starts anew at once when it crashes again.
-pub const CALM_SECONDS: u64 = 600;
+pub const CRASH_RESET_SECONDS: u64 = 600;

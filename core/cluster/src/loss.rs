@@ -13,7 +13,7 @@ use holdfast_types::{
 type Disks = BTreeMap<DiskId, Disk>;
 
 /// No disk is lost but those that have failed.
-pub(crate) static NOTHING: BTreeSet<DiskId> = BTreeSet::new();
+pub(crate) static NO_DISKS: BTreeSet<DiskId> = BTreeSet::new();
 
 /// What the loss of nodes does to a volume, as far as the map knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Loss {
 
 /// What is lost with the disks that have failed.
 pub fn losses(map: &ClusterMap) -> Vec<Loss> {
-    losses_by(map, |info| left(&map.disks, &info.active.set, &NOTHING))
+    losses_by(map, |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
 }
 
 /// What is lost with these nodes, by a map that may lack the last commands that were answered: that a set that it knows
@@ -39,9 +39,11 @@ pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
     let lost = map.disks.values().filter(|d| nodes.contains(&d.node)).map(|d| d.id).collect();
     losses_by(map, |info| {
         let pending = info.granted.epoch != info.active.epoch;
-        match left(&map.disks, &info.active.set, &lost) {
-            Left::Enough if pending && left(&map.disks, &info.granted.set, &lost) != Left::Enough => {
-                Left::TooFew
+        match survivors(&map.disks, &info.active.set, &lost) {
+            Survivors::Enough
+                if pending && survivors(&map.disks, &info.granted.set, &lost) != Survivors::Enough =>
+            {
+                Survivors::TooFew
             }
             left => left,
         }
@@ -50,25 +52,25 @@ pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
 
 /// Of how many segments acknowledged writes may be on this disk only, or on others that have failed as well. A failed disk is
 /// not to start anew, thus empty, while there are any: one write that failed is no reason to erase the last copy.
-pub fn needed_by(map: &ClusterMap, disk: DiskId) -> usize {
+pub fn segments_needing_disk(map: &ClusterMap, disk: DiskId) -> usize {
     let Some(disk) = map.disks.get(&disk) else { return 0 };
     let without = BTreeSet::from([disk.id]);
     let needs = |set: &[ReplicaRef]| {
         let is_in_it = set.iter().any(|r| r.disk == disk.id && r.incarnation == disk.incarnation);
-        is_in_it && left(&map.disks, set, &without) != Left::Enough
+        is_in_it && survivors(&map.disks, set, &without) != Survivors::Enough
     };
     map.segments.values().filter(|info| needs(&info.active.set)).count()
 }
 
-fn losses_by(map: &ClusterMap, left: impl Fn(&SegmentInfo) -> Left) -> Vec<Loss> {
+fn losses_by(map: &ClusterMap, left: impl Fn(&SegmentInfo) -> Survivors) -> Vec<Loss> {
     let loss = |volume: &crate::Volume| {
-        let left: Vec<Left> = map.segments_of(volume.id).map(|info| left(info)).collect();
+        let left: Vec<Survivors> = map.segments_of(volume.id).map(|info| left(info)).collect();
         let count = |which| left.iter().filter(|l| **l == which).count();
         Loss {
             volume: volume.name.clone(),
             segments: left.len(),
-            in_doubt: count(Left::TooFew),
-            gone: count(Left::None),
+            in_doubt: count(Survivors::TooFew),
+            gone: count(Survivors::None),
         }
     };
     map.volumes.values().map(loss).filter(|l| l.in_doubt + l.gone > 0).collect()
@@ -76,7 +78,7 @@ fn losses_by(map: &ClusterMap, left: impl Fn(&SegmentInfo) -> Left) -> Vec<Loss>
 
 /// How much of S is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Left {
+pub(crate) enum Survivors {
     /// A seal quorum, which has every acknowledged write.
     Enough,
     /// Fewer.
@@ -86,11 +88,11 @@ pub(crate) enum Left {
 }
 
 /// How much of a set is left without these disks.
-pub(crate) fn left(disks: &Disks, set: &[ReplicaRef], lost: &BTreeSet<DiskId>) -> Left {
+pub(crate) fn survivors(disks: &Disks, set: &[ReplicaRef], lost: &BTreeSet<DiskId>) -> Survivors {
     match remaining(disks, set, lost).count() {
-        0 => Left::None,
-        rest if rest < seal_quorum(set.len()) => Left::TooFew,
-        _ => Left::Enough,
+        0 => Survivors::None,
+        rest if rest < seal_quorum(set.len()) => Survivors::TooFew,
+        _ => Survivors::Enough,
     }
 }
 
@@ -108,8 +110,8 @@ fn remaining<'a>(
 
 /// What is left of S, which is something, is S from now on. The copies that are gone return only empty, so that none of
 /// them meets a log that went on without what it had.
-pub(crate) fn cut(disks: &Disks, info: &mut SegmentInfo) {
-    info.active.set = remaining(disks, &info.active.set, &NOTHING).collect();
+pub(crate) fn shrink_to_survivors(disks: &Disks, info: &mut SegmentInfo) {
+    info.active.set = remaining(disks, &info.active.set, &NO_DISKS).collect();
     assert!(!info.active.set.is_empty(), "S is never empty");
     // A copy that lagged is behind the START record that a write quorum had.
     info.active.tail = LogPosition::ZERO;

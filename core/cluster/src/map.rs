@@ -1,12 +1,12 @@
 //! The cluster map: all that control knows. A value; [`crate::apply`] is the only way to change it.
 
 use crate::{
-    ApiToken, FULL_FRACTION, Format, Host, Image, Network, ROOM_TOLD_FRACTION, Request, RequestKey, Task,
-    TaskId, Vm, Writer,
+    ApiToken, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities, IdempotentRequest, Image,
+    Network, RequestKey, Task, TaskId, Vm, VolumeWriter,
 };
 use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec::Vec};
 use core::fmt;
-use holdfast_alarm::Book;
+use holdfast_alarm::AlarmRegistry;
 use holdfast_types::{
     ChapSecret, ClusterId, DiskId, DiskIncarnation, Export, Exports, GatewayId, Growing, KeyHash, NodeId,
     ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, SegmentKey, SessionId, UnixSeconds, VmId,
@@ -58,7 +58,7 @@ pub struct ClusterMap {
     /// What every node knows, and an earlier build does not.
     pub format: Format,
     /// Who may write to the disks of virtual machines.
-    pub writers: BTreeMap<VolumeId, Growing<Writer>>,
+    pub writers: BTreeMap<VolumeId, Growing<VolumeWriter>>,
     /// Virtual machines.
     pub vms: BTreeMap<VmId, Growing<Vm>>,
     /// How many there ever were: the last one's number.
@@ -70,7 +70,7 @@ pub struct ClusterMap {
     /// The last task's number.
     pub last_task: u64,
     /// What the hosts have for virtual machines.
-    pub hosts: BTreeMap<NodeId, Growing<Host>>,
+    pub hosts: BTreeMap<NodeId, Growing<HostCapabilities>>,
     /// Hosts that are to have no virtual machines, and since when.
     pub maintenance: BTreeMap<NodeId, UnixSeconds>,
     /// Until then the machines of a host that does not answer are started nowhere else.
@@ -80,9 +80,9 @@ pub struct ClusterMap {
     /// Tokens of the API with a name. The admin's has none.
     pub api_tokens: BTreeMap<String, Growing<ApiToken>>,
     /// Requests that their clients may repeat.
-    pub requests: BTreeMap<RequestKey, Growing<Request>>,
+    pub requests: BTreeMap<RequestKey, Growing<IdempotentRequest>>,
     /// Alarms, and who is told of them. None: there never was any of that.
-    pub alarms: Option<Growing<Book>>,
+    pub alarms: Option<Growing<AlarmRegistry>>,
 }
 
 /// A host of the cluster.
@@ -101,7 +101,7 @@ pub struct Node {
     /// The random number that the current run gave at its start: a repeat of it is the same run.
     pub boot_nonce: u64,
     /// The highest run number that was given out, to the daemon or to its gateway.
-    pub runs: u64,
+    pub highest_incarnation: u64,
     /// Its key: who shows a certificate for the node with another one is not the node.
     pub key: KeyHash,
 }
@@ -121,7 +121,7 @@ pub enum NodeState {
 
 impl NodeState {
     /// Whether it answers as far as control knows.
-    pub fn answers(self) -> bool {
+    pub fn is_responsive(self) -> bool {
         match self {
             NodeState::Up | NodeState::Stopping => true,
             NodeState::Down | NodeState::Stopped => false,
@@ -165,13 +165,13 @@ impl Disk {
     }
     /// Whether control should hear that so much is free now: often enough to be useful, seldom enough not to fill the
     /// log of consensus.
-    pub fn is_news(&self, free: u64) -> bool {
-        let is_far = free.abs_diff(self.free) >= (self.size / ROOM_TOLD_FRACTION).max(1);
+    pub fn should_report_free(&self, free: u64) -> bool {
+        let is_far = free.abs_diff(self.free) >= (self.size / FREE_SPACE_REPORT_FRACTION).max(1);
         is_far || (free == 0) != (self.free == 0)
     }
     /// What is free at least, by what control heard last.
-    pub fn surely_free(&self) -> u64 {
-        self.free.saturating_sub(self.size / ROOM_TOLD_FRACTION)
+    pub fn free_lower_bound(&self) -> u64 {
+        self.free.saturating_sub(self.size / FREE_SPACE_REPORT_FRACTION)
     }
 }
 
@@ -346,7 +346,7 @@ impl ClusterMap {
     /// Whether the copy can answer as far as control knows: its node is not down, its disk serves and is not silent, and in
     /// that incarnation.
     pub fn reachable(&self, copy: &ReplicaRef) -> bool {
-        let node_up = self.nodes.get(&copy.node).is_some_and(|n| n.state.answers());
+        let node_up = self.nodes.get(&copy.node).is_some_and(|n| n.state.is_responsive());
         let answers = self.disks.get(&copy.disk).is_some_and(|d| d.state != DiskState::Silent);
         node_up && answers && self.intact(copy)
     }

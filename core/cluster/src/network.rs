@@ -1,6 +1,6 @@
 //! Networks of virtual machines: on each host a bridge, which is the host's own or is made by Holdfast.
 
-use crate::{Host, UnixSeconds};
+use crate::{HostCapabilities, UnixSeconds};
 use alloc::{format, string::String};
 use core::fmt;
 use holdfast_types::growing;
@@ -45,14 +45,17 @@ impl fmt::Display for Uplink {
     }
 }
 
-impl Host {
+impl HostCapabilities {
     /// Why a machine that needs this bridge cannot run there: a sentence about the host. None: it can.
     pub fn lacks_bridge(&self, bridge: &str) -> Option<String> {
         if self.bridges.iter().any(|has| has == bridge) {
             return None;
         }
         Some(
-            self.no_bridge.get(bridge).cloned().unwrap_or_else(|| format!("there is no bridge {bridge} yet")),
+            self.bridge_errors
+                .get(bridge)
+                .cloned()
+                .unwrap_or_else(|| format!("there is no bridge {bridge} yet")),
         )
     }
 }

@@ -27,16 +27,16 @@ pub(crate) struct PacketLoss {
 
 impl PacketLoss {
     /// So many were counted since the last time.
-    pub(crate) fn counted(&mut self, now: Time, packets: Packets) {
+    pub(crate) fn record(&mut self, now: Time, packets: Packets) {
         let period = now.0 / PERIOD.0;
         match self.periods.back_mut() {
-            Some((newest, of_it)) if *newest >= period => *of_it = of_it.and(packets),
+            Some((newest, of_it)) if *newest >= period => *of_it = of_it.plus(packets),
             _ => self.periods.push_back((period, packets)),
         }
     }
 
     /// Looks at the clock and at what was counted. Whether the way is another one in that.
-    pub(crate) fn look(&mut self, now: Time) -> bool {
+    pub(crate) fn evaluate(&mut self, now: Time) -> bool {
         let first = (now.0 / PERIOD.0 + 1).saturating_sub(PERIODS);
         while self.periods.front().is_some_and(|(period, _)| *period < first) {
             self.periods.pop_front();
@@ -48,7 +48,7 @@ impl PacketLoss {
 
     /// What was sent lately and what became of it, if the way loses packets.
     pub(crate) fn lossy(&self) -> Option<Packets> {
-        self.is_lossy.then(|| self.periods.iter().fold(Packets::default(), |sum, (_, p)| sum.and(*p)))
+        self.is_lossy.then(|| self.periods.iter().fold(Packets::default(), |sum, (_, p)| sum.plus(*p)))
     }
 }
 
@@ -65,8 +65,8 @@ mod tests {
     /// Half seconds with so many lost in each, after those before; when it was lossy first and clean first again.
     fn run(loss: &mut PacketLoss, from: u64, to: u64, losses: impl Fn(u64) -> u32) -> Option<u64> {
         (from..to).find(|n| {
-            loss.counted(Time(n * HALF), lost(losses(*n)));
-            loss.look(Time(n * HALF))
+            loss.record(Time(n * HALF), lost(losses(*n)));
+            loss.evaluate(Time(n * HALF))
         })
     }
 
@@ -92,7 +92,7 @@ mod tests {
     fn with_nothing_sent_any_more_it_ends_too() {
         let mut loss = PacketLoss::default();
         assert_eq!(run(&mut loss, 0, 10, |_| 1), Some(4));
-        assert!(loss.look(Time(33 * 2 * HALF)));
+        assert!(loss.evaluate(Time(33 * 2 * HALF)));
         assert_eq!(loss.lossy(), None);
         assert!(loss.periods.is_empty(), "no memory is kept");
     }

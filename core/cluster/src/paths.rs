@@ -24,13 +24,13 @@ pub struct PathConfig {
     /// Not heard directly for so long, but through a relay: the path is broken.
     pub broken_after: Duration,
     /// Heard directly for so long without a gap: the path is whole again.
-    pub whole_after: Duration,
+    pub recovered_after: Duration,
     /// Not heard at all for so long: no way is known any more.
     pub unknown_after: Duration,
     /// The pause between attempts to get through by a relay, doubled up to the most.
     pub retry: Duration,
     /// See `retry`.
-    pub retry_most: Duration,
+    pub max_retry: Duration,
 }
 
 impl Default for PathConfig {
@@ -38,10 +38,10 @@ impl Default for PathConfig {
         Self {
             doubt_after: Duration::from_millis(300),
             broken_after: Duration::from_millis(500),
-            whole_after: Duration::from_secs(3),
+            recovered_after: Duration::from_secs(3),
             unknown_after: Duration::from_secs(1),
             retry: Duration::from_millis(500),
-            retry_most: Duration::from_secs(10),
+            max_retry: Duration::from_secs(10),
         }
     }
 }
@@ -67,12 +67,12 @@ pub enum PathFault {
     /// Packets that are sent by it get lost.
     Lossy,
     /// The other end finds fault with it.
-    SaidByPeer,
+    ReportedByPeer,
 }
 
 /// What there is to tell of the way to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PathNews {
+pub enum PathEvent {
     /// Another one is taken.
     Changed(PathChange),
     /// The direct one loses packets now: so many of those lately sent.
@@ -81,14 +81,14 @@ pub enum PathNews {
     Clean(NodeId),
 }
 
-impl PathNews {
+impl PathEvent {
     /// That a node is reached directly from the first is nothing to tell, and that it is not heard is told elsewhere.
-    pub fn is_worth_telling(&self) -> bool {
+    pub fn should_report(&self) -> bool {
         match self {
-            PathNews::Changed(PathChange { was, path, .. }) => {
+            PathEvent::Changed(PathChange { was, path, .. }) => {
                 path.is_some() && [was, path].contains(&&Some(PeerPath::Relayed))
             }
-            PathNews::Lossy(..) | PathNews::Clean(_) => true,
+            PathEvent::Lossy(..) | PathEvent::Clean(_) => true,
         }
     }
 }
@@ -104,7 +104,7 @@ struct Peer {
     path: Option<PeerPath>,
     packets: PacketLoss,
     /// Its direct way loses packets, and a third node is on one that does not.
-    gone_around: bool,
+    bypassed: bool,
     /// The nodes that it reaches badly or not at all, as it says.
     poor: Vec<NodeId>,
     /// The next attempt to get through by a relay.
@@ -125,7 +125,7 @@ impl Paths {
     /// Those of node `me`, which knows of nobody yet.
     pub fn new(now: Time, me: NodeId, config: PathConfig) -> Self {
         assert!(config.broken_after >= config.doubt_after, "no path is broken that is not in doubt");
-        assert!(config.retry_most >= config.retry && config.retry.0 > 0, "attempts have a pause");
+        assert!(config.max_retry >= config.retry && config.retry.0 > 0, "attempts have a pause");
         Self { me, config, peers: BTreeMap::new(), ticked: now }
     }
 
@@ -138,7 +138,7 @@ impl Paths {
             deaf: None,
             path: None,
             packets: PacketLoss::default(),
-            gone_around: false,
+            bypassed: false,
             poor: Vec::new(),
             retry_at: now,
             pause: self.config.retry,
@@ -150,7 +150,14 @@ impl Paths {
 
     /// A beat came that way. `deaf`: it says that its sender does not take the direct way to this node for whole; `poor`:
     /// the nodes that it reaches badly or not at all.
-    pub fn heard(&mut self, now: Time, from: NodeId, path: PeerPath, deaf: bool, poor: Vec<NodeId>) {
+    pub fn record_heartbeat(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        path: PeerPath,
+        deaf: bool,
+        poor: Vec<NodeId>,
+    ) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.poor = poor;
         let deaf_since = peer.deaf.map_or(now, |(since, _)| since);
@@ -174,7 +181,7 @@ impl Paths {
     /// So many packets were sent to the node directly since the last time.
     pub fn sent(&mut self, now: Time, to: NodeId, packets: Packets) {
         if let Some(peer) = self.peers.get_mut(&to) {
-            peer.packets.counted(now, packets);
+            peer.packets.record(now, packets);
         }
     }
 
@@ -185,21 +192,21 @@ impl Paths {
 
     /// Whether this node does not take the direct way to that one for whole, which its beats are to say.
     pub fn deaf_to(&self, now: Time, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|p| self.in_doubt(now, p) || p.gone_around)
+        self.peers.get(&node).is_some_and(|p| self.in_doubt(now, p) || p.bypassed)
     }
 
     /// Whether the beat that goes to the node now is to be relayed as well. To be asked once for each beat.
-    pub fn relays_beat(&mut self, now: Time, node: NodeId) -> bool {
+    pub fn should_relay_heartbeat(&mut self, now: Time, node: NodeId) -> bool {
         let fresh = |at: Option<Time>| at.is_some_and(|at| now.since(at) < self.config.broken_after);
         let Some(peer) = self.peers.get(&node) else { return false };
         let in_doubt = self.in_doubt(now, peer);
-        if peer.gone_around || fresh(peer.deaf.map(|(_, last)| last)) || in_doubt && fresh(peer.relayed) {
+        if peer.bypassed || fresh(peer.deaf.map(|(_, last)| last)) || in_doubt && fresh(peer.relayed) {
             return true;
         }
         if !in_doubt || now < peer.retry_at {
             return false;
         }
-        let most = self.config.retry_most;
+        let most = self.config.max_retry;
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.retry_at = now + peer.pause;
             peer.pause = Duration((peer.pause.0 * 2).min(most.0));
@@ -208,21 +215,21 @@ impl Paths {
     }
 
     /// Looks at the clock, and says what there is to tell. To be called once for each beat.
-    pub fn tick(&mut self, now: Time) -> Vec<PathNews> {
+    pub fn tick(&mut self, now: Time) -> Vec<PathEvent> {
         let slept = now.since(self.ticked) >= self.config.doubt_after;
         self.ticked = self.ticked.max(now);
         let config = self.config;
         let mut news = Vec::new();
         for (node, peer) in &mut self.peers {
-            if peer.packets.look(now) {
-                let lossy = peer.packets.lossy().map(|packets| PathNews::Lossy(*node, packets));
-                news.push(lossy.unwrap_or(PathNews::Clean(*node)));
+            if peer.packets.evaluate(now) {
+                let lossy = peer.packets.lossy().map(|packets| PathEvent::Lossy(*node, packets));
+                news.push(lossy.unwrap_or(PathEvent::Clean(*node)));
             }
         }
         let clean: Vec<NodeId> =
             self.peers.keys().copied().filter(|node| self.has_clean_relay(now, *node)).collect();
         for (node, peer) in &mut self.peers {
-            peer.gone_around = peer.packets.lossy().is_some() && clean.contains(node);
+            peer.bypassed = peer.packets.lossy().is_some() && clean.contains(node);
             if slept {
                 peer.direct = peer.direct.max(now);
                 peer.direct_since = None;
@@ -232,7 +239,7 @@ impl Paths {
             let path = path_of(&config, peer, fault, now);
             let was = core::mem::replace(&mut peer.path, path);
             if path != was {
-                news.push(PathNews::Changed(PathChange { node: *node, was, path, fault }));
+                news.push(PathEvent::Changed(PathChange { node: *node, was, path, fault }));
             }
         }
         news
@@ -260,13 +267,13 @@ fn fault_of(config: &PathConfig, peer: &Peer, now: Time) -> Option<PathFault> {
     if silent >= config.broken_after && peer.relayed.is_some_and(is_fresh) {
         return Some(PathFault::Silent);
     }
-    if peer.gone_around {
+    if peer.bypassed {
         return Some(PathFault::Lossy);
     }
     // The other one waited before it said so.
     let not_hearing =
         |(since, last)| is_fresh(last) && now.since(since) + config.doubt_after >= config.broken_after;
-    peer.deaf.is_some_and(not_hearing).then_some(PathFault::SaidByPeer)
+    peer.deaf.is_some_and(not_hearing).then_some(PathFault::ReportedByPeer)
 }
 
 fn path_of(config: &PathConfig, peer: &Peer, fault: Option<PathFault>, now: Time) -> Option<PeerPath> {
@@ -283,7 +290,7 @@ fn path_of(config: &PathConfig, peer: &Peer, fault: Option<PathFault>, now: Time
     };
     match peer.path {
         None if heard_for(Duration(0)) => Some(PeerPath::Direct),
-        Some(PeerPath::Relayed) if heard_for(config.whole_after) => Some(PeerPath::Direct),
+        Some(PeerPath::Relayed) if heard_for(config.recovered_after) => Some(PeerPath::Direct),
         as_before => as_before,
     }
 }
@@ -319,20 +326,20 @@ mod tests {
         let (mut relayed, mut changes) = (vec![], vec![]);
         for t in span.step_by(100) {
             for (path, deaf) in heard(t) {
-                p.heard(ms(t), B, path, deaf, vec![]);
+                p.record_heartbeat(ms(t), B, path, deaf, vec![]);
             }
             changes.extend(changed(p.tick(ms(t))).map(|c| (t, c.path)));
-            if p.relays_beat(ms(t), B) {
+            if p.should_relay_heartbeat(ms(t), B) {
                 relayed.push(t);
             }
         }
         (relayed, changes)
     }
 
-    fn changed(news: Vec<PathNews>) -> impl Iterator<Item = PathChange> {
+    fn changed(news: Vec<PathEvent>) -> impl Iterator<Item = PathChange> {
         news.into_iter().filter_map(|news| match news {
-            PathNews::Changed(change) => Some(change),
-            PathNews::Lossy(..) | PathNews::Clean(_) => None,
+            PathEvent::Changed(change) => Some(change),
+            PathEvent::Lossy(..) | PathEvent::Clean(_) => None,
         })
     }
 
@@ -341,13 +348,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_heard_directly_goes_directly() {
+    fn direct_heartbeats_select_the_direct_path() {
         let mut p = watching();
         assert_eq!(run(&mut p, 0..=5000, direct), (vec![], vec![(0, Some(PeerPath::Direct))]));
     }
 
     #[test]
-    fn a_broken_path_is_found_by_beats_that_came_another_way_and_is_whole_when_they_come_directly_again() {
+    fn a_broken_path_is_relayed_until_direct_heartbeats_are_stable() {
         let mut p = watching();
         run(&mut p, 0..=1000, direct);
         // Both ends fall silent to one another; what each relays arrives a tick later.
@@ -370,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_is_asked_for_more_and_more_seldom() {
+    fn relay_attempts_to_a_dead_node_back_off() {
         let mut p = watching();
         run(&mut p, 0..=1000, direct);
         let (relayed, changes) = run(&mut p, 1100..=40_000, |_| vec![]);
@@ -380,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_heard_by_the_other_relays_though_it_hears_all_of_its_beats() {
+    fn a_one_way_failure_reported_by_the_peer_selects_the_relay() {
         let mut p = watching();
         let deaf = |t| vec![(PeerPath::Direct, (1000..2000).contains(&t))];
         let (relayed, changes) = run(&mut p, 0..=6000, deaf);
@@ -394,9 +401,9 @@ mod tests {
     fn a_node_that_slept_doubts_nobody() {
         let mut p = watching();
         run(&mut p, 0..=1000, direct);
-        p.heard(ms(60_900), B, PeerPath::Relayed, false, vec![]);
+        p.record_heartbeat(ms(60_900), B, PeerPath::Relayed, false, vec![]);
         assert_eq!(p.tick(ms(61_000)), vec![]);
-        assert!(!p.relays_beat(ms(61_000), B) && !p.deaf_to(ms(61_000), B));
+        assert!(!p.should_relay_heartbeat(ms(61_000), B) && !p.deaf_to(ms(61_000), B));
         let (relayed, changes) = run(&mut p, 61_100..=62_000, direct);
         assert_eq!((relayed, changes), (vec![], vec![]));
     }
@@ -408,11 +415,11 @@ mod tests {
         span: core::ops::RangeInclusive<u64>,
         lossy: &[NodeId],
         poor: &[NodeId],
-    ) -> Vec<(u64, PathNews)> {
+    ) -> Vec<(u64, PathEvent)> {
         let mut told = vec![];
         for t in span.step_by(100) {
-            p.heard(ms(t), B, PeerPath::Direct, false, vec![]);
-            p.heard(ms(t), C, PeerPath::Direct, false, poor.to_vec());
+            p.record_heartbeat(ms(t), B, PeerPath::Direct, false, vec![]);
+            p.record_heartbeat(ms(t), C, PeerPath::Direct, false, poor.to_vec());
             for to in [B, C] {
                 let lost = u32::from(lossy.contains(&to) && t % 500 == 0);
                 p.sent(ms(t), to, Packets { sent: 2, lost });
@@ -429,14 +436,14 @@ mod tests {
         paths
     }
 
-    fn relayed(node: NodeId) -> PathNews {
+    fn relayed(node: NodeId) -> PathEvent {
         let (was, path) = (Some(PeerPath::Direct), Some(PeerPath::Relayed));
-        PathNews::Changed(PathChange { node, was, path, fault: Some(PathFault::Lossy) })
+        PathEvent::Changed(PathChange { node, was, path, fault: Some(PathFault::Lossy) })
     }
 
-    fn direct_again(node: NodeId) -> PathNews {
+    fn direct_again(node: NodeId) -> PathEvent {
         let (was, path) = (Some(PeerPath::Relayed), Some(PeerPath::Direct));
-        PathNews::Changed(PathChange { node, was, path, fault: None })
+        PathEvent::Changed(PathChange { node, was, path, fault: None })
     }
 
     #[test]
@@ -444,13 +451,13 @@ mod tests {
         let mut p = three();
         let told = run_lossy(&mut p, 10_100..=20_000, &[B], &[]);
         let lost = Packets { sent: 2 * 126, lost: 5 };
-        assert_eq!(told, vec![(12_500, PathNews::Lossy(B, lost)), (12_500, relayed(B))]);
+        assert_eq!(told, vec![(12_500, PathEvent::Lossy(B, lost)), (12_500, relayed(B))]);
         assert!(p.deaf_to(ms(20_000), B), "the other end is to go around it, too");
-        assert!(p.relays_beat(ms(20_000), B), "beats that get lost are no sign of death");
-        assert!(!p.relays_beat(ms(20_000), C) && !p.deaf_to(ms(20_000), C));
+        assert!(p.should_relay_heartbeat(ms(20_000), B), "beats that get lost are no sign of death");
+        assert!(!p.should_relay_heartbeat(ms(20_000), C) && !p.deaf_to(ms(20_000), C));
         let told = run_lossy(&mut p, 20_100..=60_000, &[], &[]);
-        assert_eq!(told, vec![(49_500, PathNews::Clean(B)), (49_500, direct_again(B))]);
-        assert!(!p.deaf_to(ms(60_000), B) && !p.relays_beat(ms(60_000), B));
+        assert_eq!(told, vec![(49_500, PathEvent::Clean(B)), (49_500, direct_again(B))]);
+        assert!(!p.deaf_to(ms(60_000), B) && !p.should_relay_heartbeat(ms(60_000), B));
     }
 
     #[test]
@@ -459,19 +466,19 @@ mod tests {
         for (lossy, poor) in [(&[B, C][..], &[][..]), (&[B], &[B]), (&[B], &[A])] {
             let mut p = three();
             let told = run_lossy(&mut p, 10_100..=60_000, lossy, poor);
-            let is_lossy = |(_, news): &(u64, PathNews)| matches!(news, PathNews::Lossy(..));
+            let is_lossy = |(_, news): &(u64, PathEvent)| matches!(news, PathEvent::Lossy(..));
             assert!(!told.is_empty() && told.iter().all(is_lossy), "{lossy:?} {poor:?}: {told:?}");
-            assert!(!p.relays_beat(ms(60_000), B) && !p.deaf_to(ms(60_000), B));
+            assert!(!p.should_relay_heartbeat(ms(60_000), B) && !p.deaf_to(ms(60_000), B));
         }
     }
 
     #[test]
-    fn who_goes_around_loss_goes_directly_when_the_third_node_loses_packets_too() {
+    fn the_direct_path_is_used_again_when_the_relay_becomes_lossy() {
         let mut p = three();
         run_lossy(&mut p, 10_100..=20_000, &[B], &[]);
         let told = run_lossy(&mut p, 20_100..=30_000, &[B, C], &[]);
         let (at, _) = told[0];
-        assert!(matches!(told[0].1, PathNews::Lossy(C, _)), "{told:?}");
+        assert!(matches!(told[0].1, PathEvent::Lossy(C, _)), "{told:?}");
         assert_eq!(told[1..], [(at, direct_again(B))]);
     }
 }

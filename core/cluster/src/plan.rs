@@ -1,23 +1,23 @@
 //! What control's leader proposes when owners are gone: the map in, commands out. The decision for one segment
 //! is holdfast-placement's; this file tells it where each segment stands.
 
-use crate::{ClusterMap, NodeState, Single};
+use crate::{ClusterMap, NodeState, SingleCommand};
 use alloc::{collections::BTreeSet, vec::Vec};
-use holdfast_placement::{Copy, NextGrant, Standing, next_grant};
+use holdfast_placement::{CopyAvailability, NextGrant, TakeoverInput, next_grant};
 use holdfast_types::{ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey};
 
 /// The grants to propose, and the segments that nothing can be done for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControlPlan {
     /// To be proposed, each a compare-and-set.
-    pub grants: Vec<Single>,
+    pub grants: Vec<SingleCommand>,
     /// Segments with too few copies in reach.
-    pub waiting: Vec<Waiting>,
+    pub waiting: Vec<BlockedSegment>,
 }
 
 /// A segment with too few copies in reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct BlockedSegment {
     /// Which.
     pub segment: SegmentKey,
     /// How many of active.S can be reached.
@@ -32,10 +32,10 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
     let mut owned = map.owned_by_node();
     let mut plan = ControlPlan::default();
     for (id, info) in &map.segments {
-        match next_grant(&standing(map, info, stuck.contains(id)), &owned) {
+        match next_grant(&takeover_input(map, info, stuck.contains(id)), &owned) {
             NextGrant::Keep => {}
             NextGrant::Wait { reachable, need } => {
-                plan.waiting.push(Waiting { segment: info.key, reachable, need });
+                plan.waiting.push(BlockedSegment { segment: info.key, reachable, need });
             }
             NextGrant::Grant { owner, set, reason } => {
                 // A copy's node is in the map: nodes with copies are not removed.
@@ -44,7 +44,7 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
                     *count -= 1;
                 }
                 *owned.entry(owner).or_default() += 1;
-                plan.grants.push(Single::Segment(SegmentCommand::Grant {
+                plan.grants.push(SingleCommand::Segment(SegmentCommand::Grant {
                     segment: info.key,
                     expect: info.granted.epoch,
                     owner,
@@ -58,8 +58,8 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
     plan
 }
 
-fn standing(map: &ClusterMap, info: &SegmentInfo, stuck: bool) -> Standing {
-    let copy = |replica: &ReplicaRef| Copy {
+fn takeover_input(map: &ClusterMap, info: &SegmentInfo, stuck: bool) -> TakeoverInput {
+    let copy = |replica: &ReplicaRef| CopyAvailability {
         replica: *replica,
         intact: map.intact(replica),
         reachable: map.reachable(replica),
@@ -67,12 +67,12 @@ fn standing(map: &ClusterMap, info: &SegmentInfo, stuck: bool) -> Standing {
         slow: map.is_slow(replica.disk),
     };
     let owner = map.nodes.get(&info.granted.owner);
-    Standing {
+    TakeoverInput {
         active: info.active.set.iter().map(copy).collect(),
         granted: info.granted.set.clone(),
         owner: info.granted.owner,
         owner_lives: owner
-            .is_some_and(|n| n.state.answers() && n.incarnation == info.granted.owner_incarnation),
+            .is_some_and(|n| n.state.is_responsive() && n.incarnation == info.granted.owner_incarnation),
         activated: info.active.epoch == info.granted.epoch,
         stuck,
     }

@@ -11,7 +11,7 @@
 //! the operator decides before. A segment with no copy of S left stays as it is and waits, for what else there is of
 //! it was not in sync.
 
-use crate::loss::{Left, NOTHING, cut, disown, left};
+use crate::loss::{NO_DISKS, Survivors, disown, shrink_to_survivors, survivors};
 use crate::{ClusterMap, DiskState, NodeState};
 use alloc::{collections::BTreeSet, sync::Arc};
 use holdfast_types::{NodeId, ProcessIncarnation};
@@ -32,14 +32,14 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
     map.disks.values_mut().filter(|d| lost.contains(&d.node)).for_each(|d| d.state = DiskState::Failed);
     for info in map.segments.values_mut() {
         let info = Arc::make_mut(info);
-        if left(&map.disks, &info.active.set, &NOTHING) == Left::TooFew {
-            cut(&map.disks, info);
+        if survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::TooFew {
+            shrink_to_survivors(&map.disks, info);
         }
         disown(info, LEAP);
     }
     for node in map.nodes.values_mut().filter(|n| n.incarnation != ProcessIncarnation(0)) {
-        node.runs += LEAP;
-        node.incarnation = ProcessIncarnation(node.runs);
+        node.highest_incarnation += LEAP;
+        node.incarnation = ProcessIncarnation(node.highest_incarnation);
         node.state = NodeState::Down;
     }
     #[cfg(debug_assertions)]

@@ -12,7 +12,7 @@
 //! Bounded, so that a rebuild is never an avalanche: some drops and few copies at a time in the whole cluster, and none of
 //! a node that is away while more than a third of the nodes are: then what is broken is something else than a host.
 
-use crate::{ClusterMap, DiskState, GivenUp, NodeState, Single, candidates::candidates};
+use crate::{ClusterMap, DiskState, ExpiredOutages, NodeState, SingleCommand, candidates::candidates};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use holdfast_placement::{Candidate, replacement};
 use holdfast_types::{
@@ -21,15 +21,15 @@ use holdfast_types::{
 };
 
 /// The most copies that are being brought up to date before another one is placed anew.
-const IN_FLIGHT_MOST: usize = 4;
+const MAX_REBUILDS: usize = 4;
 /// The most grants of one plan: each lets a segment's I/O wait for a moment.
-const DROPS_MOST: usize = 32;
+const MAX_DROPS: usize = 32;
 
 /// What to propose, and what there is no place for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplacementPlan {
     /// To be proposed, each a compare-and-set: drops of copies that are lost.
-    pub drops: Vec<Single>,
+    pub drops: Vec<SingleCommand>,
     /// Copies that are placed anew.
     pub replacements: Vec<Replacement>,
     /// Lost copies that no disk can take over.
@@ -40,7 +40,7 @@ pub struct ReplacementPlan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replacement {
     /// To be proposed; a compare-and-set.
-    pub command: Single,
+    pub command: SingleCommand,
     /// Of which segment.
     pub segment: SegmentKey,
     /// The lost copy.
@@ -48,7 +48,7 @@ pub struct Replacement {
     /// What takes its place.
     pub to: ReplicaRef,
     /// Why.
-    pub reason: Reason,
+    pub reason: ReplacementReason,
 }
 
 /// A lost copy that no disk can take over.
@@ -61,12 +61,12 @@ pub struct Unplaced {
     /// In which pool room is missing.
     pub pool: String,
     /// Why it is lost.
-    pub reason: Reason,
+    pub reason: ReplacementReason,
 }
 
 /// Why a copy is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum ReplacementReason {
     /// Its disk has failed.
     Failed,
     /// Its node runs and does not find its disk.
@@ -80,21 +80,21 @@ pub enum Reason {
 }
 
 /// Plans for every lost copy of a segment that is active and whose owner answers.
-pub fn plan_replacements(map: &ClusterMap, given_up: &GivenUp) -> ReplacementPlan {
+pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> ReplacementPlan {
     let mut plan = ReplacementPlan::default();
-    let waits = too_many_away(map);
-    let mut room = IN_FLIGHT_MOST.saturating_sub(in_flight(map));
+    let waits = too_many_nodes_down(map);
+    let mut room = MAX_REBUILDS.saturating_sub(in_flight(map));
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
     let mut building = building(map);
     for info in map.segments.values().filter(|info| is_served(map, info)) {
-        let may_drop = plan.drops.len() < DROPS_MOST;
+        let may_drop = plan.drops.len() < MAX_DROPS;
         let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
         // What else is lost of this segment follows when that is active.
         let drops = drop.is_some();
         plan.drops.extend(drop);
         for from in &info.members {
             let Some(reason) = reason(map, info.key, from, given_up) else { continue };
-            if reason == Reason::Away && waits {
+            if reason == ReplacementReason::Away && waits {
                 continue;
             }
             let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
@@ -108,7 +108,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &GivenUp) -> ReplacementPla
             if drops
                 || is_in_set
                 || room == 0
-                || reason == Reason::NoRoom && is_giving_back(map, &plan, from.disk)
+                || reason == ReplacementReason::NoRoom && is_freeing_space(map, &plan, from.disk)
             {
                 continue;
             }
@@ -116,7 +116,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &GivenUp) -> ReplacementPla
             disks.iter_mut().filter(|d| d.replica == to).for_each(|d| d.copies += 1);
             *building.entry(to.disk).or_default() += 1;
             let (segment, expect) = (info.key, info.granted.epoch);
-            let command = Single::ReplaceCopy { segment, expect, from: *from, to };
+            let command = SingleCommand::ReplaceCopy { segment, expect, from: *from, to };
             plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
             // The other lost copies of this segment wait for a map with this one in it: it may be on their node.
             break;
@@ -126,32 +126,39 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &GivenUp) -> ReplacementPla
 }
 
 /// Why the copy is lost. None: it is not, or it may come back soon.
-fn reason(map: &ClusterMap, segment: SegmentKey, copy: &ReplicaRef, given_up: &GivenUp) -> Option<Reason> {
+fn reason(
+    map: &ClusterMap,
+    segment: SegmentKey,
+    copy: &ReplicaRef,
+    given_up: &ExpiredOutages,
+) -> Option<ReplacementReason> {
     let node = map.nodes.get(&copy.node)?;
     let disk = map.disks.get(&copy.disk)?;
     match disk.state {
         // For good, whether its node answers or not.
-        DiskState::Failed => Some(Reason::Failed),
-        _ if !node.state.answers() => given_up.nodes.contains(&copy.node).then_some(Reason::Away),
-        DiskState::Missing => Some(Reason::Missing),
-        DiskState::Silent => given_up.disks.contains(&copy.disk).then_some(Reason::Silent),
+        DiskState::Failed => Some(ReplacementReason::Failed),
+        _ if !node.state.is_responsive() => {
+            given_up.nodes.contains(&copy.node).then_some(ReplacementReason::Away)
+        }
+        DiskState::Missing => Some(ReplacementReason::Missing),
+        DiskState::Silent => given_up.disks.contains(&copy.disk).then_some(ReplacementReason::Silent),
         DiskState::Full if disk.free == 0 && given_up.copies.contains(&(segment, *copy)) => {
-            Some(Reason::NoRoom)
+            Some(ReplacementReason::NoRoom)
         }
         DiskState::Ok | DiskState::Full => None,
     }
 }
 
 /// Whether the disk is about to have room: copies on it are to be freed, or will be by this plan.
-fn is_giving_back(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> bool {
+fn is_freeing_space(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> bool {
     map.tombstones.values().flat_map(|t| &t.copies).any(|c| c.disk == disk)
         || plan.replacements.iter().any(|r| r.from.disk == disk)
 }
 
 /// Whether more than a third of the nodes that ever ran do not answer.
-fn too_many_away(map: &ClusterMap) -> bool {
+fn too_many_nodes_down(map: &ClusterMap) -> bool {
     let ran = || map.nodes.values().filter(|n| n.incarnation.0 > 0);
-    ran().filter(|n| !n.state.answers()).count() * 3 > ran().count()
+    ran().filter(|n| !n.state.is_responsive()).count() * 3 > ran().count()
 }
 
 /// Copies that can be resynced now and are not in S yet. One without room is not waited for.
@@ -186,7 +193,7 @@ fn place(
     map: &ClusterMap,
     info: &SegmentInfo,
     from: &ReplicaRef,
-    reason: Reason,
+    reason: ReplacementReason,
     disks: &[Candidate],
     building: &BTreeMap<DiskId, u64>,
 ) -> Option<ReplicaRef> {
@@ -196,25 +203,29 @@ fn place(
     let any: Vec<Candidate> = disks.iter().filter(|d| !holds(d.replica.disk)).copied().collect();
     let takes_whole = |disk: DiskId| {
         let copies = building.get(&disk).copied().unwrap_or_default() + 1;
-        map.disks.get(&disk).is_some_and(|d| d.surely_free() / SEGMENT_BYTES >= copies)
+        map.disks.get(&disk).is_some_and(|d| d.free_lower_bound() / SEGMENT_BYTES >= copies)
     };
     let roomy: Vec<Candidate> = any.iter().filter(|d| takes_whole(d.replica.disk)).copied().collect();
-    let fallback = || replacement(&any, from, &others).filter(|_| reason != Reason::NoRoom);
+    let fallback = || replacement(&any, from, &others).filter(|_| reason != ReplacementReason::NoRoom);
     replacement(&roomy, from, &others).or_else(fallback)
 }
 
 /// Drops a copy of S whose disk is lost, or has begun anew.
-fn drop_of_lost(map: &ClusterMap, info: &SegmentInfo, given_up: &GivenUp) -> Option<Single> {
+fn drop_of_lost(map: &ClusterMap, info: &SegmentInfo, given_up: &ExpiredOutages) -> Option<SingleCommand> {
     let is_lost = |copy: &&ReplicaRef| {
         let began_anew = map.disks.get(&copy.disk).is_none_or(|d| d.incarnation != copy.incarnation);
         let reason = || reason(map, info.key, copy, given_up);
-        began_anew || matches!(reason(), Some(Reason::Failed | Reason::Missing | Reason::Silent))
+        began_anew
+            || matches!(
+                reason(),
+                Some(ReplacementReason::Failed | ReplacementReason::Missing | ReplacementReason::Silent)
+            )
     };
     info.active.set.iter().filter(is_lost).find_map(|copy| drop_from_set(map, info, copy))
 }
 
 /// A grant of S without the copy to the same owner, if the rest can seal S and be written to.
-fn drop_from_set(map: &ClusterMap, info: &SegmentInfo, lost: &ReplicaRef) -> Option<Single> {
+fn drop_from_set(map: &ClusterMap, info: &SegmentInfo, lost: &ReplicaRef) -> Option<SingleCommand> {
     let active = &info.active.set;
     let set: Vec<ReplicaRef> = active.iter().filter(|r| r.disk != lost.disk).copied().collect();
     let reachable = set.iter().filter(|r| map.reachable(r)).count();
@@ -223,7 +234,7 @@ fn drop_from_set(map: &ClusterMap, info: &SegmentInfo, lost: &ReplicaRef) -> Opt
     if !has_owner || reachable < seal_quorum(active.len()) || reachable < write_quorum(set.len()) {
         return None;
     }
-    Some(Single::Segment(SegmentCommand::Grant {
+    Some(SingleCommand::Segment(SegmentCommand::Grant {
         segment: info.key,
         expect: info.granted.epoch,
         owner,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// Who may write to a volume that is the disk of a virtual machine, or was.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Writer {
+pub struct VolumeWriter {
     /// Rises whenever somebody else may write, and is never used again.
     pub generation: Generation,
     /// The process; None: the machine does not run, and whoever opens the volume may write. An image is [`ProcessId::NOBODY`]'s.
@@ -29,19 +29,19 @@ pub struct Vm {
     /// What it is made of.
     pub definition: Growing<Definition>,
     /// What it is to do.
-    pub wanted: Wanted,
+    pub wanted: DesiredState,
     /// When it was last asked to run while it was about to end: then it starts anew, whatever its guest wants.
     pub restart: UnixSeconds,
     /// It stays on its host, whatever becomes of that.
-    pub stays: bool,
+    pub pinned: bool,
     /// The task that still makes its disks. It does not run before that has ended.
-    pub made_by: Option<TaskId>,
+    pub creation_task: Option<TaskId>,
     /// Its process.
     #[serde(with = "holdfast_types::growing::optional")]
-    pub run: Option<Run>,
+    pub run: Option<VmRun>,
     /// How its last process ended.
     #[serde(with = "holdfast_types::growing::optional")]
-    pub ended: Option<Ended>,
+    pub ended: Option<VmExit>,
     /// When it was made.
     pub created: UnixSeconds,
     /// What its guest is told when it boots first, as JSON, until that is on the machine's last disk; empty: nothing.
@@ -150,7 +150,8 @@ pub struct VmDisk {
     /// It is a SATA disk, for which every guest has a driver. Else the guest needs one for virtio.
     pub sata: bool,
     /// It goes as soon as the guest lets it, or has ended.
-    pub leaves: bool,
+    #[serde(rename = "leaves")]
+    pub detaching: bool,
     /// The file that it is made from, on the host of the node that does it; empty: none.
     pub source: String,
     /// The format of that, as `qemu-img` names it.
@@ -169,7 +170,8 @@ pub struct Interface {
     /// It is an Intel 82574, for which every guest has a driver. Else the guest needs one for virtio.
     pub e1000e: bool,
     /// See [`VmDisk::leaves`].
-    pub leaves: bool,
+    #[serde(rename = "leaves")]
+    pub detaching: bool,
 }
 
 /// Where a device is plugged in, counted from 0: by its `place`, and by its position in the list where it has none.
@@ -211,12 +213,12 @@ pub struct VmChange {
     /// See [`Vm::priority`].
     pub priority: Option<u8>,
     /// See [`Vm::stays`].
-    pub stays: Option<bool>,
+    pub pinned: Option<bool>,
 }
 
 /// What a virtual machine is to do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum DesiredState {
     /// Not to run; one that does is ended.
     #[default]
     Stopped,
@@ -228,7 +230,7 @@ pub enum Wanted {
 
 /// A process of a virtual machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+pub struct VmRun {
     /// The process.
     pub process: ProcessId,
     /// On which host.
@@ -238,7 +240,7 @@ pub struct Run {
     /// When control granted it.
     pub since: UnixSeconds,
     /// It has the disks, and the guest's memory is still on its way to it: it may not go on yet.
-    pub loads: bool,
+    pub loading_memory: bool,
 }
 
 /// A move of a running machine: its memory goes from one process to another. Only one of them has the disks; this is the other one.
@@ -255,9 +257,9 @@ pub struct Migration {
 
 /// How a process ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ended {
+pub struct VmExit {
     /// How.
-    pub ending: Ending,
+    pub ending: VmExitKind,
     /// More of it, for people.
     pub why: String,
     /// Where.
@@ -270,7 +272,7 @@ pub struct Ended {
 
 /// How a process ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
+pub enum VmExitKind {
     /// It was ended, as was asked for.
     #[default]
     Stopped,
@@ -294,9 +296,9 @@ pub struct NewVm {
     /// Its disks, volumes that are made with it.
     pub disks: Vec<Growing<NewDisk>>,
     /// What it is to do once its disks are there.
-    pub wanted: Wanted,
+    pub wanted: DesiredState,
     /// See [`Vm::stays`].
-    pub stays: bool,
+    pub pinned: bool,
     /// Who fills the disks.
     pub task: Option<Growing<NewTask>>,
     /// Now.
@@ -312,7 +314,7 @@ pub struct NewVm {
 
 impl NewVm {
     /// Whether an earlier build would leave out some of it.
-    pub(crate) fn has_devices_of_later(&self) -> bool {
+    pub(crate) fn needs_devices_format(&self) -> bool {
         let Definition { cdroms, boot, interfaces, .. } = &*self.definition;
         let is_later = |disk: &Growing<NewDisk>| disk.sata || !disk.source.is_empty();
         let has_own = !cdroms.is_empty() || !boot.is_empty() || interfaces.iter().any(|i| i.e1000e);
@@ -349,7 +351,7 @@ pub struct Image {
     /// The volume with its content.
     pub volume: VolumeId,
     /// The task that still fills it.
-    pub made_by: Option<TaskId>,
+    pub creation_task: Option<TaskId>,
     /// What it is made from: a file on the host of the node that does it, or a URL.
     pub source: String,
     /// The format of that, as `qemu-img` names it.
@@ -403,17 +405,17 @@ pub struct Task {
     /// Who began it; empty: the cluster itself.
     pub who: String,
     /// What it does, for the node that does it.
-    pub work: Work,
+    pub work: TaskWork,
     /// What came of it, as JSON; empty: nothing is to be said of that.
     pub result: String,
 }
 
 /// What a task does, where nothing in the map is made by it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Work {
+pub enum TaskWork {
     /// It makes or moves what names it.
     #[default]
-    Named,
+    Implicit,
     /// It compares the copies of a volume.
     Check(VolumeId),
 }
@@ -430,12 +432,12 @@ pub struct NewTask {
     /// See [`Task::who`].
     pub who: String,
     /// See [`Task::work`].
-    pub work: Work,
+    pub work: TaskWork,
 }
 
 /// What a host has for virtual machines, as it says itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Host {
+pub struct HostCapabilities {
     /// Its processors.
     pub cpus: u32,
     /// Its memory in MiB.
@@ -451,7 +453,7 @@ pub struct Host {
     /// The bridges of networks that it has.
     pub bridges: Vec<String>,
     /// Why it lacks others, by the bridge.
-    pub no_bridge: BTreeMap<String, String>,
+    pub bridge_errors: BTreeMap<String, String>,
     /// It has a UEFI for guests.
     pub uefi: bool,
 }

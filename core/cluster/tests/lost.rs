@@ -51,8 +51,8 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     let set: Vec<u16> = info(&map, 0).active.set.iter().map(|r| r.node.0).collect();
     assert_eq!(set, [carriers[0]]);
     for _ in 0..2 {
-        let plan = plan_replacements(&map, &GivenUp::default());
-        assert_eq!(plan.replacements[0].reason, Reason::Failed, "{plan:?}");
+        let plan = plan_replacements(&map, &ExpiredOutages::default());
+        assert_eq!(plan.replacements[0].reason, ReplacementReason::Failed, "{plan:?}");
         assert_eq!(propose(&mut map, plan.replacements[0].command.clone()), DONE);
     }
     for lost in [carriers[1], carriers[2]] {
@@ -114,7 +114,7 @@ fn a_slow_disk_may_be_given_up_although_it_serves() {
 }
 
 #[test]
-fn two_failed_disks_of_three_need_an_operators_word_and_a_set_without_copies_has_none() {
+fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
     let mut map = cluster(3, 3, 2);
     let fail = |map: &mut ClusterMap, node: u16| {
         let failed = Command::DiskFailed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) };
@@ -141,7 +141,7 @@ fn two_failed_disks_of_three_need_an_operators_word_and_a_set_without_copies_has
 #[test]
 fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
     let mut map = cluster(3, 3, 1);
-    let needed = |map: &ClusterMap| [1, 2, 3].map(|node| needed_by(map, disk_of(node, 0)));
+    let needed = |map: &ClusterMap| [1, 2, 3].map(|node| segments_needing_disk(map, disk_of(node, 0)));
     let fail = |map: &mut ClusterMap, node| {
         let failed = Command::DiskFailed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) };
         apply(map, failed).expect("it is known")
@@ -156,7 +156,7 @@ fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
     assert_eq!(needed(&map), [0, 0, 1], "an operator said that it goes on without");
     let mut only = cluster(1, 1, 1);
     fail(&mut only, 1);
-    assert_eq!(needed_by(&only, disk_of(1, 0)), 1);
+    assert_eq!(segments_needing_disk(&only, disk_of(1, 0)), 1);
     apply(&mut only, Command::DeleteVolume { volume: VolumeId(1) }).expect("nobody wants it");
-    assert_eq!(needed_by(&only, disk_of(1, 0)), 0);
+    assert_eq!(segments_needing_disk(&only, disk_of(1, 0)), 0);
 }

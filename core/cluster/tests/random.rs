@@ -76,10 +76,10 @@ fn new_node(n: u16) -> NewNode {
 
 fn fresh() -> ClusterMap {
     let mut map = ClusterMap::default();
-    let first = Single::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new_node(1) };
+    let first = SingleCommand::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new_node(1) };
     apply(&mut map, first).expect("a new map");
     for n in 2..=5 {
-        apply(&mut map, Single::AddNode(new_node(n))).expect("a node");
+        apply(&mut map, SingleCommand::AddNode(new_node(n))).expect("a node");
     }
     for n in 1..=5 {
         for command in [commands(&map, &Step::Start(n, 1)), commands(&map, &Step::Disk(n))].concat() {
@@ -99,19 +99,19 @@ fn volume(map: &ClusterMap, n: u8) -> VolumeId {
     map.volumes.keys().nth(usize::from(n) % count).copied().unwrap_or(VolumeId(99))
 }
 
-fn commands(map: &ClusterMap, step: &Step) -> Vec<Single> {
+fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
     // A node that was removed is spoken of all the same: what comes late is refused.
     let run = |n: u16| map.nodes.get(&NodeId(n)).map_or(ProcessIncarnation(1), |n| n.incarnation);
     let disk = |n: u16| DiskId(u128::from(n));
     let generation = |n: u16| map.disks.get(&disk(n)).map_or(DiskIncarnation(0), |d| d.incarnation);
     let one = match *step {
         Step::Start(n, nonce) => {
-            Single::NodeStarted { node: NodeId(n), boot_nonce: nonce, address: format!("a{n}") }
+            SingleCommand::NodeStarted { node: NodeId(n), boot_nonce: nonce, address: format!("a{n}") }
         }
-        Step::Down(n) => Single::NodeDown { node: NodeId(n), incarnation: run(n) },
-        Step::Up(n) => Single::NodeUp { node: NodeId(n), incarnation: run(n) },
-        Step::Stopping(n) => Single::NodeStopping { node: NodeId(n), incarnation: run(n) },
-        Step::Disk(n) => Single::AddDisk {
+        Step::Down(n) => SingleCommand::NodeDown { node: NodeId(n), incarnation: run(n) },
+        Step::Up(n) => SingleCommand::NodeUp { node: NodeId(n), incarnation: run(n) },
+        Step::Stopping(n) => SingleCommand::NodeStopping { node: NodeId(n), incarnation: run(n) },
+        Step::Disk(n) => SingleCommand::AddDisk {
             disk: disk(n),
             node: NodeId(n),
             size: 10 << 30,
@@ -122,16 +122,20 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<Single> {
         Step::Open(n, knows) => {
             let nonce = map.disks.get(&disk(n)).map_or(0, |d| d.boot_nonce);
             let expect_nonce = if knows { nonce } else { nonce.wrapping_sub(1) };
-            Single::DiskOpened { disk: disk(n), expect_nonce, new_nonce: nonce + 1 }
+            SingleCommand::DiskOpened { disk: disk(n), expect_nonce, new_nonce: nonce + 1 }
         }
-        Step::Fail(n) => Single::DiskFailed { disk: disk(n), incarnation: generation(n) },
-        Step::Wipe(n) => Single::NewDiskIncarnation { disk: disk(n), expect: generation(n), boot_nonce: 7 },
+        Step::Fail(n) => SingleCommand::DiskFailed { disk: disk(n), incarnation: generation(n) },
+        Step::Wipe(n) => {
+            SingleCommand::NewDiskIncarnation { disk: disk(n), expect: generation(n), boot_nonce: 7 }
+        }
         Step::Full(n, full) => {
-            Single::DiskFree { disk: disk(n), size: 10 << 30, free: if full { 0 } else { 9 << 30 } }
+            SingleCommand::DiskFree { disk: disk(n), size: 10 << 30, free: if full { 0 } else { 9 << 30 } }
         }
-        Step::Slow(n, slow) => Single::DiskSlow { disk: disk(n), incarnation: generation(n), slow },
-        Step::Silent(n, silent) => Single::DiskSilent { disk: disk(n), incarnation: generation(n), silent },
-        Step::Create(segments, copies) => Single::CreateVolume {
+        Step::Slow(n, slow) => SingleCommand::DiskSlow { disk: disk(n), incarnation: generation(n), slow },
+        Step::Silent(n, silent) => {
+            SingleCommand::DiskSilent { disk: disk(n), incarnation: generation(n), silent }
+        }
+        Step::Create(segments, copies) => SingleCommand::CreateVolume {
             name: format!("v{}", map.next_volume),
             size: u64::from(segments) << 30,
             copies,
@@ -141,9 +145,9 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<Single> {
         Step::Grow(n) => {
             let id = volume(map, n);
             let size = map.volumes.get(&id).map_or(4096, |v| v.size + (1 << 29));
-            Single::ResizeVolume { volume: id, size }
+            SingleCommand::ResizeVolume { volume: id, size }
         }
-        Step::Delete(n) => Single::DeleteVolume { volume: volume(map, n) },
+        Step::Delete(n) => SingleCommand::DeleteVolume { volume: volume(map, n) },
         Step::Grant { segment, owner, mask, reason, late } => {
             let Some(info) = pick(map, segment) else { return vec![] };
             let all: BTreeSet<_> = info.members.iter().chain(&info.active.set).copied().collect();
@@ -157,7 +161,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<Single> {
                 GrantReason::Handover,
                 GrantReason::Create,
             ];
-            Single::Segment(SegmentCommand::Grant {
+            SingleCommand::Segment(SegmentCommand::Grant {
                 segment: info.key,
                 expect: Epoch(info.granted.epoch.0 - u64::from(late)),
                 owner: NodeId(owner),
@@ -170,29 +174,29 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<Single> {
             let Some(info) = pick(map, n) else { return vec![] };
             let epoch = info.granted.epoch;
             let tail = LogPosition::new(epoch, info.active.tail.lsn.next());
-            Single::Segment(SegmentCommand::Activated { segment: info.key, epoch, tail })
+            SingleCommand::Segment(SegmentCommand::Activated { segment: info.key, epoch, tail })
         }
         Step::Freed(n, node) => {
             let count = map.tombstones.len().max(1);
             let Some(key) = map.tombstones.keys().nth(usize::from(n) % count) else { return vec![] };
-            Single::SegmentFreed { segment: *key, disk: disk(node) }
+            SingleCommand::SegmentFreed { segment: *key, disk: disk(node) }
         }
         Step::Plan => return plan_grants(map, &BTreeSet::new()).grants,
         // Each command of one plan is for another segment.
         Step::Replace(away) => {
             let away = (1..=5u16).filter(|n| away >> n & 1 == 1).map(NodeId).collect();
-            let plan = plan_replacements(map, &GivenUp::at_once(map, away));
+            let plan = plan_replacements(map, &ExpiredOutages::without_grace_period(map, away));
             return plan.drops.into_iter().chain(plan.replacements.into_iter().map(|r| r.command)).collect();
         }
         // One that may be registered under the number before.
-        Step::RemoveNode(n) => Single::RemoveNode { node: NodeId(n) },
-        Step::RemoveDisk(n) => Single::RemoveDisk { disk: disk(n) },
-        Step::Lost(n, accept_loss) => Single::NodeLost { node: NodeId(n), accept_loss },
-        Step::LostDisk(n, accept_loss) => Single::DiskLost { disk: disk(n), accept_loss },
-        Step::Salvage(n) => Single::Salvage { volume: volume(map, n) },
+        Step::RemoveNode(n) => SingleCommand::RemoveNode { node: NodeId(n) },
+        Step::RemoveDisk(n) => SingleCommand::RemoveDisk { disk: disk(n) },
+        Step::Lost(n, accept_loss) => SingleCommand::NodeLost { node: NodeId(n), accept_loss },
+        Step::LostDisk(n, accept_loss) => SingleCommand::DiskLost { disk: disk(n), accept_loss },
+        Step::Salvage(n) => SingleCommand::Salvage { volume: volume(map, n) },
         Step::Session(nexus, n, session) if session % 4 == 3 => {
             let (session, was) = (session - 1, GatewayId { node: NodeId(n), incarnation: run(n) });
-            Single::RenewSession {
+            SingleCommand::RenewSession {
                 nexus: format!("x{nexus}"),
                 gateway: GatewayId { incarnation: ProcessIncarnation(was.incarnation.0 + 1), ..was },
                 session: SessionId(u64::from(session)),
@@ -200,7 +204,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<Single> {
                 was,
             }
         }
-        Step::Session(nexus, n, session) => Single::RegisterSession {
+        Step::Session(nexus, n, session) => SingleCommand::RegisterSession {
             nexus: format!("x{nexus}"),
             gateway: GatewayId { node: NodeId(n), incarnation: run(n) },
             session: SessionId(u64::from(session)),
@@ -260,7 +264,7 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
         match after.nodes.get(id) {
             Some(new) => assert!(new.incarnation >= old.incarnation, "a node's run fell"),
             None => {
-                assert!(!old.state.answers(), "a node was removed that answers");
+                assert!(!old.state.is_responsive(), "a node was removed that answers");
                 assert!(!carries(&|copy| copy.node == *id), "a node was removed with a copy");
             }
         }
@@ -350,7 +354,7 @@ proptest! {
             prop_assert!(!cut || new.active.set.len() < seal_quorum(old.active.set.len()), "cut without need");
         }
         for (id, old) in before.nodes.iter().filter(|(_, n)| n.incarnation.0 > 0) {
-            prop_assert!(map.nodes[id].incarnation.0 > old.runs);
+            prop_assert!(map.nodes[id].incarnation.0 > old.highest_incarnation);
         }
         run(&mut map, &later);
     }

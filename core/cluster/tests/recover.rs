@@ -42,7 +42,7 @@ fn of_two_nodes_the_one_that_is_left_has_everything_and_goes_on() {
     recover(&mut map, &lost([2]));
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, [], "nobody runs yet");
     let run = start(&mut map, 1, 77);
-    assert!(run.0 > before.nodes[&NodeId(2)].runs + (1 << 31));
+    assert!(run.0 > before.nodes[&NodeId(2)].highest_incarnation + (1 << 31));
     assert_eq!(take_over(&mut map), 3);
     for (id, info) in &map.segments {
         assert_eq!(copies(&info.active.set), [1], "{id}");
@@ -56,17 +56,17 @@ fn of_two_nodes_the_one_that_is_left_has_everything_and_goes_on() {
     assert!(third.0 > before.next_node, "a host may have joined in what was lost");
     start(&mut map, third.0, 5);
     add_disk(&mut map, third.0, 0);
-    let plan = plan_replacements(&map, &GivenUp::default());
+    let plan = plan_replacements(&map, &ExpiredOutages::default());
     assert_eq!(plan.replacements.len(), 3, "{plan:?}");
     for r in plan.replacements {
-        assert_eq!((r.from.node, r.to.node, r.reason), (NodeId(2), third, Reason::Failed));
+        assert_eq!((r.from.node, r.to.node, r.reason), (NodeId(2), third, ReplacementReason::Failed));
         assert_eq!(propose(&mut map, r.command), DONE);
     }
     apply(&mut map, Command::RemoveNode { node: NodeId(2) }).expect("nothing of it is needed");
 }
 
 #[test]
-fn what_only_the_lost_ones_may_have_is_named_before_and_given_up_by_it() {
+fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     let mut map = cluster(3, 3, 1);
     assert_eq!(losses_without(&map, &lost([3])), [], "two of three have every acknowledged write");
     let loss = Loss { volume: "demo".into(), segments: 1, in_doubt: 1, gone: 0 };
@@ -154,7 +154,7 @@ fn a_set_that_was_granted_may_have_been_activated_in_what_the_log_lacks() {
 }
 
 #[test]
-fn who_was_lost_and_is_found_comes_back_empty() {
+fn a_lost_node_that_reappears_comes_back_empty() {
     let mut map = cluster(3, 3, 1);
     let nonce = map.disks[&disk_of(3, 0)].boot_nonce;
     recover(&mut map, &lost([2, 3]));

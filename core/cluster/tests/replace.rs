@@ -29,12 +29,12 @@ fn owners_drop(map: &mut ClusterMap) {
     activate(map);
 }
 
-fn none() -> GivenUp {
-    GivenUp::default()
+fn none() -> ExpiredOutages {
+    ExpiredOutages::default()
 }
 
-fn nodes(nodes: impl IntoIterator<Item = NodeId>) -> GivenUp {
-    GivenUp { nodes: nodes.into_iter().collect(), ..GivenUp::default() }
+fn nodes(nodes: impl IntoIterator<Item = NodeId>) -> ExpiredOutages {
+    ExpiredOutages { nodes: nodes.into_iter().collect(), ..ExpiredOutages::default() }
 }
 
 /// A node that owns nothing of segment 0 and has a copy of it, and one that has none.
@@ -58,7 +58,10 @@ fn a_node_that_stays_away_is_replaced_only_after_the_wait_and_only_out_of_the_se
     let plan = plan_replacements(&map, &away);
     assert_eq!(plan.replacements.len(), 1, "{plan:?}");
     let r = plan.replacements[0].clone();
-    assert_eq!((r.from.disk, r.to.disk, r.reason), (disk_of(lost, 0), disk_of(spare, 0), Reason::Away));
+    assert_eq!(
+        (r.from.disk, r.to.disk, r.reason),
+        (disk_of(lost, 0), disk_of(spare, 0), ReplacementReason::Away)
+    );
     let before = info(&map, 0);
     assert_eq!(propose(&mut map, r.command.clone()), DONE);
     let after = info(&map, 0);
@@ -85,7 +88,7 @@ fn a_failed_disk_is_dropped_and_replaced_at_once_by_its_nodes_other_disk() {
     activate(&mut map);
     let plan = plan_replacements(&map, &none());
     let r = plan.replacements[0].clone();
-    assert_eq!((r.to.disk, r.reason), (disk_of(lost, 1), Reason::Failed));
+    assert_eq!((r.to.disk, r.reason), (disk_of(lost, 1), ReplacementReason::Failed));
     assert_eq!(propose(&mut map, r.command), DONE);
 }
 
@@ -111,7 +114,7 @@ fn a_failed_disk_leaves_the_set_although_no_other_one_can_take_its_place() {
 }
 
 #[test]
-fn a_copy_of_a_disk_that_began_anew_leaves_the_set() {
+fn a_copy_on_an_emptied_disk_leaves_the_set() {
     let mut map = cluster(3, 3, 1);
     let owner = info(&map, 0).granted.owner;
     let anew = info(&map, 0).members.iter().find(|m| m.node != owner).expect("another copy").node.0;
@@ -143,7 +146,7 @@ fn nothing_is_planned_for_nodes_when_more_than_a_third_is_away_but_for_disks_it_
     add_disk(&mut map, 1, 1);
     owners_drop_and_take_over(&mut map);
     let plan = plan_replacements(&map, &away);
-    let of_disk = |r: &Replacement| r.reason == Reason::Failed && r.to.disk == disk_of(1, 1);
+    let of_disk = |r: &Replacement| r.reason == ReplacementReason::Failed && r.to.disk == disk_of(1, 1);
     assert!(!plan.replacements.is_empty() && plan.replacements.iter().all(of_disk), "{plan:?}");
 }
 
@@ -198,12 +201,13 @@ fn without_a_spare_disk_the_plan_says_where_room_is_missing() {
     down(&mut map, lost.node.0);
     owners_drop(&mut map);
     let plan = plan_replacements(&map, &nodes([lost.node]));
-    let unplaced = Unplaced { segment: info.key, copy: lost, pool: "default".into(), reason: Reason::Away };
+    let unplaced =
+        Unplaced { segment: info.key, copy: lost, pool: "default".into(), reason: ReplacementReason::Away };
     assert_eq!((plan.replacements, plan.unplaced), (vec![], vec![unplaced]));
 }
 
 #[test]
-fn what_breaks_a_rule_is_refused_and_what_is_late_is_stale() {
+fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     let mut map = cluster(5, 3, 1);
     let (lost, spare) = follower_and_spare(&map);
     let copy = |node: u16| ReplicaRef {
@@ -213,7 +217,7 @@ fn what_breaks_a_rule_is_refused_and_what_is_late_is_stale() {
     };
     let replace = |map: &ClusterMap, from, to| {
         let info = info(map, 0);
-        Single::ReplaceCopy { segment: info.key, expect: info.granted.epoch, from, to }
+        SingleCommand::ReplaceCopy { segment: info.key, expect: info.granted.epoch, from, to }
     };
     let (from, to) = (copy(lost), copy(spare));
     let early = replace(&map, from, to);
@@ -300,9 +304,9 @@ fn at(seconds: u64) -> Time {
 }
 
 /// What is given up after ten seconds, by one who saw this map at that time.
-fn given_up(patience: &mut Patience, seconds: u64, map: &ClusterMap) -> GivenUp {
-    patience.look(at(seconds), map);
-    patience.given_up(at(seconds), Duration::from_secs(10))
+fn expired_at(patience: &mut OutageTracker, seconds: u64, map: &ClusterMap) -> ExpiredOutages {
+    patience.observe_map(at(seconds), map);
+    patience.expired(at(seconds), Duration::from_secs(10))
 }
 
 /// The owner grants S without the copy on that node, or with it.
@@ -330,27 +334,27 @@ fn free(map: &mut ClusterMap, disk: DiskId, free: u64) {
 }
 
 #[test]
-fn what_is_on_a_disk_that_stays_silent_is_placed_anew_after_the_wait() {
+fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     let mut map = cluster(4, 3, 1);
     let (follower, spare) = follower_and_spare(&map);
     let (from, to) = (disk_of(follower, 0), disk_of(spare, 0));
     let silent = |silent| Command::DiskSilent { disk: from, incarnation: DiskIncarnation(1), silent };
-    let mut patience = Patience::default();
+    let mut patience = OutageTracker::default();
     apply(&mut map, silent(true)).expect("control is told");
-    given_up(&mut patience, 0, &map);
-    let early = given_up(&mut patience, 9, &map);
+    expired_at(&mut patience, 0, &map);
+    let early = expired_at(&mut patience, 9, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "it may answer again");
     apply(&mut map, silent(false)).expect("control is told");
-    given_up(&mut patience, 10, &map);
+    expired_at(&mut patience, 10, &map);
     apply(&mut map, silent(true)).expect("control is told");
-    given_up(&mut patience, 11, &map);
-    assert_eq!(plan_replacements(&map, &given_up(&mut patience, 20, &map)), ReplacementPlan::default());
-    let late = given_up(&mut patience, 21, &map);
+    expired_at(&mut patience, 11, &map);
+    assert_eq!(plan_replacements(&map, &expired_at(&mut patience, 20, &map)), ReplacementPlan::default());
+    let late = expired_at(&mut patience, 21, &map);
     let plan = plan_replacements(&map, &late);
     assert_eq!((plan.drops.len(), plan.replacements.len()), (1, 0), "first it leaves S: {plan:?}");
     leave(&mut map, 0, follower);
     let r = plan_replacements(&map, &late).replacements.pop().expect("there is a spare node");
-    assert_eq!((r.from.disk, r.to.disk, r.reason), (from, to, Reason::Silent));
+    assert_eq!((r.from.disk, r.to.disk, r.reason), (from, to, ReplacementReason::Silent));
 }
 
 #[test]
@@ -359,52 +363,52 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     let (follower, spare) = follower_and_spare(&map);
     let (from, to) = (disk_of(follower, 0), disk_of(spare, 0));
     free(&mut map, from, 0);
-    let mut patience = Patience::default();
-    given_up(&mut patience, 0, &map);
-    let all = given_up(&mut patience, 60, &map);
+    let mut patience = OutageTracker::default();
+    expired_at(&mut patience, 0, &map);
+    let all = expired_at(&mut patience, 60, &map);
     assert_eq!(plan_replacements(&map, &all), ReplacementPlan::default(), "a copy of S stays where it is");
     leave(&mut map, 0, follower);
-    given_up(&mut patience, 70, &map);
-    let early = given_up(&mut patience, 79, &map);
+    expired_at(&mut patience, 70, &map);
+    let early = expired_at(&mut patience, 79, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "there may be room again");
-    let late = given_up(&mut patience, 80, &map);
+    let late = expired_at(&mut patience, 80, &map);
     // A gibibyte and the hundredth of the disk that control may not have heard of.
     free(&mut map, to, 1 << 30);
     let plan = plan_replacements(&map, &late);
     let reasons: Vec<_> = plan.unplaced.iter().map(|u| (u.copy.disk, u.reason)).collect();
     assert_eq!(
         (reasons, plan.replacements),
-        (vec![(from, Reason::NoRoom)], vec![]),
+        (vec![(from, ReplacementReason::NoRoom)], vec![]),
         "it would fill that, too"
     );
     free(&mut map, to, (1 << 30) + (10 << 30) / 100);
     let plan = plan_replacements(&map, &late);
     assert_eq!((plan.drops.len(), plan.unplaced.len(), plan.replacements.len()), (0, 0, 1), "{plan:?}");
     let r = plan.replacements[0].clone();
-    assert_eq!((r.from.disk, r.to.disk, r.reason), (from, to, Reason::NoRoom));
+    assert_eq!((r.from.disk, r.to.disk, r.reason), (from, to, ReplacementReason::NoRoom));
     let before = info(&map, 0);
     assert_eq!(propose(&mut map, r.command), DONE);
     let after = info(&map, 0);
     assert_eq!((&before.active, &before.granted), (&after.active, &after.granted), "no S is touched");
     assert_eq!(map.tombstones[&r.segment].copies, vec![r.from]);
-    let next = given_up(&mut patience, 200, &map);
+    let next = expired_at(&mut patience, 200, &map);
     assert_eq!(plan_replacements(&map, &next), ReplacementPlan::default(), "and there it stays");
 }
 
 #[test]
-fn room_for_a_copy_that_is_short_of_it_or_a_copy_that_got_into_its_set_begins_the_wait_anew() {
+fn free_space_or_resync_progress_restarts_the_grace_period() {
     let mut map = cluster(3, 3, 2);
     let node =
         (1..=3).find(|n| (0..2).all(|i| info(&map, i).granted.owner.0 != *n)).expect("it owns nothing");
     leave(&mut map, 0, node);
     leave(&mut map, 1, node);
     let full = disk_of(node, 0);
-    let mut patience = Patience::default();
+    let mut patience = OutageTracker::default();
     free(&mut map, full, 0);
-    assert!(given_up(&mut patience, 0, &map).copies.is_empty());
+    assert!(expired_at(&mut patience, 0, &map).copies.is_empty());
     // A little is no room: whoever is quicker takes it. But then it is not the moment to move a copy.
     free(&mut map, full, 1 << 20);
-    let late = given_up(&mut patience, 10, &map);
+    let late = expired_at(&mut patience, 10, &map);
     assert_eq!(late.copies.len(), 2);
     assert!(plan_replacements(&map, &late).unplaced.is_empty(), "there is some room");
     free(&mut map, full, 0);
@@ -412,19 +416,22 @@ fn room_for_a_copy_that_is_short_of_it_or_a_copy_that_got_into_its_set_begins_th
     // One is there: the other one may only have waited for it.
     let members = info(&map, 0).members;
     grant_set(&mut map, 0, GrantReason::Add, members);
-    assert!(given_up(&mut patience, 11, &map).copies.is_empty(), "it is granted");
+    assert!(expired_at(&mut patience, 11, &map).copies.is_empty(), "it is granted");
     activate(&mut map);
-    assert!(given_up(&mut patience, 20, &map).copies.is_empty());
-    assert_eq!(given_up(&mut patience, 21, &map).copies.len(), 1);
+    assert!(expired_at(&mut patience, 20, &map).copies.is_empty());
+    assert_eq!(expired_at(&mut patience, 21, &map).copies.len(), 1);
     free(&mut map, full, 1 << 30);
-    assert!(given_up(&mut patience, 22, &map).copies.is_empty(), "the disk is not even nearly full any more");
+    assert!(
+        expired_at(&mut patience, 22, &map).copies.is_empty(),
+        "the disk is not even nearly full any more"
+    );
     free(&mut map, full, 0);
-    assert!(given_up(&mut patience, 31, &map).copies.is_empty());
+    assert!(expired_at(&mut patience, 31, &map).copies.is_empty());
     down(&mut map, node);
-    given_up(&mut patience, 35, &map);
+    expired_at(&mut patience, 35, &map);
     let up = Command::NodeUp { node: NodeId(node), incarnation: ProcessIncarnation(1) };
     apply(&mut map, up).expect("it is back");
-    assert!(given_up(&mut patience, 41, &map).copies.is_empty(), "it was away in between");
+    assert!(expired_at(&mut patience, 41, &map).copies.is_empty(), "it was away in between");
 }
 
 #[test]
@@ -443,7 +450,7 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
     free(&mut map, full, 0);
     // Room for one whole segment on each of the others.
     (1..=5).filter(|n| *n != node).for_each(|n| free(&mut map, disk_of(n, 0), 2 << 30));
-    let all = GivenUp::at_once(&map, BTreeSet::new());
+    let all = ExpiredOutages::without_grace_period(&map, BTreeSet::new());
     assert_eq!(all.copies.len(), on_it.len());
     let mut taken = BTreeSet::new();
     loop {

@@ -18,7 +18,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// The result of asking all other voters whether they lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Search {
+pub enum LeaderSearch {
     /// The given node leads.
     Found(NodeId),
     /// A majority answered, counting this node, and none of the others leads.
@@ -29,7 +29,7 @@ pub enum Search {
 
 /// A node's record of whether it is deaf, and since when.
 #[derive(Clone, Debug, Default)]
-pub struct Hearing {
+pub struct DeafnessTracker {
     deaf: Option<Deaf>,
     grace_until: Time,
 }
@@ -41,10 +41,10 @@ struct Deaf {
     leader_seen: Time,
     next_search: Time,
     /// The latest result, and since when searches have returned it.
-    search: Option<(Search, Time)>,
+    search: Option<(LeaderSearch, Time)>,
 }
 
-impl Hearing {
+impl DeafnessTracker {
     /// Records the liveness of every voter, including this node. Called once per heartbeat.
     pub fn tick(&mut self, now: Time, voters: &[Liveness], leads: bool) {
         // Suspects do not count: nodes that fall silent together are not declared dead in the same tick.
@@ -72,7 +72,7 @@ impl Hearing {
 
     /// Returns whether the majority is unreachable in both directions.
     pub fn is_isolated(&self) -> bool {
-        matches!(self.deaf, Some(Deaf { search: Some((Search::NoMajority, _)), .. }))
+        matches!(self.deaf, Some(Deaf { search: Some((LeaderSearch::NoMajority, _)), .. }))
     }
 
     /// Returns whether it is time to ask the voters for a leader and report to [`Hearing::searched`].
@@ -81,11 +81,11 @@ impl Hearing {
     }
 
     /// Records the result of a search.
-    pub fn searched(&mut self, now: Time, result: Search) {
+    pub fn searched(&mut self, now: Time, result: LeaderSearch) {
         let Some(deaf) = &mut self.deaf else { return };
         deaf.next_search = now + SEARCH_EVERY;
         deaf.search = deaf.search.filter(|(before, _)| *before == result).or(Some((result, now)));
-        if let Search::Found(_) = result {
+        if let LeaderSearch::Found(_) = result {
             deaf.leader_seen = now;
         }
     }
@@ -96,7 +96,7 @@ impl Hearing {
     /// that survived may be the only one whose log can win.
     pub fn may_stand(&self, now: Time) -> bool {
         self.deaf.is_none_or(|deaf| {
-            matches!(deaf.search, Some((Search::NoOtherLeader, _)))
+            matches!(deaf.search, Some((LeaderSearch::NoOtherLeader, _)))
                 && now.since(deaf.leader_seen) >= STAND_AFTER
         })
     }
@@ -104,7 +104,7 @@ impl Hearing {
     /// Returns whether this node should pass the lead on: the others answer, yet their heartbeats do not arrive.
     pub fn should_resign(&self, now: Time) -> bool {
         let search = self.deaf.and_then(|deaf| deaf.search);
-        matches!(search, Some((Search::NoOtherLeader, since)) if now.since(since) >= RESIGN_AFTER)
+        matches!(search, Some((LeaderSearch::NoOtherLeader, since)) if now.since(since) >= RESIGN_AFTER)
     }
 
     /// Returns whether this node should stop its heartbeats, so that the leader fails over its segments and machines.
@@ -112,7 +112,7 @@ impl Hearing {
     /// A node that hears the leader keeps sending. Otherwise silent nodes could keep each other deaf for good.
     pub fn should_fall_silent(&self, liveness: impl Fn(NodeId) -> Liveness) -> bool {
         let search = self.deaf.and_then(|deaf| deaf.search);
-        matches!(search, Some((Search::Found(leader), _)) if liveness(leader) == Liveness::Dead)
+        matches!(search, Some((LeaderSearch::Found(leader), _)) if liveness(leader) == Liveness::Dead)
     }
 
     /// Weakens the detector's verdict "dead" to "suspect" if this node was deaf a moment ago.
@@ -133,8 +133,8 @@ mod tests {
         Time(n * 1_000_000)
     }
 
-    fn hearing(voters: &[Liveness]) -> Hearing {
-        let mut hearing = Hearing::default();
+    fn hearing(voters: &[Liveness]) -> DeafnessTracker {
+        let mut hearing = DeafnessTracker::default();
         hearing.tick(ms(0), voters, false);
         hearing
     }
@@ -151,10 +151,10 @@ mod tests {
     fn a_deaf_node_stands_only_after_a_majority_had_time_to_elect_another() {
         let mut node = hearing(&[Alive, Dead, Dead]);
         for (at, result, stands) in [
-            (5_000, Search::NoMajority, false),
-            (6_000, Search::Found(NodeId(2)), false),
-            (7_000, Search::NoOtherLeader, false),
-            (8_000, Search::NoOtherLeader, true),
+            (5_000, LeaderSearch::NoMajority, false),
+            (6_000, LeaderSearch::Found(NodeId(2)), false),
+            (7_000, LeaderSearch::NoOtherLeader, false),
+            (8_000, LeaderSearch::NoOtherLeader, true),
         ] {
             node.searched(ms(at), result);
             assert_eq!(node.may_stand(ms(at)), stands, "at {at} ms");
@@ -166,10 +166,10 @@ mod tests {
     #[test]
     fn a_deaf_leader_resigns_only_if_the_others_keep_answering() {
         let mut node = hearing(&[Alive, Dead, Dead]);
-        node.searched(ms(100), Search::NoMajority);
+        node.searched(ms(100), LeaderSearch::NoMajority);
         assert!(node.is_isolated() && !node.should_resign(ms(60_000)));
         for (at, resigns) in [(60_000, false), (61_000, false), (61_500, true)] {
-            node.searched(ms(at), Search::NoOtherLeader);
+            node.searched(ms(at), LeaderSearch::NoOtherLeader);
             assert_eq!(node.should_resign(ms(at)), resigns, "at {at} ms");
         }
     }
@@ -178,7 +178,7 @@ mod tests {
     fn a_deaf_node_falls_silent_only_under_a_leader_that_it_does_not_hear() {
         let mut node = hearing(&[Alive, Dead, Dead]);
         assert!(!node.should_fall_silent(|_| Dead));
-        node.searched(ms(100), Search::Found(NodeId(2)));
+        node.searched(ms(100), LeaderSearch::Found(NodeId(2)));
         assert!(node.should_fall_silent(|_| Dead) && !node.should_fall_silent(|_| Alive));
     }
 

@@ -2,23 +2,23 @@
 //! has been away; a daemon that starts gives everybody a full term.
 
 use crate::Decision;
-use crate::vms::Hosts;
+use crate::vms::VmScheduler;
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::{
-    ClusterMap, Format, Liveness, Node, NodeState, Patience, Single, UnixSeconds, apply, plan_grants,
-    plan_replacements,
+    ClusterMap, Format, Liveness, Node, NodeState, OutageTracker, SingleCommand, UnixSeconds, apply,
+    plan_grants, plan_replacements,
 };
 use holdfast_types::{Duration, Epoch, NodeId, ProcessIncarnation, SegmentId, Time};
 
 /// The most grants of one decision; the rest follows in the next.
-const GRANTS_MOST: usize = 512;
+const MAX_GRANTS: usize = 512;
 
 /// A segment whose new owner has not begun by then gets another one.
-pub const STUCK_AFTER: Duration = Duration::from_secs(3);
+pub const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the leader waits.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Terms {
+pub struct LeaderTimeouts {
     /// A grant that was not activated for so long goes to another owner: [`STUCK_AFTER`].
     pub stuck_after: Duration,
     /// The copies of a node that has been away for so long are placed anew, and those that lacked room for so long.
@@ -27,35 +27,35 @@ pub struct Terms {
 
 /// What the leader's node knows of a node, itself included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct NodeObservation {
     /// Whether it answers.
     pub liveness: Liveness,
     /// The run of its daemon that was heard last; zero: none.
     pub run: ProcessIncarnation,
     /// The latest format that this run knows.
-    pub knows: Format,
+    pub max_format: Format,
 }
 
 /// What the leader goes by besides the map.
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
-    terms: Terms,
+    terms: LeaderTimeouts,
     /// Since when a segment's grant has not been activated.
     unactivated: BTreeMap<SegmentId, (Epoch, Time)>,
-    patience: Patience,
-    hosts: Hosts,
+    outages: OutageTracker,
+    hosts: VmScheduler,
 }
 
 impl Leader {
     /// With nothing to wait for yet.
-    pub fn new(terms: Terms) -> Self {
+    pub fn new(terms: LeaderTimeouts) -> Self {
         Self { terms, ..Self::default() }
     }
 
     /// Takes note of a map. To be called for each that comes, on every node.
-    pub fn look(&mut self, now: Time, map: &ClusterMap) {
-        self.patience.look(now, map);
-        self.hosts.look(now, map);
+    pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
+        self.outages.observe_map(now, map);
+        self.hosts.observe_map(now, map);
     }
 
     /// What is to be proposed now. `now` is on a clock that stands still while the host sleeps, `clock` on the wall's.
@@ -64,7 +64,7 @@ impl Leader {
         now: Time,
         clock: UnixSeconds,
         map: &ClusterMap,
-        seen: &BTreeMap<NodeId, Seen>,
+        seen: &BTreeMap<NodeId, NodeObservation>,
     ) -> Decision {
         let mut decision = judge_nodes(map, seen);
         let mut next = map.clone();
@@ -79,9 +79,9 @@ impl Leader {
             self.unactivated.remove(id);
         }
         decision.waiting = grants.waiting;
-        decision.commands.extend(grants.grants.into_iter().take(GRANTS_MOST));
+        decision.commands.extend(grants.grants.into_iter().take(MAX_GRANTS));
         // Made from the map before these grants: a replacement that one of them makes stale is planned again.
-        let lost = plan_replacements(&next, &self.patience.given_up(now, self.terms.replace_after));
+        let lost = plan_replacements(&next, &self.outages.expired(now, self.terms.replace_after));
         decision.unplaced = lost.unplaced;
         decision.commands.extend(lost.drops);
         decision.commands.extend(lost.replacements.iter().map(|r| r.command.clone()));
@@ -94,7 +94,7 @@ impl Leader {
         decision.commands.extend(decision.starts.iter().map(|start| start.command.clone()));
         let known = known_to_all(map, seen);
         if known > map.format {
-            decision.commands.push(Single::RaiseFormat { to: known });
+            decision.commands.push(SingleCommand::RaiseFormat { to: known });
         }
         decision
     }
@@ -115,7 +115,7 @@ impl Leader {
     }
 }
 
-fn judge_nodes(map: &ClusterMap, seen: &BTreeMap<NodeId, Seen>) -> Decision {
+fn judge_nodes(map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> Decision {
     let mut decision = Decision::default();
     for node in map.nodes.values().filter(|n| n.incarnation.0 > 0) {
         let (id, incarnation) = (node.id, node.incarnation);
@@ -123,11 +123,11 @@ fn judge_nodes(map: &ClusterMap, seen: &BTreeMap<NodeId, Seen>) -> Decision {
         match node.state {
             NodeState::Up | NodeState::Stopping if liveness == Some(Liveness::Dead) => {
                 decision.down.push(id);
-                decision.commands.push(Single::NodeDown { node: id, incarnation });
+                decision.commands.push(SingleCommand::NodeDown { node: id, incarnation });
             }
             NodeState::Down if liveness == Some(Liveness::Alive) && current(node, seen).is_some() => {
                 decision.up.push(id);
-                decision.commands.push(Single::NodeUp { node: id, incarnation });
+                decision.commands.push(SingleCommand::NodeUp { node: id, incarnation });
             }
             _ => {}
         }
@@ -136,12 +136,12 @@ fn judge_nodes(map: &ClusterMap, seen: &BTreeMap<NodeId, Seen>) -> Decision {
 }
 
 /// What is known of the node's current run.
-fn current<'a>(node: &Node, seen: &'a BTreeMap<NodeId, Seen>) -> Option<&'a Seen> {
+fn current<'a>(node: &Node, seen: &'a BTreeMap<NodeId, NodeObservation>) -> Option<&'a NodeObservation> {
     seen.get(&node.id).filter(|s| s.run == node.incarnation && s.run.0 > 0)
 }
 
 /// The latest format that every node knows. One that was never heard may come with an earlier build.
-fn known_to_all(map: &ClusterMap, seen: &BTreeMap<NodeId, Seen>) -> Format {
-    let known = map.nodes.values().map(|node| current(node, seen).map_or(Format::FIRST, |s| s.knows));
+fn known_to_all(map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> Format {
+    let known = map.nodes.values().map(|node| current(node, seen).map_or(Format::FIRST, |s| s.max_format));
     known.min().unwrap_or_default()
 }

@@ -16,6 +16,6 @@ mod leader;
 pub mod migration;
 pub mod vms;
 
-pub use decision::{Decision, Outcome};
-pub use hearing::{Hearing, Search};
-pub use leader::{Leader, STUCK_AFTER, Seen, Terms};
+pub use decision::{Decision, DecisionOutcome};
+pub use hearing::{DeafnessTracker, LeaderSearch};
+pub use leader::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts, NodeObservation};

@@ -3,33 +3,33 @@
 //! A guest keeps the hardware that it was started with. So a host can take it only if its QEMU has that hardware and, where the
 //! processor itself runs the guest, if it has the same one. That is known before anything moves.
 
-use crate::vms::{Hosts, NO_UEFI, Waits, copies_on, free_mib, lacks};
+use crate::vms::{NO_UEFI, PendingReason, VmScheduler, copies_on, free_mib, missing_requirement};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use holdfast_cluster::{
-    ClusterMap, CommandOf, Ended, Ending, Format, Host, NewTask, NodeState, Run, Single, UnixSeconds, Vm,
-    Wanted,
+    ClusterMap, CommandOf, DesiredState, Format, HostCapabilities, NewTask, NodeState, SingleCommand,
+    UnixSeconds, Vm, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{NodeId, ProcessId, Time, VmId};
 
 /// So many machines leave a host at a time. More would share the same network, and each would take longer.
-const MIGRATIONS_AT_ONCE: usize = 2;
+const MAX_CONCURRENT_MIGRATIONS: usize = 2;
 /// After a move that failed, the next one is begun by itself after so long.
-const AGAIN_AFTER_SECONDS: u64 = 60;
+const RETRY_DELAY_SECONDS: u64 = 60;
 
 /// Why a machine cannot move to a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// It is there.
-    IsThere,
+    SameHost,
     /// The host does not answer, or is about to stop.
-    Away,
+    HostDown,
     /// The host is in maintenance.
     Maintenance,
     /// The host can run no machine at all.
-    Lacks(String),
+    Unsupported(String),
     /// It lacks a network of the machine; why.
     Network(String),
     /// It has too little memory free.
@@ -58,10 +58,10 @@ pub enum Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Obstacle::IsThere => f.write_str("the machine runs there"),
-            Obstacle::Away => f.write_str("it does not answer"),
+            Obstacle::SameHost => f.write_str("the machine runs there"),
+            Obstacle::HostDown => f.write_str("it does not answer"),
             Obstacle::Maintenance => f.write_str("it is in maintenance"),
-            Obstacle::Lacks(why) | Obstacle::Network(why) => f.write_str(why),
+            Obstacle::Unsupported(why) | Obstacle::Network(why) => f.write_str(why),
             Obstacle::Memory { free, needs } => write!(f, "it has {free} MiB of memory free, not {needs}"),
             Obstacle::Qemu { needs, .. } if needs.is_empty() => f.write_str(
                 "the machine was started by an earlier version of Holdfast: stop and start it once",
@@ -80,21 +80,21 @@ impl fmt::Display for Obstacle {
 pub fn can_take(map: &ClusterMap, vm: &Vm, node: NodeId) -> Result<(), Obstacle> {
     let source = vm.run.map(|run| run.node);
     if source == Some(node) {
-        return Err(Obstacle::IsThere);
+        return Err(Obstacle::SameHost);
     }
     let is_up = map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up);
-    let Some(host) = map.hosts.get(&node).filter(|_| is_up) else { return Err(Obstacle::Away) };
+    let Some(host) = map.hosts.get(&node).filter(|_| is_up) else { return Err(Obstacle::HostDown) };
     if map.maintenance.contains_key(&node) {
         return Err(Obstacle::Maintenance);
     }
     if !host.lacks.is_empty() {
-        return Err(Obstacle::Lacks(host.lacks.clone()));
+        return Err(Obstacle::Unsupported(host.lacks.clone()));
     }
-    match lacks(map, vm, node, host) {
-        Some(Waits::Network { name, why, .. }) => {
+    match missing_requirement(map, vm, node, host) {
+        Some(PendingReason::Network { name, why, .. }) => {
             return Err(Obstacle::Network(format!("it lacks network {name}: {why}")));
         }
-        Some(_) => return Err(Obstacle::Lacks(NO_UEFI.into())),
+        Some(_) => return Err(Obstacle::Unsupported(NO_UEFI.into())),
         None => {}
     }
     if vm.hardware.is_empty() || !has_hardware(host, &vm.hardware) {
@@ -112,7 +112,7 @@ pub fn can_take(map: &ClusterMap, vm: &Vm, node: NodeId) -> Result<(), Obstacle>
 }
 
 /// A QEMU has the hardware of every earlier one.
-fn has_hardware(host: &Host, hardware: &str) -> bool {
+fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
     let version = |text: &str| {
         let mut numbers = text.split('.').map(|n| n.parse::<u32>().unwrap_or(0));
         (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
@@ -121,7 +121,7 @@ fn has_hardware(host: &Host, hardware: &str) -> bool {
 }
 
 /// What runs the guests of a host. An emulated processor has what its QEMU can emulate.
-fn processor(host: &Host) -> String {
+fn processor(host: &HostCapabilities) -> String {
     match host.kvm {
         true => host.processor.clone(),
         false => format!("a processor that QEMU {} emulates", host.qemu),
@@ -153,7 +153,7 @@ pub fn command<B>(map: &ClusterMap, vm: &Vm, to: NodeId, now: UnixSeconds) -> Op
 
 /// A machine on a host in maintenance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leaves {
+pub struct PlannedMigration {
     /// Which one.
     pub vm: VmId,
     /// Its name.
@@ -163,82 +163,83 @@ pub struct Leaves {
 }
 
 /// Finds a place for one machine after the other, in `next`: each takes its room from those behind it.
-pub(crate) fn one_by_one<'a>(
+pub(crate) fn place_in_order<'a>(
     mut next: ClusterMap,
     vms: impl IntoIterator<Item = &'a Vm>,
     place: impl Fn(&ClusterMap, &Vm) -> Result<NodeId, String>,
-    command: impl Fn(&ClusterMap, &Vm, NodeId) -> Option<Single>,
-) -> Vec<Leaves> {
+    command: impl Fn(&ClusterMap, &Vm, NodeId) -> Option<SingleCommand>,
+) -> Vec<PlannedMigration> {
     let leaves = |vm: &Vm| {
         let to = place(&next, vm);
         if let Some(command) = to.as_ref().ok().and_then(|to| command(&next, vm, *to)) {
             let _ = holdfast_cluster::apply(&mut next, command);
         }
-        Leaves { vm: vm.id, name: vm.name.clone(), to }
+        PlannedMigration { vm: vm.id, name: vm.name.clone(), to }
     };
     vms.into_iter().map(leaves).collect()
 }
 
 /// Where the machines of a host go when it is in maintenance: asked before, this is what would happen.
-pub fn evacuation(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Leaves> {
+pub fn evacuation(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<PlannedMigration> {
     let is_here = |vm: &&Vm| vm.run.is_some_and(|run| run.node == node) && vm.migration.is_none();
     let here = map.vms.values().map(|vm| &**vm).filter(is_here);
-    let here: Vec<&Vm> = here.filter(|vm| vm.wanted == Wanted::Running).collect();
+    let here: Vec<&Vm> = here.filter(|vm| vm.wanted == DesiredState::Running).collect();
     if here.is_empty() {
         // The leader asks all the time, and hosts are in maintenance for days.
         return Vec::new();
     }
     let mut next = map.clone();
     next.maintenance.insert(node, now);
-    let place = |next: &ClusterMap, vm: &Vm| match vm.stays {
+    let place = |next: &ClusterMap, vm: &Vm| match vm.pinned {
         true => {
             Err("it was made with --no-ha, and stays on its host: stop it, or move it yourself".to_string())
         }
         false => target(next, vm),
     };
-    one_by_one(next, here, place, |next, vm, to| command(next, vm, to, now))
+    place_in_order(next, here, place, |next, vm, to| command(next, vm, to, now))
 }
 
-impl Hosts {
+impl VmScheduler {
     /// The machines that leave a host in maintenance now.
-    pub fn migrations(&self, clock: UnixSeconds, map: &ClusterMap) -> Vec<Single> {
+    pub fn migrations(&self, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         let mut commands = Vec::new();
         for node in map.maintenance.keys() {
             let on_their_way = map.vms.values().filter(|vm| vm.migration.is_some()).count();
-            let may_try = |leaves: &Leaves| {
+            let may_try = |leaves: &PlannedMigration| {
                 let failed = map.vms.get(&leaves.vm).map_or(0, |vm| vm.migration_failed.0);
-                clock.0 >= failed + AGAIN_AFTER_SECONDS
+                clock.0 >= failed + RETRY_DELAY_SECONDS
             };
             let leaves = evacuation(map, *node, clock).into_iter().filter(may_try);
             let next =
                 leaves.filter_map(|leaves| command(map, map.vms.get(&leaves.vm)?, leaves.to.ok()?, clock));
-            commands.extend(next.take(MIGRATIONS_AT_ONCE.saturating_sub(on_their_way + commands.len())));
+            commands
+                .extend(next.take(MAX_CONCURRENT_MIGRATIONS.saturating_sub(on_their_way + commands.len())));
         }
         commands
     }
 
     /// The ends of moves whose host is gone: nobody there can say any more that its process has ended.
-    pub fn lost_migrations(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<Single> {
+    pub fn lost_migrations(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         if map.format < Format::MIGRATION {
             return Vec::new();
         }
         let lost = map.vms.values().filter_map(|vm| {
             let moving = vm.migration?;
             let target =
-                vm.run.filter(|_| self.has_way_back(now, map, vm)).map(|run| (run.process, run.node));
+                vm.run.filter(|_| self.can_roll_back(now, map, vm)).map(|run| (run.process, run.node));
             let other = (moving.process, moving.node);
             let is_lost = moving.process != ProcessId::NOBODY && self.is_lost(now, map, moving.node);
             let (process, node) = target.or(is_lost.then_some(other))?;
             let why = format!("node {node} does not answer");
-            let ended = Ended { ending: Ending::Stopped, why, node, at: clock, crashes: 0 };
-            Some(Single::VmEnded { vm: vm.id, process, ended: ended.into() })
+            let ended = VmExit { ending: VmExitKind::Stopped, why, node, at: clock, crashes: 0 };
+            Some(SingleCommand::VmEnded { vm: vm.id, process, ended: ended.into() })
         });
         lost.collect()
     }
 
     /// Whether a machine was on its way to a host that is lost, and the process that it came from can go on.
-    pub(crate) fn has_way_back(&self, now: Time, map: &ClusterMap, vm: &Vm) -> bool {
-        let is_lost = |run: Run| run.loads && self.is_lost(now, map, run.node);
+    pub(crate) fn can_roll_back(&self, now: Time, map: &ClusterMap, vm: &Vm) -> bool {
+        let is_lost = |run: VmRun| run.loading_memory && self.is_lost(now, map, run.node);
         let source = vm.migration.filter(|source| source.process != ProcessId::NOBODY);
         vm.run.is_some_and(is_lost) && source.is_some_and(|source| !self.is_lost(now, map, source.node))
     }

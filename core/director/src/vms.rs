@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
 use holdfast_cluster::{
-    CALM_SECONDS, ClusterMap, Ended, Ending, Format, Host, NodeState, Run, Single, Task, TaskId, UnixSeconds,
-    Vm, Wanted,
+    CRASH_RESET_SECONDS, ClusterMap, DesiredState, Format, HostCapabilities, NodeState, SingleCommand, Task,
+    TaskId, UnixSeconds, Vm, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
 
@@ -23,14 +23,14 @@ pub const RESTART_WITHIN: Duration = Duration::from_secs(60);
 const MEMORY_PER_CENT: u64 = 90;
 /// Seconds between the first crash but one and the next start; they double with each further crash.
 const BACKOFF_SECONDS: u64 = 5;
-const BACKOFF_MOST_SECONDS: u64 = 300;
+const MAX_BACKOFF_SECONDS: u64 = 300;
 /// So many machines are started on a host within so many seconds; the others follow.
-const STARTS_AT_ONCE: usize = 4;
-const STARTS_SECONDS: u64 = 5;
+const MAX_STARTS_PER_WINDOW: usize = 4;
+const START_WINDOW_SECONDS: u64 = 5;
 
 /// Why a virtual machine that is to run has no process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum PendingReason {
     /// Its disks are being made.
     Task(TaskId),
     /// It crashed too often, one time soon after the other.
@@ -41,7 +41,7 @@ pub enum Waits {
         until: UnixSeconds,
     },
     /// It is to stay on this host, which does not answer.
-    Host(NodeId),
+    HostDown(NodeId),
     /// It is to stay on this host, which is in maintenance.
     Maintenance(NodeId),
     /// No host can run it.
@@ -58,7 +58,7 @@ pub enum Waits {
         /// The network.
         name: String,
         /// It is to stay on its host.
-        stays: bool,
+        pinned: bool,
         /// That host, or the first that could run it.
         node: NodeId,
         /// Why that one lacks it.
@@ -67,7 +67,7 @@ pub enum Waits {
     /// It boots with UEFI, and no host that may run it has one for guests.
     Uefi {
         /// It is to stay on its host.
-        stays: bool,
+        pinned: bool,
         /// That host, or the first that could run it.
         node: NodeId,
     },
@@ -76,67 +76,67 @@ pub enum Waits {
 /// What a host lacks that has no UEFI for guests.
 pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovmf, then restart its daemon";
 
-impl fmt::Display for Waits {
+impl fmt::Display for PendingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Waits::Task(task) => write!(f, "its disks are being made by task {}", task.0),
-            Waits::Backoff { crashes, .. } => {
+            PendingReason::Task(task) => write!(f, "its disks are being made by task {}", task.0),
+            PendingReason::Backoff { crashes, .. } => {
                 write!(
                     f,
                     "it ended {crashes} times, one soon after the other: the next start waits longer each time"
                 )
             }
-            Waits::Host(node) => write!(f, "it stays on node {node}, which does not answer"),
-            Waits::Maintenance(node) => write!(f, "it stays on node {node}, which is in maintenance"),
-            Waits::NoHost { lacks: Some(lacks), .. } => {
+            PendingReason::HostDown(node) => write!(f, "it stays on node {node}, which does not answer"),
+            PendingReason::Maintenance(node) => write!(f, "it stays on node {node}, which is in maintenance"),
+            PendingReason::NoHost { lacks: Some(lacks), .. } => {
                 write!(f, "no host can run virtual machines: {lacks}")
             }
-            Waits::NoHost { memory_mib, others_lack_network: true, .. } => {
+            PendingReason::NoHost { memory_mib, others_lack_network: true, .. } => {
                 write!(f, "no host with its networks has {memory_mib} MiB of memory free for it")
             }
-            Waits::NoHost { memory_mib, .. } => {
+            PendingReason::NoHost { memory_mib, .. } => {
                 write!(f, "no host has {memory_mib} MiB of memory free for it")
             }
-            Waits::Network { name, stays: true, node, why } => {
+            PendingReason::Network { name, pinned: true, node, why } => {
                 write!(f, "it stays on node {node}, which lacks network {name}: {why}")
             }
-            Waits::Network { name, node, why, .. } => {
+            PendingReason::Network { name, node, why, .. } => {
                 write!(f, "no host has network {name}: on node {node} {why}")
             }
-            Waits::Uefi { stays: true, node } => write!(f, "it stays on node {node}: {NO_UEFI}"),
-            Waits::Uefi { node, .. } => write!(f, "no host can boot it; as node {node}: {NO_UEFI}"),
+            PendingReason::Uefi { pinned: true, node } => write!(f, "it stays on node {node}: {NO_UEFI}"),
+            PendingReason::Uefi { node, .. } => write!(f, "no host can boot it; as node {node}: {NO_UEFI}"),
         }
     }
 }
 
 /// A machine that gets a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Start {
+pub struct PlannedStart {
     /// Its name.
     pub name: String,
     /// Where it starts.
     pub node: NodeId,
     /// The host that it had, which does not answer.
-    pub gone: Option<NodeId>,
+    pub failed_host: Option<NodeId>,
     /// What control is told.
-    pub command: Single,
+    pub command: SingleCommand,
 }
 
 /// Since when hosts have been silent.
 #[derive(Clone, Debug, Default)]
-pub struct Hosts {
-    away: BTreeMap<NodeId, Time>,
+pub struct VmScheduler {
+    down_since: BTreeMap<NodeId, Time>,
 }
 
-impl Hosts {
+impl VmScheduler {
     /// Takes note of a map. To be called for each that comes, on every node.
-    pub fn look(&mut self, now: Time, map: &ClusterMap) {
-        let away = map.nodes.values().filter(|n| !n.state.answers());
-        self.away = away.map(|n| (n.id, self.away.get(&n.id).copied().unwrap_or(now))).collect();
+    pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
+        let away = map.nodes.values().filter(|n| !n.state.is_responsive());
+        self.down_since = away.map(|n| (n.id, self.down_since.get(&n.id).copied().unwrap_or(now))).collect();
     }
 
     /// The machines that get a process now. `now` as for [`Hosts::look`].
-    pub fn plan(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<Start> {
+    pub fn plan(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<PlannedStart> {
         if map.format < Format::VMS {
             return Vec::new();
         }
@@ -145,7 +145,7 @@ impl Hosts {
                 !self.is_lost(now, map, run.node)
                     || clock < map.disarmed_until && map.nodes.contains_key(&run.node)
             });
-            let waits = vm.wanted != Wanted::Running || has_host || self.has_way_back(now, map, vm);
+            let waits = vm.wanted != DesiredState::Running || has_host || self.can_roll_back(now, map, vm);
             !waits && place(map, vm, clock).is_ok()
         };
         let mut due: Vec<_> = map.vms.iter().filter(|(_, vm)| is_due(vm)).collect();
@@ -157,40 +157,50 @@ impl Hosts {
         let mut starts = Vec::new();
         for (id, vm) in due {
             let Ok(node) = place(&next, vm, clock) else { continue };
-            if just_started(&next, node, clock) >= STARTS_AT_ONCE {
+            if just_started(&next, node, clock) >= MAX_STARTS_PER_WINDOW {
                 continue;
             }
             let expect = vm.run.map(|run| run.process);
-            let command = Single::StartVm { vm: *id, expect, node, now: clock };
+            let command = SingleCommand::StartVm { vm: *id, expect, node, now: clock };
             // So that the next one finds less room there.
             if holdfast_cluster::apply(&mut next, command.clone()).is_ok() {
-                starts.push(Start { name: vm.name.clone(), node, gone: vm.run.map(|run| run.node), command });
+                starts.push(PlannedStart {
+                    name: vm.name.clone(),
+                    node,
+                    failed_host: vm.run.map(|run| run.node),
+                    command,
+                });
             }
         }
         starts
     }
 
     /// The machines that are not to run and whose host is gone: nobody there can say any more that they have ended.
-    pub fn ended_with_their_host(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<Single> {
-        let not_wanted = map.vms.values().filter(|vm| vm.wanted != Wanted::Running);
+    pub fn ended_with_their_host(
+        &self,
+        now: Time,
+        clock: UnixSeconds,
+        map: &ClusterMap,
+    ) -> Vec<SingleCommand> {
+        let not_wanted = map.vms.values().filter(|vm| vm.wanted != DesiredState::Running);
         let lost =
             not_wanted.filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_lost(now, map, run.node))?)));
-        let end = |(vm, run): (VmId, Run)| {
+        let end = |(vm, run): (VmId, VmRun)| {
             let why = format!("node {}, where it ran, does not answer", run.node);
-            let ended = Ended { ending: Ending::Stopped, why, node: run.node, at: clock, crashes: 0 };
-            Single::VmEnded { vm, process: run.process, ended: ended.into() }
+            let ended = VmExit { ending: VmExitKind::Stopped, why, node: run.node, at: clock, crashes: 0 };
+            SingleCommand::VmEnded { vm, process: run.process, ended: ended.into() }
         };
         lost.map(end).collect()
     }
 
     /// The tasks whose node is gone or has begun anew meanwhile: what they were to make is given up.
-    pub fn lost_tasks(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<Single> {
+    pub fn lost_tasks(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         let has_ended = |node: NodeId, run| map.nodes.get(&node).is_none_or(|n| n.incarnation != run);
         let goes_on = map.tasks.values().filter(|task| task.ended.is_none());
         let lost = goes_on.filter(|task| has_ended(task.node, task.run) || self.is_lost(now, map, task.node));
         let end = |task: &Growing<Task>| {
             let error = format!("node {}, which did it, ended meanwhile: begin it again", task.node);
-            Single::EndTask { task: task.id, error, now: clock }
+            SingleCommand::EndTask { task: task.id, error, now: clock }
         };
         lost.map(end).collect()
     }
@@ -201,20 +211,20 @@ impl Hosts {
             Some(NodeState::Stopped) => RESTART_WITHIN,
             Some(_) => TAKEOVER_AFTER,
         };
-        self.away.get(&node).is_some_and(|since| now.since(*since) >= patience)
+        self.down_since.get(&node).is_some_and(|since| now.since(*since) >= patience)
     }
 }
 
 /// The host that a machine without a living process is started on now, or what it waits for.
-pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, Waits> {
-    if let Some(task) = vm.made_by {
-        return Err(Waits::Task(task));
+pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, PendingReason> {
+    if let Some(task) = vm.creation_task {
+        return Err(PendingReason::Task(task));
     }
     if let Some(ended) = vm.ended.as_ref().filter(|ended| ended.crashes > 1) {
         let doubled = BACKOFF_SECONDS << (ended.crashes - 2).min(16);
-        let until = UnixSeconds(ended.at.0 + doubled.min(BACKOFF_MOST_SECONDS));
+        let until = UnixSeconds(ended.at.0 + doubled.min(MAX_BACKOFF_SECONDS));
         if clock < until {
-            return Err(Waits::Backoff { crashes: ended.crashes, until });
+            return Err(PendingReason::Backoff { crashes: ended.crashes, until });
         }
     }
     let is_up = |node: &NodeId| {
@@ -223,20 +233,21 @@ pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, Wa
     };
     let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
     // A host that was removed is nobody's home.
-    if let Some(home) = home.filter(|home| vm.stays && map.nodes.contains_key(home)) {
-        let lacked = || map.hosts.get(&home).and_then(|host| lacks(map, vm, home, host));
+    if let Some(home) = home.filter(|home| vm.pinned && map.nodes.contains_key(home)) {
+        let lacked = || map.hosts.get(&home).and_then(|host| missing_requirement(map, vm, home, host));
         return match map.maintenance.contains_key(&home) {
-            true => Err(Waits::Maintenance(home)),
+            true => Err(PendingReason::Maintenance(home)),
             false if is_up(&home) => lacked().map_or(Ok(home), Err),
-            false => Err(Waits::Host(home)),
+            false => Err(PendingReason::HostDown(home)),
         };
     }
     // One that its host refused to start may fare better elsewhere.
-    let refused = vm.ended.as_ref().filter(|ended| ended.ending == Ending::Refused).map(|ended| ended.node);
+    let refused =
+        vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.node);
     let hosts = || map.hosts.iter().filter(|(node, host)| is_up(node) && host.lacks.is_empty());
-    let connected = || hosts().filter(|(node, host)| lacks(map, vm, **node, host).is_none());
+    let connected = || hosts().filter(|(node, host)| missing_requirement(map, vm, **node, host).is_none());
     if connected().next().is_none()
-        && let Some(lacks) = hosts().find_map(|(node, host)| lacks(map, vm, *node, host))
+        && let Some(lacks) = hosts().find_map(|(node, host)| missing_requirement(map, vm, *node, host))
     {
         return Err(lacks);
     }
@@ -250,33 +261,43 @@ pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, Wa
         let hosts = || map.hosts.iter().filter(|(node, _)| is_up(node)).map(|(_, host)| host);
         let lacks = hosts().next().filter(|_| hosts().all(|host| !host.lacks.is_empty()));
         let lacks = lacks.map(|host| host.lacks.clone());
-        Waits::NoHost { memory_mib, others_lack_network, lacks }
+        PendingReason::NoHost { memory_mib, others_lack_network, lacks }
     })
 }
 
 /// The machines that a host has begun to start. Guests that boot read much and compute much, and each takes longer for the others.
 fn just_started(map: &ClusterMap, node: NodeId, clock: UnixSeconds) -> usize {
-    let is_new = |run: Run| run.node == node && clock.0 < run.since.0 + STARTS_SECONDS;
+    let is_new = |run: VmRun| run.node == node && clock.0 < run.since.0 + START_WINDOW_SECONDS;
     map.vms.values().filter(|vm| vm.run.is_some_and(is_new)).count()
 }
 
 /// What a host lacks that a machine needs whenever it runs: a network, or a UEFI.
-pub(crate) fn lacks(map: &ClusterMap, vm: &Vm, node: NodeId, host: &Host) -> Option<Waits> {
+pub(crate) fn missing_requirement(
+    map: &ClusterMap,
+    vm: &Vm,
+    node: NodeId,
+    host: &HostCapabilities,
+) -> Option<PendingReason> {
     if vm.definition.uefi.is_some() && !host.uefi {
-        return Some(Waits::Uefi { stays: vm.stays, node });
+        return Some(PendingReason::Uefi { pinned: vm.pinned, node });
     }
     let networks = vm.definition.interfaces.iter().filter_map(|i| map.networks.get(&i.network));
     let lacked = networks.filter_map(|network| Some((network, host.lacks_bridge(&network.bridge)?))).next();
-    lacked.map(|(network, why)| Waits::Network { name: network.name.clone(), stays: vm.stays, node, why })
+    lacked.map(|(network, why)| PendingReason::Network {
+        name: network.name.clone(),
+        pinned: vm.pinned,
+        node,
+        why,
+    })
 }
 
 /// The memory of a host that its machines may have together.
-pub fn usable_mib(host: &Host) -> u64 {
+pub fn usable_mib(host: &HostCapabilities) -> u64 {
     u64::from(host.memory_mib) * MEMORY_PER_CENT / 100
 }
 
 /// What of it no virtual machine has.
-pub(crate) fn free_mib(map: &ClusterMap, node: NodeId, host: &Host) -> u64 {
+pub(crate) fn free_mib(map: &ClusterMap, node: NodeId, host: &HostCapabilities) -> u64 {
     let is_here = |vm: &Vm| {
         vm.run.is_some_and(|run| run.node == node) || vm.migration.is_some_and(|other| other.node == node)
     };
@@ -292,4 +313,4 @@ pub(crate) fn copies_on(map: &ClusterMap, vm: &Vm, node: NodeId) -> usize {
 }
 
 const _: () =
-    assert!(BACKOFF_MOST_SECONDS < CALM_SECONDS, "else a machine that crashes at once counts as calm");
+    assert!(MAX_BACKOFF_SECONDS < CRASH_RESET_SECONDS, "else a machine that crashes at once counts as calm");

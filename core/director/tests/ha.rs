@@ -2,34 +2,39 @@
 
 mod common;
 
-use common::{CLOCK, TERMS, all_alive, at, carry, cluster, vms};
+use common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
 use holdfast_cluster::*;
 use holdfast_director::Leader;
-use holdfast_director::ha::{has_room_for, may_run_elsewhere, what_if, without_a_place};
+use holdfast_director::ha::{
+    has_failover_capacity_for, may_run_elsewhere, simulate_host_failure, unprotected_vms,
+};
 use holdfast_types::*;
 
 fn start(map: &mut ClusterMap, vm: u64, node: u16) {
-    carry(map, Command::StartVm { vm: VmId(vm), expect: None, node: NodeId(node), now: CLOCK });
+    must_apply(map, Command::StartVm { vm: VmId(vm), expect: None, node: NodeId(node), now: CLOCK });
 }
 
 #[test]
-fn what_would_find_no_place_is_known_before_a_host_dies_and_the_important_ones_come_first() {
+fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a", "b", "c", "d", "e", "f"], 400);
     (1..=6).for_each(|vm| start(&mut map, vm, (vm as u16 - 1) / 2 + 1));
-    let goes = what_if(&map, NodeId(1), CLOCK);
+    let goes = simulate_host_failure(&map, NodeId(1), CLOCK);
     assert_eq!(goes.len(), 2);
     assert!(
         goes.iter().all(|l| l.to.as_ref().is_err_and(|why| why.contains("no host has 400 MiB"))),
         "{goes:?}"
     );
-    assert_eq!(without_a_place(&map, CLOCK).len(), 6);
-    let ended = Ended { at: CLOCK, ..Ended::default() };
+    assert_eq!(unprotected_vms(&map, CLOCK).len(), 6);
+    let ended = VmExit { at: CLOCK, ..VmExit::default() };
     let process = map.vms[&VmId(6)].run.unwrap().process;
-    carry(&mut map, Command::WantVm { vm: VmId(6), wanted: Wanted::Stopped, now: CLOCK });
-    carry(&mut map, Command::VmEnded { vm: VmId(6), process, ended: ended.into() });
+    must_apply(
+        &mut map,
+        Command::SetVmDesiredState { vm: VmId(6), wanted: DesiredState::Stopped, now: CLOCK },
+    );
+    must_apply(&mut map, Command::VmEnded { vm: VmId(6), process, ended: ended.into() });
     map.vms.get_mut(&VmId(2)).unwrap().make_mut().priority = 1;
-    let goes = what_if(&map, NodeId(1), CLOCK);
+    let goes = simulate_host_failure(&map, NodeId(1), CLOCK);
     assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(NodeId(3))));
     assert!(goes[1].to.is_err());
 }
@@ -50,9 +55,9 @@ fn a_new_machine_leaves_room_for_the_loss_of_a_host() {
         let definition = Definition { cpus: 1, memory_mib, ..Definition::default() }.into();
         NewVm { name: "new".into(), uuid: 1000, definition, disks: vec![disk.into()], ..NewVm::default() }
     };
-    assert!(has_room_for(&map, &new(100), CLOCK));
-    assert!(!has_room_for(&map, &new(450), CLOCK), "the two of node 2 would not find a place");
-    assert!(has_room_for(&map, &NewVm { stays: true, ..new(450) }, CLOCK));
+    assert!(has_failover_capacity_for(&map, &new(100), CLOCK));
+    assert!(!has_failover_capacity_for(&map, &new(450), CLOCK), "the two of node 2 would not find a place");
+    assert!(has_failover_capacity_for(&map, &NewVm { pinned: true, ..new(450) }, CLOCK));
 }
 
 #[test]
@@ -62,9 +67,9 @@ fn a_host_starts_some_machines_at_a_time() {
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map, Format::KNOWN);
     let mut starts = |map: &mut ClusterMap, clock: u64| {
-        leader.look(at(0), map);
+        leader.observe_map(at(0), map);
         let decision = leader.decide(at(0), UnixSeconds(clock), map, &seen);
-        common::carry_out(map, &decision).started.len()
+        common::apply_decision(map, &decision).started.len()
     };
     assert_eq!((starts(&mut map, 1000), starts(&mut map, 1004), starts(&mut map, 1005)), (4, 0, 2));
 }
@@ -75,18 +80,18 @@ fn a_disarmed_cluster_starts_no_machine_of_a_dead_host() {
     vms(&mut map, &["a"], 400);
     start(&mut map, 1, 1);
     let incarnation = map.nodes[&NodeId(1)].incarnation;
-    carry(&mut map, Command::NodeDown { node: NodeId(1), incarnation });
-    carry(&mut map, Command::DisarmHa { until: UnixSeconds(2000) });
+    must_apply(&mut map, Command::NodeDown { node: NodeId(1), incarnation });
+    must_apply(&mut map, Command::DisarmHa { until: UnixSeconds(2000) });
     let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map, Format::KNOWN);
     seen.get_mut(&NodeId(1)).unwrap().liveness = Liveness::Dead;
-    leader.look(at(0), &map);
+    leader.observe_map(at(0), &map);
     assert!(leader.decide(at(60), UnixSeconds(1999), &map, &seen).starts.is_empty());
     assert_eq!(leader.decide(at(60), UnixSeconds(2000), &map, &seen).starts.len(), 1);
 }
 
 #[test]
-fn a_host_that_hears_nobody_takes_its_machines_for_lost_unless_it_has_their_disks() {
+fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
     let alone = |map: &ClusterMap, hears: &[u16]| {
@@ -102,6 +107,6 @@ fn a_host_that_hears_nobody_takes_its_machines_for_lost_unless_it_has_their_disk
         !may_run_elsewhere(&map, elsewhere, |other| other != members[0].node, &vm),
         "it hears a majority"
     );
-    map.vms.get_mut(&VmId(1)).unwrap().make_mut().stays = true;
+    map.vms.get_mut(&VmId(1)).unwrap().make_mut().pinned = true;
     assert!(!may_run_elsewhere(&map, elsewhere, |_| false, &map.vms[&VmId(1)]), "nobody starts it elsewhere");
 }

@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{CLOCK, TERMS, all_alive, at, carry, cluster, vms};
+use common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
 use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::migration::{Obstacle, can_take, evacuation, target};
@@ -13,15 +13,15 @@ fn on_node_1(names: &[&str], memory_mib: u32) -> ClusterMap {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, names, memory_mib);
     for vm in map.vms.keys().copied().collect::<Vec<_>>() {
-        carry(&mut map, Command::StartVm { vm, expect: None, node: NodeId(1), now: CLOCK });
+        must_apply(&mut map, Command::StartVm { vm, expect: None, node: NodeId(1), now: CLOCK });
     }
     map
 }
 
-fn facts(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut Host)) {
+fn facts(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
     let mut facts = map.hosts[&NodeId(node)].clone();
     change(facts.make_mut());
-    carry(map, Command::HostFacts { node: NodeId(node), facts });
+    must_apply(map, Command::SetHostCapabilities { node: NodeId(node), facts });
 }
 
 fn obstacle(map: &ClusterMap, node: u16) -> Option<Obstacle> {
@@ -31,7 +31,7 @@ fn obstacle(map: &ClusterMap, node: u16) -> Option<Obstacle> {
 #[test]
 fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
     let mut map = on_node_1(&["a"], 400);
-    assert_eq!((obstacle(&map, 1), obstacle(&map, 2)), (Some(Obstacle::IsThere), None));
+    assert_eq!((obstacle(&map, 1), obstacle(&map, 2)), (Some(Obstacle::SameHost), None));
     facts(&mut map, 2, |host| host.qemu = "7.1.0".into());
     assert_eq!(obstacle(&map, 2).unwrap().to_string(), "it has QEMU 7.1.0, the machine was started with 7.2");
     [1, 2, 3].into_iter().for_each(|node| {
@@ -54,29 +54,29 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
 }
 
 #[test]
-fn what_a_host_in_maintenance_has_leaves_two_at_a_time_and_what_cannot_is_known_before() {
+fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     let mut map = on_node_1(&["a", "b", "c", "d", "e"], 400);
     let plan = evacuation(&map, NodeId(1), CLOCK);
     let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
     assert_eq!(stays, ["e"], "two fit each of the others");
     assert!(map.maintenance.is_empty(), "it was only asked");
-    carry(&mut map, Command::Maintain { node: NodeId(1), on: true, now: CLOCK });
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map, Format::KNOWN);
     let mut moved = 0;
     for round in 0..4 {
-        leader.look(at(round), &map);
+        leader.observe_map(at(round), &map);
         let decision = leader.decide(at(round), CLOCK, &map, &seen);
-        let moves = decision.commands.iter().filter(|c| matches!(c, Single::MigrateVm { .. }));
-        let moves: Vec<Single> = moves.cloned().collect();
+        let moves = decision.commands.iter().filter(|c| matches!(c, SingleCommand::MigrateVm { .. }));
+        let moves: Vec<SingleCommand> = moves.cloned().collect();
         assert!(moves.len() <= 2, "{moves:?}");
         moved += moves.len();
         for command in moves {
-            let Single::MigrateVm { vm, .. } = command else { continue };
+            let SingleCommand::MigrateVm { vm, .. } = command else { continue };
             apply(&mut map, command).expect("it is allowed");
             let process = map.vms[&vm].migration.expect("it moves").process;
-            carry(&mut map, Command::SwitchVm { vm, process });
-            carry(&mut map, Command::VmLoaded { vm, process, now: CLOCK });
+            must_apply(&mut map, Command::SwitchVm { vm, process });
+            must_apply(&mut map, Command::VmLoaded { vm, process, now: CLOCK });
         }
     }
     assert_eq!(moved, 4);
@@ -86,19 +86,19 @@ fn what_a_host_in_maintenance_has_leaves_two_at_a_time_and_what_cannot_is_known_
 #[test]
 fn a_move_that_failed_is_begun_again_after_a_while() {
     let mut map = on_node_1(&["a"], 400);
-    carry(&mut map, Command::Maintain { node: NodeId(1), on: true, now: CLOCK });
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map, Format::KNOWN);
     let mut moves = |map: &ClusterMap, clock: u64| {
-        leader.look(at(0), map);
+        leader.observe_map(at(0), map);
         let commands = leader.decide(at(0), UnixSeconds(clock), map, &seen).commands;
-        commands.into_iter().find(|c| matches!(c, Single::MigrateVm { .. }))
+        commands.into_iter().find(|c| matches!(c, SingleCommand::MigrateVm { .. }))
     };
     let begin = moves(&map, 1000).expect("it leaves");
     apply(&mut map, begin).expect("it is allowed");
     assert_eq!(moves(&map, 1001), None, "it is on its way");
     let task = map.vms[&VmId(1)].migration.expect("it moves").task;
-    carry(&mut map, Command::EndTask { task, error: "no".into(), now: UnixSeconds(1002) });
+    must_apply(&mut map, Command::EndTask { task, error: "no".into(), now: UnixSeconds(1002) });
     assert_eq!(moves(&map, 1061), None);
     assert!(moves(&map, 1062).is_some());
 }
@@ -116,19 +116,19 @@ fn a_machine_whose_target_is_lost_goes_on_where_it_came_from() {
         task: task.into(),
         now: CLOCK,
     };
-    carry(&mut map, command);
+    must_apply(&mut map, command);
     let process = map.vms[&VmId(1)].migration.unwrap().process;
-    carry(&mut map, Command::SwitchVm { vm: VmId(1), process });
+    must_apply(&mut map, Command::SwitchVm { vm: VmId(1), process });
     let incarnation = map.nodes[&NodeId(2)].incarnation;
-    carry(&mut map, Command::NodeDown { node: NodeId(2), incarnation });
+    must_apply(&mut map, Command::NodeDown { node: NodeId(2), incarnation });
     let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map, Format::KNOWN);
     seen.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Dead;
-    leader.look(at(0), &map);
+    leader.observe_map(at(0), &map);
     assert!(leader.decide(at(9), CLOCK, &map, &seen).starts.is_empty());
     let decision = leader.decide(at(10), CLOCK, &map, &seen);
     assert!(decision.starts.is_empty());
-    common::carry_out(&mut map, &decision);
+    common::apply_decision(&mut map, &decision);
     let run = map.vms[&VmId(1)].run.unwrap();
-    assert_eq!((run.process, run.loads, map.vms[&VmId(1)].migration), (source.process, false, None));
+    assert_eq!((run.process, run.loading_memory, map.vms[&VmId(1)].migration), (source.process, false, None));
 }

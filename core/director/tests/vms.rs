@@ -2,25 +2,25 @@
 
 mod common;
 
-use common::{CLOCK, TERMS, all_alive, at, carry, carry_out, cluster, vms};
+use common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms};
 use holdfast_cluster::*;
 use holdfast_director::vms::place;
-use holdfast_director::{Leader, Outcome};
+use holdfast_director::{DecisionOutcome, Leader};
 use holdfast_types::*;
 
-fn starts(outcome: &Outcome) -> Vec<(&str, u16, Option<u16>)> {
-    outcome.started.iter().map(|s| (s.name.as_str(), s.node.0, s.gone.map(|n| n.0))).collect()
+fn starts(outcome: &DecisionOutcome) -> Vec<(&str, u16, Option<u16>)> {
+    outcome.started.iter().map(|s| (s.name.as_str(), s.node.0, s.failed_host.map(|n| n.0))).collect()
 }
 
 #[test]
-fn machines_start_where_room_is_and_those_of_a_dead_host_elsewhere_after_its_patience() {
+fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a", "b", "c", "d"], 400);
     let mut leader = Leader::new(TERMS);
-    leader.look(at(0), &map);
+    leader.observe_map(at(0), &map);
     let seen = all_alive(&map, Format::KNOWN);
     let decision = leader.decide(at(1), CLOCK, &map, &seen);
-    let outcome = carry_out(&mut map, &decision);
+    let outcome = apply_decision(&mut map, &decision);
     let nodes: Vec<u16> = starts(&outcome).iter().map(|(_, node, _)| *node).collect();
     assert_eq!(nodes.len(), 4);
     assert!(
@@ -29,14 +29,14 @@ fn machines_start_where_room_is_and_those_of_a_dead_host_elsewhere_after_its_pat
     );
     let home = nodes[0];
     let down = Command::NodeDown { node: NodeId(home), incarnation: map.nodes[&NodeId(home)].incarnation };
-    carry(&mut map, down);
-    leader.look(at(2), &map);
+    must_apply(&mut map, down);
+    leader.observe_map(at(2), &map);
     let mut seen = seen;
     seen.get_mut(&NodeId(home)).expect("it was seen").liveness = Liveness::Dead;
     let early = leader.decide(at(2 + 9), CLOCK, &map, &seen);
     assert_eq!(early.starts, [], "a host may come back");
     let decision = leader.decide(at(2 + 10), CLOCK, &map, &seen);
-    let outcome = carry_out(&mut map, &decision);
+    let outcome = apply_decision(&mut map, &decision);
     assert!(!outcome.started.is_empty());
     assert!(
         starts(&outcome).iter().all(|(_, node, gone)| *node != home && *gone == Some(home)),
@@ -57,10 +57,10 @@ fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
         }
         pauses.push(clock - waited);
         let now = UnixSeconds(clock);
-        carry(&mut map, Command::StartVm { vm: VmId(1), expect: None, node: NodeId(1), now });
+        must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node: NodeId(1), now });
         let process = map.vms[&VmId(1)].run.expect("it was started").process;
-        let ended = Ended { ending: Ending::Crashed, at: now, ..Ended::default() };
-        carry(&mut map, Command::VmEnded { vm: VmId(1), process, ended: ended.into() });
+        let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
+        must_apply(&mut map, Command::VmEnded { vm: VmId(1), process, ended: ended.into() });
     }
     assert_eq!(pauses, [0, 0, 5, 10, 20, 40, 80, 160, 300]);
     let said = place(&map, &map.vms[&VmId(1)], UnixSeconds(clock)).expect_err("it waits").to_string();
@@ -68,14 +68,18 @@ fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
 }
 
 #[test]
-fn what_no_host_has_room_for_waits_and_says_why() {
+fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 950);
     let said = |map: &ClusterMap| place(map, &map.vms[&VmId(1)], CLOCK).expect_err("it waits").to_string();
     assert_eq!(said(&map), "no host has 950 MiB of memory free for it");
     for node in 1..=3 {
-        let facts = Host { lacks: "QEMU is not installed".into(), memory_mib: 4000, ..Host::default() };
-        carry(&mut map, Command::HostFacts { node: NodeId(node), facts: facts.into() });
+        let facts = HostCapabilities {
+            lacks: "QEMU is not installed".into(),
+            memory_mib: 4000,
+            ..HostCapabilities::default()
+        };
+        must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
     }
     assert_eq!(said(&map), "no host can run virtual machines: QEMU is not installed");
 }
@@ -85,7 +89,7 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &[], 0);
     let network = Network { name: "lan".into(), bridge: "br0".into(), ..Network::default() };
-    carry(&mut map, Command::CreateNetwork(network.into()));
+    must_apply(&mut map, Command::CreateNetwork(network.into()));
     let interfaces = vec![Interface { network: "lan".into(), ..Interface::default() }.into()];
     let vm = Vm {
         definition: Definition { memory_mib: 400, interfaces, ..Definition::default() }.into(),
@@ -95,10 +99,10 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
         let no_bridge =
             [("br0".to_owned(), why.to_owned())].into_iter().filter(|_| !why.is_empty()).collect();
         let bridges = bridges.iter().map(|b| (*b).to_owned()).collect();
-        Host { memory_mib, bridges, no_bridge, ..Host::default() }
+        HostCapabilities { memory_mib, bridges, bridge_errors: no_bridge, ..HostCapabilities::default() }
     };
-    let mut tell = |node, facts: Host| {
-        carry(&mut map, Command::HostFacts { node: NodeId(node), facts: facts.into() });
+    let mut tell = |node, facts: HostCapabilities| {
+        must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
         place(&map, &vm, CLOCK).map_err(|waits| waits.to_string())
     };
     assert_eq!(
@@ -115,7 +119,7 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
 #[test]
 fn a_task_ends_with_the_run_of_its_daemon() {
     let mut map = cluster(3, 3, 3);
-    carry(&mut map, Command::RaiseFormat { to: Format::KNOWN });
+    must_apply(&mut map, Command::RaiseFormat { to: Format::KNOWN });
     let disk = NewDisk {
         name: "image-i".into(),
         size: 1 << 20,
@@ -129,7 +133,7 @@ fn a_task_ends_with_the_run_of_its_daemon() {
         run: map.nodes[&NodeId(2)].incarnation,
         ..NewTask::default()
     };
-    carry(
+    must_apply(
         &mut map,
         Command::CreateImage(
             NewImage { name: "i".into(), disk: disk.into(), task: task.into(), ..NewImage::default() }.into(),
@@ -138,10 +142,13 @@ fn a_task_ends_with_the_run_of_its_daemon() {
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map, Format::KNOWN);
     assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, []);
-    carry(&mut map, Command::NodeStarted { node: NodeId(2), boot_nonce: 99, address: "10.0.0.2".into() });
+    must_apply(
+        &mut map,
+        Command::NodeStarted { node: NodeId(2), boot_nonce: 99, address: "10.0.0.2".into() },
+    );
     let seen = all_alive(&map, Format::KNOWN);
     let decision = leader.decide(at(2), CLOCK, &map, &seen);
-    carry_out(&mut map, &decision);
+    apply_decision(&mut map, &decision);
     assert!(
         map.images.is_empty() && map.tasks.values().all(|task| task.error.contains("node 2")),
         "{:?}",

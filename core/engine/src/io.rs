@@ -47,7 +47,7 @@ pub enum Input {
     /// A newer cluster map.
     Map(Arc<ClusterMap>),
     /// Somebody looked for the newest map, as [`Output::LookForMap`] asked.
-    LookedForMap {
+    MapRefreshDone {
         /// Every change that was answered before the order is in the maps that the engine was given by now. False:
         /// control has no majority within reach.
         found: bool,
@@ -95,7 +95,7 @@ pub enum Input {
         /// The shell's name for it.
         connection: ConnectionId,
         /// How.
-        opening: Opening,
+        opening: ConnectionInfo,
     },
     /// An initiator sent bytes.
     SessionBytes {
@@ -105,7 +105,7 @@ pub enum Input {
         bytes: Bytes,
     },
     /// Whether an initiator takes what it is sent: false when too much waits for it, true when that is gone.
-    SessionTakes {
+    SessionWritable {
         /// Which.
         connection: ConnectionId,
         /// Whether it does.
@@ -114,7 +114,7 @@ pub enum Input {
     /// An initiator's connection is gone.
     SessionClosed(ConnectionId),
     /// Have an initiator acknowledge something, so that it is known whether it is still there.
-    AskInitiator(ConnectionId),
+    PingInitiator(ConnectionId),
     /// Control knows of a session, and what its initiator left behind in earlier ones is fenced: it may write.
     SessionRegistered {
         /// Which.
@@ -181,7 +181,7 @@ pub struct Registration {
 
 /// How an initiator connected.
 #[derive(Clone, Debug)]
-pub struct Opening {
+pub struct ConnectionInfo {
     /// What it speaks.
     pub kind: FrontEndKind,
     /// Only processes of this host's virtual machines can connect there.
@@ -227,7 +227,7 @@ pub enum Output {
     },
     /// Look for the newest map there is: initiators ask for what is not in this node's. Answered by
     /// [`Input::LookedForMap`], after the map if there is a newer one. One is under way at a time.
-    LookForMap,
+    RefreshMap,
     /// To control. Answered by [`Input::Proposed`].
     Propose {
         /// Comes back.

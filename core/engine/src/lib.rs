@@ -30,14 +30,16 @@ use holdfast_store::StoreConfig;
 use holdfast_types::{
     BlockResult, ConnectionId, Epoch, Exports, NodeId, ProcessIncarnation, SegmentKey, SessionId, Time,
 };
-pub use io::{DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Opening, Output, Outputs, Registration};
+pub use io::{
+    ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs, Registration,
+};
 use route::copies::Copies;
 use route::disks::Disks;
-use route::early::Early;
-use route::follow::Follow;
-use route::look::Looks;
+use route::early::EarlyConnections;
+use route::follow::IoSourceTracker;
+use route::lookup::VolumeLookups;
 use route::sessions::Sessions;
-use timers::{Machine, Timers};
+use timers::{TimerKey, Timers};
 
 /// What the engine is made with.
 #[derive(Clone, Debug)]
@@ -65,9 +67,9 @@ pub struct Engine {
     copies: Copies,
     gateway: Gateway,
     sessions: Sessions,
-    early: Early,
-    looks: Looks,
-    follow: Follow,
+    early: EarlyConnections,
+    lookups: VolumeLookups,
+    follow: IoSourceTracker,
     timers: Timers,
     /// What one part of this node has for another; empty between calls.
     work: VecDeque<Work>,
@@ -99,9 +101,9 @@ impl Engine {
             copies: Copies::default(),
             gateway: Gateway::new(config.node),
             sessions: Sessions::default(),
-            early: Early::default(),
-            looks: Looks::default(),
-            follow: Follow::default(),
+            early: EarlyConnections::default(),
+            lookups: VolumeLookups::default(),
+            follow: IoSourceTracker::default(),
             timers: Timers::default(),
             work: VecDeque::new(),
             proposals: BTreeMap::new(),
@@ -117,7 +119,7 @@ impl Engine {
             Input::GatewayRenewed(run) => self.gateway_renewed(now, run, out),
             Input::NotJoined => self.not_joined(now, out),
             Input::Map(map) => self.map_changed(now, map, out),
-            Input::LookedForMap { found } => self.looked_for_map(now, found, out),
+            Input::MapRefreshDone { found } => self.map_refresh_done(now, found, out),
             Input::Proposed { number, result } => self.proposed(now, number, result, out),
             Input::DiskAttached { disk, size, open } => self.disk_attached(now, disk, size, open, out),
             Input::DiskDone { disk, done } => self.disk_done(now, disk, done, out),
@@ -129,12 +131,14 @@ impl Engine {
                 self.session_opened(now, connection, opening, out);
             }
             Input::SessionBytes { connection, bytes } => self.session_bytes(now, connection, bytes, out),
-            Input::SessionTakes { connection, takes } => self.session_takes(now, connection, takes, out),
+            Input::SessionWritable { connection, takes } => {
+                self.session_writable(now, connection, takes, out)
+            }
             Input::SessionClosed(connection) => self.session_closed(now, connection, out),
             Input::SessionRegistered { connection, registration } => {
                 self.session_registered(now, connection, registration, out)
             }
-            Input::AskInitiator(connection) => self.ask_initiator(now, connection, out),
+            Input::PingInitiator(connection) => self.ping_initiator(now, connection, out),
             Input::SessionMoved(connection) => self.session_moved(now, connection, out),
             Input::FenceSession { number, segment, gateway, session } => {
                 self.fence_session(now, number, segment, (gateway, session), out);
@@ -144,7 +148,7 @@ impl Engine {
             Input::Checkpoint => self.checkpoint(now, out),
             Input::Timer => self.timer(now, out),
         }
-        self.settle(now, out);
+        self.drain_work(now, out);
     }
 
     /// Ends a burst of inputs: what gathered at the owners goes to the copies, and what gathered at the stores to
@@ -154,15 +158,15 @@ impl Engine {
             while let Some(segment) = self.copies.touched.pop_first() {
                 self.pump_owner(now, segment, out);
             }
-            self.settle(now, out);
+            self.drain_work(now, out);
             if self.copies.touched.is_empty() {
                 break;
             }
         }
         self.pump_disks(now, out);
-        self.settle(now, out);
-        self.timers.set(Machine::Gateway, self.gateway.next_timer());
-        self.timers.set(Machine::Follow, self.follow.next_timer());
+        self.drain_work(now, out);
+        self.timers.set(TimerKey::Gateway, self.gateway.next_timer());
+        self.timers.set(TimerKey::Follow, self.follow.next_timer());
     }
 
     /// When [`Input::Timer`] is next to be given.
@@ -171,7 +175,7 @@ impl Engine {
     }
 
     /// Does what the parts of this node have for each other until nothing is left.
-    fn settle(&mut self, now: Time, out: &mut Outputs) {
+    fn drain_work(&mut self, now: Time, out: &mut Outputs) {
         while let Some(work) = self.work.pop_front() {
             match work {
                 Work::Message(message) => self.deliver(now, self.config.node, message, out),
@@ -186,14 +190,16 @@ impl Engine {
     fn timer(&mut self, now: Time, out: &mut Outputs) {
         for machine in self.timers.take_due(now) {
             match machine {
-                Machine::Owner(segment) => self.with_owner(now, segment, out, |owner, o| owner.timer(now, o)),
-                Machine::Replica(segment, disk) => {
+                TimerKey::Owner(segment) => {
+                    self.with_owner(now, segment, out, |owner, o| owner.timer(now, o))
+                }
+                TimerKey::Replica(segment, disk) => {
                     self.with_replica(now, (segment, disk), out, |replica, o| replica.timer(now, o));
                 }
-                Machine::Store(disk) => self.with_store(now, disk, out, |store, o| store.timer(now, o)),
-                Machine::Session(connection) => self.session_timer(now, connection, out),
-                Machine::Gateway => self.with_gateway(out, |gateway, o| gateway.timer(now, o)),
-                Machine::Follow => self.follow_timer(now, out),
+                TimerKey::Store(disk) => self.with_store(now, disk, out, |store, o| store.timer(now, o)),
+                TimerKey::Session(connection) => self.session_timer(now, connection, out),
+                TimerKey::Gateway => self.with_gateway(out, |gateway, o| gateway.timer(now, o)),
+                TimerKey::Follow => self.follow_timer(now, out),
             }
         }
     }

@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::gateway::traffic::VolumeTraffic;
 use crate::route::copies::CopyTimes;
-use crate::route::disks::Phase;
+use crate::route::disks::DiskPhase;
 use crate::route::sessions::SessionStatus;
 use alloc::vec::Vec;
 use holdfast_replication::{OwnerStatus, ReplicaStatus};
@@ -20,7 +20,7 @@ pub struct EngineStatus {
     /// Peers with a link.
     pub links: Vec<NodeId>,
     /// Disks.
-    pub disks: Vec<(DiskId, Phase, Usage)>,
+    pub disks: Vec<(DiskId, DiskPhase, Usage)>,
     /// Segments that this node owns.
     pub owned: Vec<(SegmentKey, OwnerStatus)>,
     /// Copies on this node's disks.

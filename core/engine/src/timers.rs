@@ -7,7 +7,7 @@ use holdfast_types::{ConnectionId, DiskId, SegmentKey, Time};
 
 /// A machine that may want to be woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Machine {
+pub enum TimerKey {
     /// The owner of a segment.
     Owner(SegmentKey),
     /// A segment's replica on a disk.
@@ -25,13 +25,13 @@ pub enum Machine {
 /// The earliest wish of each machine.
 #[derive(Debug, Default)]
 pub struct Timers {
-    by_machine: BTreeMap<Machine, Time>,
-    by_time: BTreeSet<(Time, Machine)>,
+    by_machine: BTreeMap<TimerKey, Time>,
+    by_time: BTreeSet<(Time, TimerKey)>,
 }
 
 impl Timers {
     /// Notes when `machine` next wants to be woken, in place of what it wanted before.
-    pub fn set(&mut self, machine: Machine, at: Option<Time>) {
+    pub fn set(&mut self, machine: TimerKey, at: Option<Time>) {
         let before = match at {
             Some(at) => self.by_machine.insert(machine, at),
             None => self.by_machine.remove(&machine),
@@ -53,7 +53,7 @@ impl Timers {
     }
 
     /// Takes out every machine whose time has come, earliest first.
-    pub fn take_due(&mut self, now: Time) -> Vec<Machine> {
+    pub fn take_due(&mut self, now: Time) -> Vec<TimerKey> {
         let mut due = Vec::new();
         while let Some(&(at, machine)) = self.by_time.first() {
             if at > now {
@@ -72,21 +72,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_wish_replaces_an_earlier_one() {
+    fn a_new_deadline_replaces_the_old_one() {
         let mut timers = Timers::default();
-        timers.set(Machine::Gateway, Some(Time(5)));
-        timers.set(Machine::Gateway, Some(Time(9)));
+        timers.set(TimerKey::Gateway, Some(Time(5)));
+        timers.set(TimerKey::Gateway, Some(Time(9)));
         assert_eq!(timers.next(), Some(Time(9)));
         assert!(timers.take_due(Time(8)).is_empty());
-        assert_eq!(timers.take_due(Time(9)), [Machine::Gateway]);
+        assert_eq!(timers.take_due(Time(9)), [TimerKey::Gateway]);
         assert_eq!(timers.next(), None);
     }
 
     #[test]
-    fn a_withdrawn_wish_wakes_nobody() {
+    fn a_cancelled_timer_does_not_fire() {
         let mut timers = Timers::default();
-        timers.set(Machine::Follow, Some(Time(1)));
-        timers.set(Machine::Follow, None);
+        timers.set(TimerKey::Follow, Some(Time(1)));
+        timers.set(TimerKey::Follow, None);
         assert!(timers.take_due(Time(100)).is_empty());
     }
 }

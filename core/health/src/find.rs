@@ -1,8 +1,8 @@
 //! Finds the problems in what a node knows.
 
-use crate::of_disks::{disks, without_a_place};
-use crate::of_hosts::{HostFacts, Room, hosts};
-use crate::of_machines::machines;
+use crate::disk_problems::{disks, unplaceable_copies};
+use crate::host_problems::{HostFacts, SpaceHistory, hosts};
+use crate::vm_problems::check_vms;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -13,7 +13,7 @@ use holdfast_types::{NodeId, Packets, SegmentInfo, write_quorum};
 use serde::{Deserialize, Serialize};
 
 /// So many names a line has at most.
-const NAMED_MOST: usize = 5;
+const MAX_LISTED_VOLUMES: usize = 5;
 
 /// How well something does, in one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub fn segment_health(map: &ClusterMap, info: &SegmentInfo, copies: u8) -> Healt
     let set = &info.active.set;
     let reachable = set.iter().filter(|r| map.reachable(r)).count();
     let active = info.active.epoch == info.granted.epoch;
-    let owner_up = map.nodes.get(&info.granted.owner).is_some_and(|n| n.state.answers());
+    let owner_up = map.nodes.get(&info.granted.owner).is_some_and(|n| n.state.is_responsive());
     if reachable < write_quorum(set.len()) || set.len() < usize::from(info.min_copies) || !active || !owner_up
     {
         Health::Stalled
@@ -70,7 +70,7 @@ pub fn segment_health(map: &ClusterMap, info: &SegmentInfo, copies: u8) -> Healt
 
 /// Why a node does not have control's newest word.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Alone {
+pub enum Isolation {
     /// A majority is heard, and did not answer in time.
     Unanswered {
         /// So many voters are heard.
@@ -88,14 +88,14 @@ pub enum Alone {
         seconds: Option<u64>,
     },
     /// This node has no place in the cluster any more, and that is why and what to do.
-    CastOut(String),
+    Excluded(String),
     /// This node has lost its record of control, and that is what to do.
-    Forgot(String),
+    RaftStateLost(String),
 }
 
 /// What a node knows.
 #[derive(Debug)]
-pub struct Facts<'a> {
+pub struct HealthFacts<'a> {
     /// The node.
     pub me: NodeId,
     /// The time.
@@ -105,9 +105,9 @@ pub struct Facts<'a> {
     /// Who votes in control.
     pub voters: &'a [NodeId],
     /// None: a majority of control answers.
-    pub alone: Option<Alone>,
+    pub isolation: Option<Isolation>,
     /// Nodes that cannot write what control decides, and why, where that is known.
-    pub unwritten: Vec<(NodeId, Option<String>)>,
+    pub write_failures: Vec<(NodeId, Option<String>)>,
     /// Nodes that take long to.
     pub slow_to_write: Vec<NodeId>,
     /// Pairs of nodes that do not reach one another directly, the lower number first.
@@ -119,36 +119,36 @@ pub struct Facts<'a> {
     /// What hosts say of themselves, where somebody asked.
     pub hosts: &'a [HostFacts],
     /// How much room disks had.
-    pub room: &'a Room,
+    pub space_history: &'a SpaceHistory,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> HealthFacts<'a> {
     /// What a node knows that has only a map.
-    pub fn of(map: &'a ClusterMap, me: NodeId) -> Self {
+    pub fn from_map(map: &'a ClusterMap, me: NodeId) -> Self {
         Self {
             me,
             now: UnixSeconds(0),
             map,
             voters: &[],
-            alone: None,
-            unwritten: Vec::new(),
+            isolation: None,
+            write_failures: Vec::new(),
             slow_to_write: Vec::new(),
             broken: BTreeSet::new(),
             lossy: Vec::new(),
             preparing: Vec::new(),
             hosts: &[],
-            room: &NO_ROOM,
+            space_history: &EMPTY_HISTORY,
         }
     }
 }
 
 /// Nobody has looked yet.
-static NO_ROOM: Room = Room::NEW;
+static EMPTY_HISTORY: SpaceHistory = SpaceHistory::EMPTY;
 
 /// Everything that is wrong, the gravest first.
-pub fn problems(facts: &Facts<'_>) -> Vec<Problem> {
+pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let map = facts.map;
-    let mut found: Vec<Problem> = facts.alone.iter().map(|alone| control(facts.me, alone)).collect();
+    let mut found: Vec<Problem> = facts.isolation.iter().map(|alone| control(facts.me, alone)).collect();
     found.extend(facts.voters.iter().filter(|n| map.was_removed(**n)).map(|node| {
         let what = format!("node {node} was removed and has a vote in the control plane still");
         Problem::new(Code::NodeRemoved, Subject::new(Noun::Node, node), what)
@@ -156,23 +156,31 @@ pub fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     }));
     let by_health = by_health(map);
     found.extend(by_health.get(&Health::Stalled).map(|found| {
-        let what = found
-            .what("segment waits: too few of its copies are", "segments wait: too few of their copies are");
-        Problem::new(Code::WritesWait, Subject::cluster(), format!("{what} in reach ({})", found.whose()))
+        let what = found.count_phrase(
+            "segment waits: too few of its copies are",
+            "segments wait: too few of their copies are",
+        );
+        Problem::new(
+            Code::WritesWait,
+            Subject::cluster(),
+            format!("{what} in reach ({})", found.volume_list()),
+        )
     }));
     found.extend(losses(map).iter().flat_map(lost));
     found.extend(map.nodes.values().filter_map(|n| node(n, map.maintenance.contains_key(&n.id))));
     found.extend(disks(map));
-    found.extend(without_a_place(map));
+    found.extend(unplaceable_copies(map));
     found.extend(by_health.get(&Health::Degraded).map(|found| {
-        let what = found
-            .what("segment has fewer copies than it should", "segments have fewer copies than they should");
-        Problem::new(Code::CopiesMissing, Subject::cluster(), format!("{what} ({})", found.whose()))
+        let what = found.count_phrase(
+            "segment has fewer copies than it should",
+            "segments have fewer copies than they should",
+        );
+        Problem::new(Code::CopiesMissing, Subject::cluster(), format!("{what} ({})", found.volume_list()))
     }));
-    found.extend(machines(map, facts.now));
-    found.extend(unwritten(facts));
+    found.extend(check_vms(map, facts.now));
+    found.extend(raft_write_problems(facts));
     found.extend(hosts(facts.hosts, facts.now));
-    found.extend(facts.room.problems(facts.now, map));
+    found.extend(facts.space_history.problems(facts.now, map));
     found.extend(paths(facts));
     found.extend(facts.preparing.iter().map(|(node, path)| {
         let what = format!("disk {path} of node {node} is being prepared, and not counted on before");
@@ -191,13 +199,13 @@ struct Segments {
 }
 
 impl Segments {
-    fn what(&self, one: &str, many: &str) -> String {
+    fn count_phrase(&self, one: &str, many: &str) -> String {
         format!("{} {}", self.count, if self.count == 1 { one } else { many })
     }
     /// Of which volumes they are.
-    fn whose(&self) -> String {
-        let named: Vec<&str> = self.volumes.iter().take(NAMED_MOST).map(String::as_str).collect();
-        let more = match self.volumes.len().saturating_sub(NAMED_MOST) {
+    fn volume_list(&self) -> String {
+        let named: Vec<&str> = self.volumes.iter().take(MAX_LISTED_VOLUMES).map(String::as_str).collect();
+        let more = match self.volumes.len().saturating_sub(MAX_LISTED_VOLUMES) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
@@ -221,14 +229,14 @@ fn by_health(map: &ClusterMap) -> BTreeMap<Health, Segments> {
     found
 }
 
-fn control(me: NodeId, alone: &Alone) -> Problem {
+fn control(me: NodeId, alone: &Isolation) -> Problem {
     match alone {
-        Alone::Unanswered { heard, of } => {
+        Isolation::Unanswered { heard, of } => {
             let what =
                 format!("the control plane did not answer in time, although {heard} of its {of} members do");
             Problem::new(Code::ControlSlow, Subject::cluster(), what)
         }
-        Alone::NoQuorum { heard, of, seconds } => {
+        Isolation::NoQuorum { heard, of, seconds } => {
             let age = match seconds {
                 Some(seconds) => format!("for {seconds} s"),
                 None => "since this daemon started".into(),
@@ -239,8 +247,12 @@ fn control(me: NodeId, alone: &Alone) -> Problem {
             );
             Problem::new(Code::NoQuorum, Subject::cluster(), what)
         }
-        Alone::CastOut(why) => Problem::new(Code::NodeCastOut, Subject::new(Noun::Node, me), why.clone()),
-        Alone::Forgot(why) => Problem::new(Code::ControlForgotten, Subject::new(Noun::Node, me), why.clone()),
+        Isolation::Excluded(why) => {
+            Problem::new(Code::NodeCastOut, Subject::new(Noun::Node, me), why.clone())
+        }
+        Isolation::RaftStateLost(why) => {
+            Problem::new(Code::ControlForgotten, Subject::new(Noun::Node, me), why.clone())
+        }
     }
 }
 
@@ -283,9 +295,9 @@ fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
     found
 }
 
-fn unwritten(facts: &Facts<'_>) -> Vec<Problem> {
+fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let of = |node: &NodeId| Subject::new(Noun::Node, node);
-    let cannot = facts.unwritten.iter().map(|(node, why)| {
+    let cannot = facts.write_failures.iter().map(|(node, why)| {
         let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         let what = format!("node {node} cannot write what control decides{why}");
         Problem::new(Code::ControlUnwritten, of(node), what)
@@ -302,14 +314,16 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
 }
 
 /// Pairs of nodes between which packets get lost, or that are connected through a third one only.
-fn paths(facts: &Facts<'_>) -> Vec<Problem> {
+fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let loss = |(from, to, packets): &(NodeId, NodeId, Packets)| {
         let goes = match facts.broken.contains(&pair(*from, *to)) {
             true => "what the two say goes through another node",
             false => "no other node reaches both without loss",
         };
-        let what =
-            format!("packets from node {from} to node {to} get lost, {}; {goes}", share_lost(*packets));
+        let what = format!(
+            "packets from node {from} to node {to} get lost, {}; {goes}",
+            format_packet_loss(*packets)
+        );
         Problem::new(Code::PacketsLost, Subject::new(Noun::Path, format!("{from}-{to}")), what)
     };
     let is_lossy =
@@ -324,7 +338,7 @@ fn paths(facts: &Facts<'_>) -> Vec<Problem> {
 }
 
 /// How many of them, in words.
-pub fn share_lost(Packets { sent, lost }: Packets) -> String {
+pub fn format_packet_loss(Packets { sent, lost }: Packets) -> String {
     format!("{:.1} % ({lost} of {sent})", f64::from(lost) * 100.0 / f64::from(sent.max(1)))
 }
 
@@ -341,7 +355,16 @@ mod tests {
             let id = NodeId(i as u16 + 1);
             let (incarnation, key) = (ProcessIncarnation(1), KeyHash::default());
             let (name, address) = (format!("n{}", id.0), String::new());
-            let node = Node { id, name, address, incarnation, state: *state, boot_nonce: 1, runs: 1, key };
+            let node = Node {
+                id,
+                name,
+                address,
+                incarnation,
+                state: *state,
+                boot_nonce: 1,
+                highest_incarnation: 1,
+                key,
+            };
             map.nodes.insert(id, node);
         }
         map.next_node = states.len() as u16 + 1;
@@ -351,11 +374,16 @@ mod tests {
     #[test]
     fn a_cluster_without_faults_has_no_problems_and_one_with_faults_says_the_gravest_first() {
         let well = map(&[NodeState::Up, NodeState::Up]);
-        assert_eq!(problems(&Facts::of(&well, NodeId(1))), Vec::new());
+        assert_eq!(problems(&HealthFacts::from_map(&well, NodeId(1))), Vec::new());
         let ill = map(&[NodeState::Stopped, NodeState::Up, NodeState::Down]);
         let broken = BTreeSet::from([(NodeId(1), NodeId(2))]);
         let lossy = Vec::from([(NodeId(2), NodeId(1), Packets { sent: 200, lost: 20 })]);
-        let found = problems(&Facts { broken, lossy, voters: &[NodeId(1)], ..Facts::of(&ill, NodeId(1)) });
+        let found = problems(&HealthFacts {
+            broken,
+            lossy,
+            voters: &[NodeId(1)],
+            ..HealthFacts::from_map(&ill, NodeId(1))
+        });
         let said: Vec<_> = found.iter().map(|p| (p.severity, p.code, p.subject.id.as_str())).collect();
         assert_eq!(
             said,
@@ -375,18 +403,23 @@ mod tests {
     #[test]
     fn without_a_majority_the_first_line_says_how_old_the_rest_is() {
         let map = map(&[NodeState::Up, NodeState::Down, NodeState::Down]);
-        let alone = |seconds| Some(Alone::NoQuorum { heard: 1, of: 3, seconds });
-        let said = problems(&Facts { alone: alone(Some(12)), ..Facts::of(&map, NodeId(1)) })[0].to_string();
+        let alone = |seconds| Some(Isolation::NoQuorum { heard: 1, of: 3, seconds });
+        let said =
+            problems(&HealthFacts { isolation: alone(Some(12)), ..HealthFacts::from_map(&map, NodeId(1)) })
+                [0]
+            .to_string();
         assert!(said.contains("1 of its 3 members answer, too few for 12 s"), "{said}");
-        let said = problems(&Facts { alone: alone(None), ..Facts::of(&map, NodeId(1)) })[0].to_string();
+        let said =
+            problems(&HealthFacts { isolation: alone(None), ..HealthFacts::from_map(&map, NodeId(1)) })[0]
+                .to_string();
         assert!(said.contains("since this daemon started"), "{said}");
     }
 
     #[test]
     fn a_line_names_some_of_the_volumes_and_counts_the_others() {
         let volumes = (0..7).map(|n| format!("v{n}")).collect();
-        assert_eq!(Segments { count: 9, volumes }.whose(), "volumes v0, v1, v2, v3, v4 and 2 more");
+        assert_eq!(Segments { count: 9, volumes }.volume_list(), "volumes v0, v1, v2, v3, v4 and 2 more");
         let volumes = BTreeSet::from(["web".to_string()]);
-        assert_eq!(Segments { count: 9, volumes }.whose(), "volume web");
+        assert_eq!(Segments { count: 9, volumes }.volume_list(), "volume web");
     }
 }

@@ -8,11 +8,11 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod disk_problems;
 mod find;
-mod of_disks;
-mod of_hosts;
-mod of_machines;
+mod host_problems;
+mod vm_problems;
 
-pub use find::{Alone, Facts, Health, health, problems, segment_health, share_lost};
-pub use of_disks::no_place;
-pub use of_hosts::{HostFacts, Room};
+pub use disk_problems::unplaced_problems;
+pub use find::{Health, HealthFacts, Isolation, format_packet_loss, health, problems, segment_health};
+pub use host_problems::{HostFacts, SpaceHistory};

@@ -45,13 +45,13 @@ impl Challenge {
     }
     //= RFC 1994 4.1
     /// Whether a name and an answer prove knowledge of the secret.
-    pub(crate) fn proves(&self, name: &str, answer: &str, secret: &ChapSecret) -> bool {
+    pub(crate) fn verify(&self, name: &str, answer: &str, secret: &ChapSecret) -> bool {
         let mut hash = Md5::new();
         hash.update([self.id]);
         hash.update(secret.secret.as_bytes());
         hash.update(self.bytes);
         let expected = hash.finalize();
-        let Some(answer) = binary(answer) else { return false };
+        let Some(answer) = decode_response(answer) else { return false };
         // Both are compared whatever the other one says.
         let proves = expected.as_slice().ct_eq(&answer) & name.as_bytes().ct_eq(secret.user.as_bytes());
         bool::from(proves)
@@ -60,7 +60,7 @@ impl Challenge {
 
 //= RFC 7143 6.1
 /// A binary value: hexadecimal or base64, of a response's length.
-fn binary(text: &str) -> Option<Vec<u8>> {
+fn decode_response(text: &str) -> Option<Vec<u8>> {
     let bytes = if let Some(hex) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         from_hex(hex)?
     } else {
@@ -123,11 +123,11 @@ mod tests {
     fn only_the_right_name_with_the_right_secret_proves_anything() {
         let challenge = Challenge::new(&[7; 32]);
         let right = answer(&challenge, "correct horse b");
-        assert!(challenge.proves("alice", &right, &secret()));
-        assert!(!challenge.proves("bob", &right, &secret()));
-        assert!(!challenge.proves("alice", &answer(&challenge, "wrong"), &secret()));
-        assert!(!challenge.proves("alice", "0x00", &secret()));
-        assert!(!challenge.proves("alice", "", &secret()));
+        assert!(challenge.verify("alice", &right, &secret()));
+        assert!(!challenge.verify("bob", &right, &secret()));
+        assert!(!challenge.verify("alice", &answer(&challenge, "wrong"), &secret()));
+        assert!(!challenge.verify("alice", "0x00", &secret()));
+        assert!(!challenge.verify("alice", "", &secret()));
     }
 
     #[test]

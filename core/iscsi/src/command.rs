@@ -16,7 +16,7 @@
 
 use crate::{
     data_out::Receiving,
-    full_feature::{FullFeature, Reason},
+    full_feature::{FullFeature, RejectReason},
     params::SessionKind,
     pdu::{FINAL, Pdu},
     sequence::QUEUE_DEPTH,
@@ -28,19 +28,19 @@ use alloc::{
 };
 use bytes::Bytes;
 use core::ops::RangeInclusive;
-use holdfast_scsi::{Cdb, Code, Lun, Response, RunningTask, Sense, SenseKey, Step, execute};
+use holdfast_scsi::{Cdb, Lun, Response, RunningTask, Sense, SenseCode, SenseKey, Step, execute};
 use holdfast_types::{BlockRequest, BlockResult, Exports, SessionOutput};
 
 /// How many immediate commands there may be besides those of the window.
 const IMMEDIATE_COMMANDS: usize = 16;
 /// What a request without data counts for, so that their number is bounded too.
-const LEAST_BYTES: usize = 4096;
+const MIN_REQUEST_COST: usize = 4096;
 const READ: u8 = 0x40;
 const WRITE: u8 = 0x20;
 
 /// What is needed of a command to answer it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct About {
+pub(crate) struct CommandInfo {
     pub(crate) lun: [u8; 8],
     pub(crate) reads: bool,
     pub(crate) writes: bool,
@@ -65,7 +65,7 @@ pub(crate) enum State {
 
 #[derive(Debug)]
 pub(crate) struct Task {
-    pub(crate) about: About,
+    pub(crate) about: CommandInfo,
     pub(crate) state: State,
     /// What of `Tasks::in_flight` is this task's.
     pub(crate) reserved: usize,
@@ -76,7 +76,7 @@ pub(crate) struct Task {
 struct Request {
     task_tag: u32,
     /// Its command is gone.
-    given_up: bool,
+    aborted: bool,
     writes: bool,
     bytes: usize,
 }
@@ -89,14 +89,14 @@ pub(crate) struct Tasks {
     waiting: VecDeque<u32>,
     requests: BTreeMap<u64, Request>,
     /// Requests whose commands were given up, and of which the volume was not told yet.
-    pub(crate) given_up: Vec<u64>,
+    pub(crate) aborted: Vec<u64>,
     last_tag: u64,
     /// Commands that were asked for solicited data.
     pub(crate) soliciting: usize,
     pub(crate) next_transfer_tag: u32,
     in_flight: usize,
     /// The initiator does not take what it was sent: nothing is started that would add to it.
-    pub(crate) deaf: bool,
+    pub(crate) output_blocked: bool,
 }
 
 impl Tasks {
@@ -118,20 +118,20 @@ impl Tasks {
     /// Whether `bytes` more may be under way.
     fn admits(&self, bytes: usize) -> bool {
         let idle = self.requests.is_empty() && self.soliciting == 0;
-        !self.deaf && (idle || self.in_flight + bytes <= MAX_IN_FLIGHT_BYTES)
+        !self.output_blocked && (idle || self.in_flight + bytes <= MAX_IN_FLIGHT_BYTES)
     }
     /// The last request that went to the volume.
     pub(crate) fn last_request(&self) -> u64 {
         self.last_tag
     }
     /// Whether one of these requests is still there, or one that writes.
-    pub(crate) fn is_at_volume(&self, requests: &RangeInclusive<u64>, reads: bool) -> bool {
+    pub(crate) fn any_in_flight(&self, requests: &RangeInclusive<u64>, reads: bool) -> bool {
         self.requests.range(requests.clone()).any(|(_, request)| reads || request.writes)
     }
     /// The last request of a command that was given up.
-    pub(crate) fn given_up_as(&self, task_tag: u32) -> Option<u64> {
+    pub(crate) fn aborted_request(&self, task_tag: u32) -> Option<u64> {
         let mut latest = self.requests.iter().rev();
-        latest.find(|(_, request)| request.given_up && request.task_tag == task_tag).map(|(tag, _)| *tag)
+        latest.find(|(_, request)| request.aborted && request.task_tag == task_tag).map(|(tag, _)| *tag)
     }
     pub(crate) fn wait(&mut self, tag: u32) {
         self.waiting.push_back(tag);
@@ -139,15 +139,15 @@ impl Tasks {
 
     //= SAM-5 7.2
     /// Forgets a command: it is never answered. What comes of its request, if that is at the volume, is dropped.
-    pub(crate) fn remove(&mut self, tag: u32) -> Option<About> {
+    pub(crate) fn remove(&mut self, tag: u32) -> Option<CommandInfo> {
         let task = self.table.remove(&tag)?;
         self.waiting.retain(|waiting| *waiting != tag);
         self.release(task.reserved);
         match task.state {
             State::Running { tag, .. } => {
                 if let Some(request) = self.requests.get_mut(&tag) {
-                    request.given_up = true;
-                    self.given_up.push(tag);
+                    request.aborted = true;
+                    self.aborted.push(tag);
                 }
             }
             State::Receiving(receiving) if receiving.is_soliciting() => self.soliciting -= 1,
@@ -157,7 +157,7 @@ impl Tasks {
     }
 
     /// Forgets every command.
-    pub(crate) fn drain(&mut self) -> Vec<(u32, About)> {
+    pub(crate) fn drain(&mut self) -> Vec<(u32, CommandInfo)> {
         let tags: Vec<u32> = self.table.keys().copied().collect();
         tags.into_iter().filter_map(|tag| Some((tag, self.remove(tag)?))).collect()
     }
@@ -178,7 +178,7 @@ fn cost(request: &BlockRequest) -> usize {
         BlockRequest::CompareAndWrite { compare, data, .. } => compare.len() + data.len(),
         BlockRequest::Zero { .. } | BlockRequest::Flush | BlockRequest::Status { .. } => 0,
     };
-    bytes.max(LEAST_BYTES)
+    bytes.max(MIN_REQUEST_COST)
 }
 
 impl FullFeature {
@@ -186,16 +186,16 @@ impl FullFeature {
     pub(crate) fn command(&mut self, pdu: Pdu, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let tag = pdu.header.task_tag();
         if self.kind == SessionKind::Discovery {
-            return self.reject(&pdu.header, Reason::NotSupported, out);
+            return self.reject(&pdu.header, RejectReason::NotSupported, out);
         }
         if self.tasks.table.contains_key(&tag) {
-            return self.reject(&pdu.header, Reason::TaskInProgress, out);
+            return self.reject(&pdu.header, RejectReason::TaskInProgress, out);
         }
         if self.tasks.len() >= QUEUE_DEPTH as usize + IMMEDIATE_COMMANDS {
-            return self.reject(&pdu.header, Reason::TooManyImmediate, out);
+            return self.reject(&pdu.header, RejectReason::TooManyImmediate, out);
         }
         let flags = pdu.header.flags();
-        let about = About {
+        let about = CommandInfo {
             lun: pdu.header.lun(),
             reads: flags & READ != 0,
             writes: flags & WRITE != 0,
@@ -211,11 +211,11 @@ impl FullFeature {
         let unit = self.target.as_mut().and_then(|target| FullFeature::unit(target, exports));
         let step = match unit {
             Some((unit, attentions)) => execute(&Cdb(bytes), Lun::from_bytes(about.lun), unit, attentions),
-            None => Step::check(Sense::illegal(Code::LOGICAL_UNIT_NOT_SUPPORTED)),
+            None => Step::check(Sense::illegal(SenseCode::LOGICAL_UNIT_NOT_SUPPORTED)),
         };
         let final_data = flags & FINAL != 0;
         match step {
-            Step::NeedData { bytes, task } => match task.offered(about.expected) {
+            Step::NeedData { bytes, task } => match task.check_transfer_length(about.expected) {
                 Ok(()) => {
                     let receiving = Receiving::new(task, about, bytes, final_data);
                     self.receive(tag, about, receiving, pdu.data, exports, out);
@@ -224,21 +224,21 @@ impl FullFeature {
             },
             step => self.step(tag, about, 0, step, exports, out),
         }
-        self.pump(exports, out);
+        self.start_queued(exports, out);
     }
 
     //= RFC 7143 13.10, 13.11, 13.14
-    fn unsolicited_data_is_agreed(&self, pdu: &Pdu, about: About) -> Result<(), Sense> {
+    fn unsolicited_data_is_agreed(&self, pdu: &Pdu, about: CommandInfo) -> Result<(), Sense> {
         let immediate = pdu.header.data_bytes();
         let follows = about.writes && !pdu.header.is_final();
         let unexpected =
             (immediate > 0 && !self.params.immediate_data) || (follows && self.params.initial_r2t);
         if unexpected {
-            return Err(Sense::new(SenseKey::AbortedCommand, Code::UNEXPECTED_UNSOLICITED_DATA));
+            return Err(Sense::new(SenseKey::AbortedCommand, SenseCode::UNEXPECTED_UNSOLICITED_DATA));
         }
         let most = if about.writes { about.expected.min(self.params.first_burst) } else { 0 };
         if immediate > most as usize {
-            return Err(Sense::new(SenseKey::AbortedCommand, Code::INCORRECT_AMOUNT_OF_DATA));
+            return Err(Sense::new(SenseKey::AbortedCommand, SenseCode::INCORRECT_AMOUNT_OF_DATA));
         }
         Ok(())
     }
@@ -247,7 +247,7 @@ impl FullFeature {
     pub(crate) fn step(
         &mut self,
         tag: u32,
-        about: About,
+        about: CommandInfo,
         reserved: usize,
         step: Step,
         exports: &Exports,
@@ -291,7 +291,7 @@ impl FullFeature {
         };
         self.tasks.last_tag += 1;
         let request_tag = self.tasks.last_tag;
-        let at_volume = Request { task_tag: tag, given_up: false, writes: writes(&request), bytes: reserved };
+        let at_volume = Request { task_tag: tag, aborted: false, writes: writes(&request), bytes: reserved };
         self.tasks.requests.insert(request_tag, at_volume);
         let state = State::Running { tag: request_tag, task };
         self.tasks.table.insert(tag, Task { about, state, reserved: 0 });
@@ -299,7 +299,7 @@ impl FullFeature {
     }
 
     /// Starts what waits, as far as there is room.
-    pub(crate) fn pump(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    pub(crate) fn start_queued(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) {
         while let Some(&tag) = self.tasks.waiting.front() {
             let Some(mut task) = self.tasks.table.remove(&tag) else {
                 self.tasks.waiting.pop_front();
@@ -326,7 +326,7 @@ impl FullFeature {
             };
             self.tasks.table.insert(tag, task);
             if solicits {
-                self.go_on_receiving(tag, exports, out);
+                self.continue_receiving(tag, exports, out);
             } else {
                 self.submit(tag, out);
             }
@@ -343,7 +343,7 @@ impl FullFeature {
     ) {
         let Some(request) = self.tasks.requests.remove(&request_tag) else { return };
         let tag = request.task_tag;
-        let task = if request.given_up { None } else { self.tasks.table.remove(&tag) };
+        let task = if request.aborted { None } else { self.tasks.table.remove(&tag) };
         match task {
             Some(Task { about, state: State::Running { task, .. }, .. }) => {
                 // What the request held is held for the next step, or released by the last.
@@ -351,8 +351,8 @@ impl FullFeature {
             }
             _ => self.tasks.release(request.bytes),
         }
-        self.answer_managed(out);
+        self.complete_pending_management(out);
         self.open_window();
-        self.pump(exports, out);
+        self.start_queued(exports, out);
     }
 }

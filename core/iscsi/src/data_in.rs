@@ -4,7 +4,7 @@
 //! Source: RFC 7143 11.4, 11.7.
 
 use crate::{
-    command::About,
+    command::CommandInfo,
     full_feature::FullFeature,
     pdu::{FINAL, Header, NO_TAG, response},
 };
@@ -19,7 +19,7 @@ const OVERFLOW: u8 = 0x04;
 
 //= RFC 7143 11.4.5
 /// The residual count and its flag.
-fn residual(about: About, response: &Response) -> (u8, u32) {
+fn residual(about: CommandInfo, response: &Response) -> (u8, u32) {
     let moved = if about.writes { u64::from(about.wanted) } else { response.data_bytes() as u64 };
     let expected = u64::from(about.expected);
     let flag = match moved.cmp(&expected) {
@@ -35,7 +35,7 @@ impl FullFeature {
     pub(crate) fn respond(
         &mut self,
         tag: u32,
-        about: About,
+        about: CommandInfo,
         response: Response,
         out: &mut Vec<SessionOutput>,
     ) {
@@ -67,7 +67,7 @@ impl FullFeature {
     fn data_in(
         &mut self,
         tag: u32,
-        about: About,
+        about: CommandInfo,
         response: Response,
         (total, flag, residual): (usize, u8, u32),
         out: &mut Vec<SessionOutput>,
@@ -78,7 +78,7 @@ impl FullFeature {
         while offset < total {
             // A sequence ends where a burst is full.
             let room = burst - offset % burst;
-            let len = (total - offset).min(self.params.initiator_receives as usize).min(room);
+            let len = (total - offset).min(self.params.max_send_bytes as usize).min(room);
             let last = offset + len == total;
             let mut header = Header::new(response::DATA_IN);
             header.0[1] = if last || len == room { FINAL } else { 0 };

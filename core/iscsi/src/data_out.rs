@@ -4,13 +4,13 @@
 //! Source: RFC 7143 4.2.5, 11.7, 11.8.
 
 use crate::{
-    command::{About, State, Task},
+    command::{CommandInfo, State, Task},
     full_feature::FullFeature,
     pdu::{Header, NO_TAG, Pdu, response},
 };
 use alloc::{collections::VecDeque, vec::Vec};
 use bytes::Bytes;
-use holdfast_scsi::{Code, DataTask, Response, Sense, SenseKey};
+use holdfast_scsi::{DataTask, Response, Sense, SenseCode, SenseKey};
 use holdfast_types::{Exports, SessionOutput};
 
 /// What one R2T asked for.
@@ -26,7 +26,7 @@ struct Burst {
 pub(crate) struct Receiving {
     task: DataTask,
     /// How much the CDB asks for.
-    asked: u32,
+    cdb_bytes: u32,
     /// How much of that the initiator has.
     wanted: u32,
     pieces: Vec<Bytes>,
@@ -42,16 +42,16 @@ pub(crate) struct Receiving {
 }
 
 /// Data that is not what was agreed.
-const WRONG_AMOUNT: Sense = Sense::new(SenseKey::AbortedCommand, Code::INCORRECT_AMOUNT_OF_DATA);
+const WRONG_AMOUNT: Sense = Sense::new(SenseKey::AbortedCommand, SenseCode::INCORRECT_AMOUNT_OF_DATA);
 //= RFC 7143 7.9
 /// Data out of its order: some of it was lost.
-const OUT_OF_ORDER: Sense = Sense::new(SenseKey::AbortedCommand, Code::PROTOCOL_SERVICE_CRC_ERROR);
+const OUT_OF_ORDER: Sense = Sense::new(SenseKey::AbortedCommand, SenseCode::PROTOCOL_SERVICE_CRC_ERROR);
 
 impl Receiving {
-    pub(crate) fn new(task: DataTask, about: About, asked: u32, final_data: bool) -> Self {
+    pub(crate) fn new(task: DataTask, about: CommandInfo, asked: u32, final_data: bool) -> Self {
         Self {
             task,
-            asked,
+            cdb_bytes: asked,
             wanted: if about.writes { asked.min(about.expected) } else { 0 },
             pieces: Vec::new(),
             received: 0,
@@ -74,7 +74,7 @@ impl Receiving {
         self.wanted.saturating_sub(self.received)
     }
     /// Keeps what arrived, except what is beyond what the CDB asks for. Returns how much was kept.
-    fn keep(&mut self, data: Vec<Bytes>) -> usize {
+    fn store(&mut self, data: Vec<Bytes>) -> usize {
         let mut kept = 0;
         for mut piece in data {
             let len = piece.len();
@@ -101,7 +101,9 @@ impl Receiving {
             match &mut self.unsolicited {
                 Some(next) if *next == sn => *next += 1,
                 Some(_) => return Err(OUT_OF_ORDER),
-                None => return Err(Sense::new(SenseKey::AbortedCommand, Code::UNEXPECTED_UNSOLICITED_DATA)),
+                None => {
+                    return Err(Sense::new(SenseKey::AbortedCommand, SenseCode::UNEXPECTED_UNSOLICITED_DATA));
+                }
             }
             if end > most_unsolicited {
                 return Err(WRONG_AMOUNT);
@@ -109,7 +111,7 @@ impl Receiving {
             if last {
                 self.unsolicited = None;
             }
-            return Ok(self.keep(pdu.data));
+            return Ok(self.store(pdu.data));
         }
         let Some(burst) = self.bursts.front_mut() else { return Err(OUT_OF_ORDER) };
         if burst.transfer_tag != pdu.header.transfer_tag() || burst.next_sn != sn {
@@ -124,7 +126,7 @@ impl Receiving {
             self.bursts.pop_front();
         }
         // What R2Ts ask for was reserved when they were sent.
-        self.keep(pdu.data);
+        self.store(pdu.data);
         Ok(0)
     }
 }
@@ -134,18 +136,18 @@ impl FullFeature {
     pub(crate) fn receive(
         &mut self,
         tag: u32,
-        mut about: About,
+        mut about: CommandInfo,
         mut receiving: Receiving,
         immediate: Vec<Bytes>,
         exports: &Exports,
         out: &mut Vec<SessionOutput>,
     ) {
-        about.wanted = receiving.asked;
-        let kept = receiving.keep(immediate);
+        about.wanted = receiving.cdb_bytes;
+        let kept = receiving.store(immediate);
         let mut task = Task { about, state: State::Receiving(receiving), reserved: 0 };
         self.tasks.reserve(&mut task, kept);
         self.tasks.table.insert(tag, task);
-        self.go_on_receiving(tag, exports, out);
+        self.continue_receiving(tag, exports, out);
     }
 
     /// A Data-Out PDU. One of a command that is not there is dropped: it was on its way when its command ended.
@@ -164,10 +166,10 @@ impl FullFeature {
         self.tasks.table.insert(tag, task);
         match result {
             Err(sense) => self.fail_receiving(tag, sense, exports, out),
-            Ok(_) if receives => self.go_on_receiving(tag, exports, out),
+            Ok(_) if receives => self.continue_receiving(tag, exports, out),
             Ok(_) => {}
         }
-        self.pump(exports, out);
+        self.start_queued(exports, out);
     }
 
     /// Ends a command whose data is not what was agreed.
@@ -182,12 +184,12 @@ impl FullFeature {
             && let Some(about) = self.tasks.remove(tag)
         {
             self.respond(tag, about, Response::check(sense), out);
-            self.pump(exports, out);
+            self.start_queued(exports, out);
         }
     }
 
     /// Does what a command that gathers data needs next: hand the data over, ask for more, or wait.
-    pub(crate) fn go_on_receiving(&mut self, tag: u32, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    pub(crate) fn continue_receiving(&mut self, tag: u32, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let Some(Task { mut about, state: State::Receiving(mut receiving), reserved }) =
             self.tasks.table.remove(&tag)
         else {
@@ -212,7 +214,7 @@ impl FullFeature {
     fn send_r2ts(
         &mut self,
         tag: u32,
-        about: &mut About,
+        about: &mut CommandInfo,
         receiving: &mut Receiving,
         out: &mut Vec<SessionOutput>,
     ) {

@@ -8,11 +8,11 @@ use crate::{
     params::{Params, SessionKind},
     pdu::{DIGEST_BYTES, Header, NO_TAG, Pdu, encode, request, response},
     sequence::{Arrival, QUEUE_DEPTH, Sequence},
-    task_management::Managed,
+    task_management::PendingManagement,
 };
 use alloc::{string::String, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_scsi::{Attentions, Code, LogicalUnit, Response, Sense};
+use holdfast_scsi::{Attentions, LogicalUnit, Response, Sense, SenseCode};
 use holdfast_types::{CloseReason, Exports, SessionOutput, Time, VolumeId};
 
 const _: () = assert!(DIGEST_BYTES == 4, "digests fill whole words");
@@ -20,7 +20,7 @@ const _: () = assert!(DIGEST_BYTES == 4, "digests fill whole words");
 //= RFC 7143 11.17.1
 /// Why a PDU is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub(crate) enum RejectReason {
     DataDigest = 0x02,
     Snack = 0x03,
     Protocol = 0x04,
@@ -47,16 +47,16 @@ pub(crate) struct FullFeature {
     pub(crate) kind: SessionKind,
     pub(crate) sequence: Sequence,
     /// The longest data segment that the initiator may send.
-    pub(crate) receives: u32,
+    pub(crate) max_receive_bytes: u32,
     pub(crate) target: Option<Target>,
     pub(crate) tasks: Tasks,
     /// What was asked of task management and is not answered yet.
-    pub(crate) managed: Vec<Managed>,
+    pub(crate) pending_management: Vec<PendingManagement>,
     /// Text of a request that is not at its end, and of a response that is not.
     pub(crate) text_in: Vec<u8>,
     pub(crate) text_out: Bytes,
-    pub(crate) last_heard: Time,
-    pub(crate) ping_waits: bool,
+    pub(crate) last_received: Time,
+    pub(crate) ping_outstanding: bool,
 }
 
 impl FullFeature {
@@ -71,14 +71,14 @@ impl FullFeature {
             params: established.params,
             kind: established.kind,
             sequence: established.sequence,
-            receives: established.receives,
+            max_receive_bytes: established.max_receive_bytes,
             target,
             tasks: Tasks::default(),
-            managed: Vec::new(),
+            pending_management: Vec::new(),
             text_in: Vec::new(),
             text_out: Bytes::new(),
-            last_heard: now,
-            ping_waits: false,
+            last_received: now,
+            ping_outstanding: false,
         }
     }
 
@@ -96,11 +96,11 @@ impl FullFeature {
         exports: &Exports,
         out: &mut Vec<SessionOutput>,
     ) -> Option<CloseReason> {
-        self.last_heard = now;
-        self.ping_waits = false;
+        self.last_received = now;
+        self.ping_outstanding = false;
         let opcode = pdu.header.opcode();
         if pdu.data_damaged {
-            return self.damaged(&pdu, exports, out);
+            return self.on_data_digest_error(&pdu, exports, out);
         }
         let numbered = matches!(
             opcode,
@@ -125,9 +125,9 @@ impl FullFeature {
             request::TEXT => self.text(&pdu, portal, exports, out),
             request::DATA_OUT => self.data_out(pdu, exports, out),
             request::LOGOUT => return self.logout(&pdu, out),
-            request::SNACK => self.reject(&pdu.header, Reason::Snack, out),
-            request::LOGIN => self.reject(&pdu.header, Reason::Protocol, out),
-            _ => self.reject(&pdu.header, Reason::NotSupported, out),
+            request::SNACK => self.reject(&pdu.header, RejectReason::Snack, out),
+            request::LOGIN => self.reject(&pdu.header, RejectReason::Protocol, out),
+            _ => self.reject(&pdu.header, RejectReason::NotSupported, out),
         }
         None
     }
@@ -135,12 +135,18 @@ impl FullFeature {
     //= RFC 7143 7.8
     /// A data segment does not match its digest. At error recovery level 0 a lost command cannot be repeated;
     /// lost data ends its command.
-    fn damaged(&mut self, pdu: &Pdu, exports: &Exports, out: &mut Vec<SessionOutput>) -> Option<CloseReason> {
-        self.reject(&pdu.header, Reason::DataDigest, out);
+    fn on_data_digest_error(
+        &mut self,
+        pdu: &Pdu,
+        exports: &Exports,
+        out: &mut Vec<SessionOutput>,
+    ) -> Option<CloseReason> {
+        self.reject(&pdu.header, RejectReason::DataDigest, out);
         if pdu.header.opcode() != request::DATA_OUT {
             return Some(CloseReason::Protocol("data digest differs"));
         }
-        let sense = Sense::new(holdfast_scsi::SenseKey::AbortedCommand, Code::PROTOCOL_SERVICE_CRC_ERROR);
+        let sense =
+            Sense::new(holdfast_scsi::SenseKey::AbortedCommand, SenseCode::PROTOCOL_SERVICE_CRC_ERROR);
         self.fail_receiving(pdu.header.task_tag(), sense, exports, out);
         None
     }
@@ -155,7 +161,7 @@ impl FullFeature {
     }
 
     //= RFC 7143 11.17
-    pub(crate) fn reject(&mut self, rejected: &Header, reason: Reason, out: &mut Vec<SessionOutput>) {
+    pub(crate) fn reject(&mut self, rejected: &Header, reason: RejectReason, out: &mut Vec<SessionOutput>) {
         let mut header = Header::new(response::REJECT);
         header.0[2] = reason as u8;
         header.set_u32(16, NO_TAG);
@@ -169,7 +175,7 @@ impl FullFeature {
         const RECOVERY_NOT_SUPPORTED: u8 = 2;
         let reason = pdu.header.flags() & 0x7f;
         if reason > REMOVE_FOR_RECOVERY {
-            self.reject(&pdu.header, Reason::InvalidField, out);
+            self.reject(&pdu.header, RejectReason::InvalidField, out);
             return None;
         }
         let mut header = Header::new(response::LOGOUT);
@@ -203,11 +209,11 @@ impl FullFeature {
             Some(export) if export.size == target.size => None,
             Some(export) => {
                 target.size = export.size;
-                target.attentions.raise(Code::CAPACITY_CHANGED);
+                target.attentions.raise(SenseCode::CAPACITY_CHANGED);
                 None
             }
             None => {
-                let gone = Response::check(Sense::illegal(Code::LOGICAL_UNIT_NOT_SUPPORTED));
+                let gone = Response::check(Sense::illegal(SenseCode::LOGICAL_UNIT_NOT_SUPPORTED));
                 for (tag, about) in self.tasks.drain() {
                     self.respond(tag, about, gone.clone(), out);
                 }

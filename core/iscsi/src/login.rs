@@ -14,7 +14,7 @@ use crate::{
     PORTAL_GROUP,
     chap::{Challenge, MD5_ALGORITHM},
     find_target,
-    params::{Answer, LOGIN_RECEIVE_BYTES, MAX_RECEIVE_BYTES, Params, SessionKind, pairs, push_pair},
+    params::{KeyResponse, LOGIN_RECEIVE_BYTES, MAX_RECEIVE_BYTES, Params, SessionKind, pairs, push_pair},
     pdu::{FINAL, Header, Pdu, response},
     sequence::Sequence,
 };
@@ -24,7 +24,7 @@ use alloc::{
     string::{String, ToString},
     vec::Vec,
 };
-use holdfast_types::{CloseReason, Exports, SessionLogin, Sought, VolumeId};
+use holdfast_types::{CloseReason, ExportQuery, Exports, SessionLogin, VolumeId};
 
 /// How much text of one request may be spread over several PDUs.
 const MAX_TEXT_BYTES: usize = 64 << 10;
@@ -82,7 +82,7 @@ enum Auth {
 
 /// Who the initiator is and what it wants, from its first request.
 #[derive(Clone, Debug)]
-struct Leading {
+struct InitialRequest {
     initiator: String,
     isid: [u8; 6],
     kind: SessionKind,
@@ -96,7 +96,7 @@ pub(crate) struct Established {
     pub(crate) kind: SessionKind,
     pub(crate) sequence: Sequence,
     /// The longest data segment that the initiator was told it may send.
-    pub(crate) receives: u32,
+    pub(crate) max_receive_bytes: u32,
     pub(crate) target: Option<(String, VolumeId)>,
     pub(crate) login: SessionLogin,
 }
@@ -120,7 +120,7 @@ pub(crate) struct Login {
     tsih: u16,
     requests: u32,
     text: Vec<u8>,
-    leading: Option<Leading>,
+    initial_request: Option<InitialRequest>,
     sequence: Option<Sequence>,
     stage: u8,
     auth: Auth,
@@ -138,7 +138,7 @@ impl Login {
             tsih,
             requests: 0,
             text: Vec::new(),
-            leading: None,
+            initial_request: None,
             sequence: None,
             stage: SECURITY,
             auth: Auth::Open,
@@ -177,14 +177,14 @@ impl Login {
     }
 
     /// What the first request seeks that a newer map than that of `exports` may have.
-    pub(crate) fn sought(&self, pdu: &Pdu, exports: &Exports) -> Option<Sought> {
+    pub(crate) fn needed_lookup(&self, pdu: &Pdu, exports: &Exports) -> Option<ExportQuery> {
         let is_refused_anyway = exports.not_joined || (self.needs_chap && exports.chap.is_none());
-        if is_refused_anyway || self.leading.is_some() || pdu.header.flags() & CONTINUE != 0 {
+        if is_refused_anyway || self.initial_request.is_some() || pdu.header.flags() & CONTINUE != 0 {
             return None;
         }
-        match lead(pdu, &pairs(&[&self.text[..], &pdu.text()].concat())?, exports) {
-            Err(Refusal::NotFound) => Some(Sought::Volume),
-            Ok(leading) if leading.kind == SessionKind::Discovery => Some(Sought::List),
+        match parse_initial_request(pdu, &pairs(&[&self.text[..], &pdu.text()].concat())?, exports) {
+            Err(Refusal::NotFound) => Some(ExportQuery::Volume),
+            Ok(leading) if leading.kind == SessionKind::Discovery => Some(ExportQuery::List),
             _ => None,
         }
     }
@@ -223,15 +223,15 @@ impl Login {
         }
         let pairs = pairs(&core::mem::take(&mut self.text)).ok_or(Refusal::InitiatorError)?;
         let mut text = Vec::new();
-        if self.leading.is_none() {
+        if self.initial_request.is_none() {
             // A login may begin with either stage.
             self.stage = stage;
-            let leading = lead(pdu, &pairs, exports)?;
+            let leading = parse_initial_request(pdu, &pairs, exports)?;
             if leading.kind == SessionKind::Normal {
                 //= RFC 7143 13.9
                 push_pair(&mut text, "TargetPortalGroupTag", &format!("{PORTAL_GROUP}"));
             }
-            self.leading = Some(leading);
+            self.initial_request = Some(leading);
         }
         if stage != self.stage {
             return Err(Refusal::InitiatorError);
@@ -295,7 +295,7 @@ impl Login {
         if let Some(answer) = get("CHAP_R") {
             let proven = match (&self.auth, &exports.chap, get("CHAP_N")) {
                 (Auth::Challenged(challenge), Some(secret), Some(name)) => {
-                    challenge.proves(name, answer, secret)
+                    challenge.verify(name, answer, secret)
                 }
                 _ => false,
             };
@@ -323,31 +323,31 @@ impl Login {
         text: &mut Vec<u8>,
         operational: bool,
     ) -> Result<(), Refusal> {
-        let kind = self.leading.as_ref().map_or(SessionKind::Normal, |l| l.kind);
+        let kind = self.initial_request.as_ref().map_or(SessionKind::Normal, |l| l.kind);
         for (key, offer) in pairs {
-            let answer = if operational || names_somebody(key) {
+            let answer = if operational || is_identity_key(key) {
                 self.params.negotiate(key, offer, kind)
             } else {
                 // Operational keys have their own stage.
-                Answer::Value("NotUnderstood".to_string())
+                KeyResponse::Value("NotUnderstood".to_string())
             };
-            let known = answer != Answer::Value("NotUnderstood".to_string());
+            let known = answer != KeyResponse::Value("NotUnderstood".to_string());
             //= RFC 7143 6.3
             // A key is negotiated once.
-            if known && !names_somebody(key) && !self.settled.insert(key.clone()) {
+            if known && !is_identity_key(key) && !self.settled.insert(key.clone()) {
                 return Err(Refusal::InitiatorError);
             }
             match answer {
-                Answer::Value(value) => push_pair(text, key, &value),
-                Answer::Silent => {}
-                Answer::Invalid => return Err(Refusal::InitiatorError),
+                KeyResponse::Value(value) => push_pair(text, key, &value),
+                KeyResponse::Silent => {}
+                KeyResponse::Invalid => return Err(Refusal::InitiatorError),
             }
         }
         Ok(())
     }
 
     fn establish(&mut self) -> Progress {
-        let (Some(leading), Some(sequence)) = (self.leading.take(), self.sequence.take()) else {
+        let (Some(leading), Some(sequence)) = (self.initial_request.take(), self.sequence.take()) else {
             return Progress::Refused(Refusal::InvalidDuringLogin.close_reason());
         };
         let isid = leading.isid.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
@@ -358,12 +358,12 @@ impl Login {
             process: None,
         };
         let mut params = self.params.clone();
-        params.settle();
+        params.finalise();
         Progress::Established(Established {
             params,
             kind: leading.kind,
             sequence,
-            receives: if self.declared { MAX_RECEIVE_BYTES } else { LOGIN_RECEIVE_BYTES },
+            max_receive_bytes: if self.declared { MAX_RECEIVE_BYTES } else { LOGIN_RECEIVE_BYTES },
             target: leading.target,
             login,
         })
@@ -377,13 +377,17 @@ struct Decision {
 }
 
 /// The keys of a first request, which belong to no stage.
-fn names_somebody(key: &str) -> bool {
+fn is_identity_key(key: &str) -> bool {
     matches!(key, "InitiatorName" | "InitiatorAlias" | "TargetName" | "SessionType")
 }
 
 //= RFC 7143 6.3, 13.4, 13.5, 13.21
 /// Reads the first request.
-fn lead(pdu: &Pdu, pairs: &[(String, String)], exports: &Exports) -> Result<Leading, Refusal> {
+fn parse_initial_request(
+    pdu: &Pdu,
+    pairs: &[(String, String)],
+    exports: &Exports,
+) -> Result<InitialRequest, Refusal> {
     let get = |key: &str| pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
     // A session has one connection, and a lost one is not resumed.
     if pdu.header.u16(14) != 0 {
@@ -407,5 +411,5 @@ fn lead(pdu: &Pdu, pairs: &[(String, String)], exports: &Exports) -> Result<Lead
     };
     let mut isid = [0; 6];
     isid.copy_from_slice(&pdu.header.0[8..14]);
-    Ok(Leading { initiator: initiator.to_string(), isid, kind, target })
+    Ok(InitialRequest { initiator: initiator.to_string(), isid, kind, target })
 }

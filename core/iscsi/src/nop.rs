@@ -26,7 +26,7 @@ impl FullFeature {
         header.set_u32(20, NO_TAG);
         self.sequence.stamp(&mut header);
         let mut data: Vec<Bytes> = Vec::new();
-        let mut room = self.params.initiator_receives as usize;
+        let mut room = self.params.max_send_bytes as usize;
         for piece in pdu.data {
             let len = piece.len().min(room);
             room -= len;
@@ -37,7 +37,7 @@ impl FullFeature {
 
     /// When the target wants to ask.
     pub(crate) fn ping_at(&self) -> Option<Time> {
-        (!self.ping_waits).then_some(self.last_heard + PING_AFTER)
+        (!self.ping_outstanding).then_some(self.last_received + PING_AFTER)
     }
 
     /// Asks, after a long silence, once.
@@ -45,7 +45,7 @@ impl FullFeature {
         if self.ping_at().is_none_or(|due| now < due) {
             return;
         }
-        self.ping_waits = true;
+        self.ping_outstanding = true;
         self.ping(out);
     }
 

@@ -40,7 +40,7 @@ pub(crate) struct Params {
     pub(crate) max_burst: u32,
     pub(crate) max_r2ts: u32,
     /// The longest data segment that the initiator takes.
-    pub(crate) initiator_receives: u32,
+    pub(crate) max_send_bytes: u32,
 }
 
 impl Default for Params {
@@ -53,14 +53,14 @@ impl Default for Params {
             first_burst: 64 << 10,
             max_burst: 256 << 10,
             max_r2ts: 1,
-            initiator_receives: LOGIN_RECEIVE_BYTES,
+            max_send_bytes: LOGIN_RECEIVE_BYTES,
         }
     }
 }
 
 /// What is to be said to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum KeyResponse {
     /// key=value
     Value(String),
     /// Nothing: the key declares.
@@ -69,8 +69,8 @@ pub(crate) enum Answer {
     Invalid,
 }
 
-fn value(text: impl ToString) -> Answer {
-    Answer::Value(text.to_string())
+fn value(text: impl ToString) -> KeyResponse {
+    KeyResponse::Value(text.to_string())
 }
 
 //= RFC 7143 6.2.2.3
@@ -88,21 +88,21 @@ const DECLARED: [&str; 8] = [
 
 impl Params {
     /// Decides an operational key, and keeps what is decided.
-    pub(crate) fn negotiate(&mut self, key: &str, offer: &str, kind: SessionKind) -> Answer {
+    pub(crate) fn negotiate(&mut self, key: &str, offer: &str, kind: SessionKind) -> KeyResponse {
         if offer == "NotUnderstood" || offer == "Reject" || offer == "Irrelevant" {
-            return Answer::Silent;
+            return KeyResponse::Silent;
         }
         match key {
             "HeaderDigest" => decide_digest(offer, &mut self.digests.header),
             "DataDigest" => decide_digest(offer, &mut self.digests.data),
             "MaxRecvDataSegmentLength" => match number(offer, MIN_LENGTH, MAX_LENGTH) {
                 Some(n) => {
-                    self.initiator_receives = n;
-                    Answer::Silent
+                    self.max_send_bytes = n;
+                    KeyResponse::Silent
                 }
-                None => Answer::Invalid,
+                None => KeyResponse::Invalid,
             },
-            key if DECLARED.contains(&key) => Answer::Silent,
+            key if DECLARED.contains(&key) => KeyResponse::Silent,
             //= RFC 7143 13.2 and others
             "MaxConnections"
             | "InitialR2T"
@@ -143,7 +143,7 @@ impl Params {
     }
 
     /// Once all is said: the first burst is never longer than any burst.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn finalise(&mut self) {
         //= RFC 7143 13.14
         self.first_burst = self.first_burst.min(self.max_burst);
     }
@@ -158,7 +158,7 @@ fn number(text: &str, min: u32, max: u32) -> Option<u32> {
     (min..=max).contains(&parsed).then_some(parsed)
 }
 
-fn decide_min(offer: &str, min: u32, max: u32, ours: u32, keep: &mut u32) -> Answer {
+fn decide_min(offer: &str, min: u32, max: u32, ours: u32, keep: &mut u32) -> KeyResponse {
     match number(offer, min, max) {
         Some(n) => {
             *keep = n.min(ours);
@@ -169,7 +169,7 @@ fn decide_min(offer: &str, min: u32, max: u32, ours: u32, keep: &mut u32) -> Ans
 }
 
 /// A boolean key decided by OR (`or`) or AND with our value.
-fn decide_bool(offer: &str, or: bool, ours: bool, keep: &mut bool) -> Answer {
+fn decide_bool(offer: &str, or: bool, ours: bool, keep: &mut bool) -> KeyResponse {
     let offered = match offer {
         "Yes" => true,
         "No" => false,
@@ -181,14 +181,14 @@ fn decide_bool(offer: &str, or: bool, ours: bool, keep: &mut bool) -> Answer {
 
 //= RFC 7143 6.2.1
 /// The first of the offered values that we have.
-fn decide_choice(offer: &str, ours: &[&str]) -> Answer {
+fn decide_choice(offer: &str, ours: &[&str]) -> KeyResponse {
     match offer.split(',').find(|choice| ours.contains(choice)) {
         Some(choice) => value(choice),
         None => value("Reject"),
     }
 }
 
-fn decide_digest(offer: &str, keep: &mut bool) -> Answer {
+fn decide_digest(offer: &str, keep: &mut bool) -> KeyResponse {
     let answer = decide_choice(offer, &["CRC32C", "None"]);
     *keep = answer == value("CRC32C");
     answer

@@ -17,7 +17,9 @@ use crate::{
 use alloc::{boxed::Box, string::String, vec, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
-use holdfast_types::{BlockResult, CloseReason, Duration, Exports, SessionId, SessionOutput, Sought, Time};
+use holdfast_types::{
+    BlockResult, CloseReason, Duration, ExportQuery, Exports, SessionId, SessionOutput, Time,
+};
 
 /// How long a login may take.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -92,7 +94,7 @@ impl Session {
             let (digests, max_data) = match &self.phase {
                 Phase::Login { held: Some(_), .. } => return,
                 Phase::Login { .. } => (Digests::default(), LOGIN_RECEIVE_BYTES as usize),
-                Phase::FullFeature(full) => (full.params.digests, full.receives as usize),
+                Phase::FullFeature(full) => (full.params.digests, full.max_receive_bytes as usize),
                 Phase::Closed => return,
             };
             match self.framer.next(digests, max_data) {
@@ -110,12 +112,18 @@ impl Session {
 
     /// Somebody looked for a newer map, as [`SessionOutput::LookForVolumes`] asked. If one was found, or this one is
     /// still the newest, `exports` are as new as the question.
-    pub fn looked(&mut self, now: Time, found: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    pub fn lookup_finished(
+        &mut self,
+        now: Time,
+        found: bool,
+        exports: &Exports,
+        out: &mut Vec<SessionOutput>,
+    ) {
         let Phase::Login { login, deadline, held } = &mut self.phase else { return };
         let Some(pdu) = held.take() else { return };
-        if !found && login.sought(&pdu, exports) == Some(Sought::Volume) {
+        if !found && login.needed_lookup(&pdu, exports) == Some(ExportQuery::Volume) {
             *held = Some(pdu);
-            return out.push(SessionOutput::LookForVolumes);
+            return out.push(SessionOutput::RefreshExports);
         }
         *deadline = now + LOGIN_TIMEOUT;
         self.login(now, &pdu, exports, out);
@@ -138,15 +146,15 @@ impl Session {
 
     /// Whether the initiator takes what it is sent. While it does not, commands that wait are not started, so that
     /// what piles up for it is bounded.
-    pub fn peer_takes(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    pub fn set_peer_reading(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if let Phase::FullFeature(full) = &mut self.phase {
-            full.tasks.deaf = !takes;
-            full.pump(exports, out);
+            full.tasks.output_blocked = !takes;
+            full.start_queued(exports, out);
         }
     }
 
     /// Sends something that the initiator, or its host for it, acknowledges if it is there.
-    pub fn ask(&mut self, out: &mut Vec<SessionOutput>) {
+    pub fn ping(&mut self, out: &mut Vec<SessionOutput>) {
         if let Phase::FullFeature(full) = &mut self.phase {
             full.ping(out);
         }
@@ -205,9 +213,9 @@ impl Session {
     fn pdu(&mut self, now: Time, pdu: Pdu, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let closing = match &mut self.phase {
             Phase::Login { login, held, .. } => {
-                if pdu.header.opcode() == request::LOGIN && login.sought(&pdu, exports).is_some() {
+                if pdu.header.opcode() == request::LOGIN && login.needed_lookup(&pdu, exports).is_some() {
                     *held = Some(pdu);
-                    return out.push(SessionOutput::LookForVolumes);
+                    return out.push(SessionOutput::RefreshExports);
                 }
                 return self.login(now, &pdu, exports, out);
             }

@@ -14,14 +14,14 @@
 //! Source: RFC 7143 11.5, 11.6; SAM-5 7.
 
 use crate::{
-    full_feature::{FullFeature, Reason},
+    full_feature::{FullFeature, RejectReason},
     params::SessionKind,
     pdu::{Header, Pdu, response},
     sequence::QUEUE_DEPTH,
 };
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
-use holdfast_scsi::{Code, Lun};
+use holdfast_scsi::{Lun, SenseCode};
 use holdfast_types::{Exports, SessionOutput};
 
 //= RFC 7143 11.5.1
@@ -32,11 +32,11 @@ const LOGICAL_UNIT_RESET: u8 = 5;
 const TARGET_WARM_RESET: u8 = 6;
 const TASK_REASSIGN: u8 = 8;
 /// So many may wait for their answer; of further ones the oldest is never answered.
-const MANAGED_MOST: usize = 2 * QUEUE_DEPTH as usize;
+const MAX_PENDING_MANAGEMENT: usize = 2 * QUEUE_DEPTH as usize;
 
 /// A function that is done when these requests are not at the volume any more.
 #[derive(Debug)]
-pub(crate) struct Managed {
+pub(crate) struct PendingManagement {
     requests: RangeInclusive<u64>,
     /// Those that only read count, too.
     reads: bool,
@@ -56,22 +56,26 @@ enum Outcome {
 impl FullFeature {
     pub(crate) fn task_management(&mut self, pdu: &Pdu, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if self.kind == SessionKind::Discovery {
-            return self.reject(&pdu.header, Reason::NotSupported, out);
+            return self.reject(&pdu.header, RejectReason::NotSupported, out);
         }
         let (outcome, requests) = self.manage(&pdu.header);
-        out.extend(self.tasks.given_up.drain(..).map(|tag| SessionOutput::GiveUp { tag }));
+        out.extend(self.tasks.aborted.drain(..).map(|tag| SessionOutput::Abandon { tag }));
         self.open_window();
         if outcome == Outcome::Complete {
             let reads = matches!(pdu.header.flags() & 0x7f, LOGICAL_UNIT_RESET | TARGET_WARM_RESET);
-            self.managed.push(Managed { requests, reads, task_tag: pdu.header.task_tag() });
-            if self.managed.len() > MANAGED_MOST {
-                self.managed.remove(0);
+            self.pending_management.push(PendingManagement {
+                requests,
+                reads,
+                task_tag: pdu.header.task_tag(),
+            });
+            if self.pending_management.len() > MAX_PENDING_MANAGEMENT {
+                self.pending_management.remove(0);
             }
-            self.answer_managed(out);
+            self.complete_pending_management(out);
         } else {
             self.answer_task_management(pdu.header.task_tag(), outcome, out);
         }
-        self.pump(exports, out);
+        self.start_queued(exports, out);
     }
 
     fn answer_task_management(&mut self, task_tag: u32, outcome: Outcome, out: &mut Vec<SessionOutput>) {
@@ -83,9 +87,9 @@ impl FullFeature {
     }
 
     /// Answers what has nothing at the volume any more.
-    pub(crate) fn answer_managed(&mut self, out: &mut Vec<SessionOutput>) {
+    pub(crate) fn complete_pending_management(&mut self, out: &mut Vec<SessionOutput>) {
         let tasks = &self.tasks;
-        let done = self.managed.extract_if(.., |m| !tasks.is_at_volume(&m.requests, m.reads));
+        let done = self.pending_management.extract_if(.., |m| !tasks.any_in_flight(&m.requests, m.reads));
         for managed in done.collect::<Vec<_>>() {
             self.answer_task_management(managed.task_tag, Outcome::Complete, out);
         }
@@ -103,7 +107,7 @@ impl FullFeature {
             ABORT_TASK => {
                 let task = header.transfer_tag();
                 let is_here = self.tasks.remove(task).is_some();
-                return match self.tasks.given_up_as(task) {
+                return match self.tasks.aborted_request(task) {
                     // Also if it was aborted before, and that is not answered yet.
                     Some(request) => (Outcome::Complete, request..=request),
                     None if is_here => (Outcome::Complete, 0..=0),
@@ -119,7 +123,7 @@ impl FullFeature {
                 self.tasks.drain();
                 //= SAM-5 6.3.3
                 if let Some(target) = &mut self.target {
-                    target.attentions.raise(Code::DEVICE_RESET);
+                    target.attentions.raise(SenseCode::DEVICE_RESET);
                 }
                 Outcome::Complete
             }

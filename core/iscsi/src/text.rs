@@ -4,8 +4,8 @@
 
 use crate::{
     IQN_PREFIX, PORTAL_GROUP,
-    full_feature::{FullFeature, Reason},
-    params::{Answer, SessionKind, pairs, push_pair},
+    full_feature::{FullFeature, RejectReason},
+    params::{KeyResponse, SessionKind, pairs, push_pair},
     pdu::{FINAL, Header, NO_TAG, Pdu, response},
 };
 use alloc::{format, vec, vec::Vec};
@@ -23,7 +23,7 @@ impl FullFeature {
         let more = pdu.header.flags() & CONTINUE != 0;
         if (more && pdu.header.is_final()) || self.text_in.len() + pdu.header.data_bytes() > MAX_TEXT_BYTES {
             self.text_in = Vec::new();
-            return self.reject(&pdu.header, Reason::InvalidField, out);
+            return self.reject(&pdu.header, RejectReason::InvalidField, out);
         }
         if pdu.header.transfer_tag() == NO_TAG {
             // A new exchange ends an old one.
@@ -39,7 +39,7 @@ impl FullFeature {
         }
         if !goes_on {
             let Some(pairs) = pairs(&core::mem::take(&mut self.text_in)) else {
-                return self.reject(&pdu.header, Reason::InvalidField, out);
+                return self.reject(&pdu.header, RejectReason::InvalidField, out);
             };
             let mut answer = Vec::new();
             for (key, value) in pairs {
@@ -55,7 +55,7 @@ impl FullFeature {
             "SendTargets" => self.send_targets(value, portal, exports, answer),
             //= RFC 7143 13.12
             "MaxRecvDataSegmentLength" => {
-                if self.params.negotiate(key, value, self.kind) == Answer::Invalid {
+                if self.params.negotiate(key, value, self.kind) == KeyResponse::Invalid {
                     push_pair(answer, key, "Reject");
                 }
             }
@@ -83,7 +83,7 @@ impl FullFeature {
 
     /// Sends as much text as the initiator takes; the rest waits for its next request.
     fn send_text(&mut self, pdu: &Pdu, request_goes_on: bool, out: &mut Vec<SessionOutput>) {
-        let len = self.text_out.len().min(self.params.initiator_receives as usize);
+        let len = self.text_out.len().min(self.params.max_send_bytes as usize);
         let data = self.text_out.split_to(len);
         let rest = !self.text_out.is_empty();
         let mut header = Header::new(response::TEXT);

@@ -63,14 +63,21 @@ pub(crate) struct Transmission {
     pending_bytes: u64,
     last_tag: u64,
     /// The client said goodbye; what is in flight is still answered.
-    leaving: bool,
+    disconnecting: bool,
     /// The client does not take what it was sent: nothing is started that would add to it.
-    pub(crate) deaf: bool,
+    pub(crate) output_blocked: bool,
 }
 
 impl Transmission {
     pub(crate) fn new(agreed: Agreement) -> Self {
-        Self { agreed, pending: BTreeMap::new(), pending_bytes: 0, last_tag: 0, leaving: false, deaf: false }
+        Self {
+            agreed,
+            pending: BTreeMap::new(),
+            pending_bytes: 0,
+            last_tag: 0,
+            disconnecting: false,
+            output_blocked: false,
+        }
     }
 
     pub(crate) fn volume(&self) -> VolumeId {
@@ -78,18 +85,18 @@ impl Transmission {
     }
 
     /// Whether the next command may be taken now.
-    pub(crate) fn has_room(&self) -> bool {
-        !self.leaving
-            && !self.deaf
+    pub(crate) fn can_accept_command(&self) -> bool {
+        !self.disconnecting
+            && !self.output_blocked
             && self.pending_bytes < IN_FLIGHT_BYTES_MAX
             && self.pending.len() < IN_FLIGHT_COMMANDS_MAX
     }
 
     /// Why the connection is to end now, if it is.
-    pub(crate) fn ended(&self, exports: &Exports) -> Option<CloseReason> {
+    pub(crate) fn close_reason(&self, exports: &Exports) -> Option<CloseReason> {
         if !self.pending.is_empty() {
             None
-        } else if self.leaving {
+        } else if self.disconnecting {
             Some(CloseReason::Logout)
         } else if exports.by_id(self.agreed.volume).is_none() {
             Some(CloseReason::VolumeGone)
@@ -107,7 +114,7 @@ impl Transmission {
         out: &mut Vec<SessionOutput>,
     ) {
         if header.kind == request::DISC {
-            self.leaving = true;
+            self.disconnecting = true;
             return;
         }
         match self.check(&header, exports) {

@@ -6,9 +6,9 @@ use bytes::{Buf, Bytes};
 
 /// Pieces smaller than this on average are gathered, so that a peer that sends single bytes costs no more
 /// memory than one that sends whole buffers.
-const CRUMB_BYTES: usize = 2048;
+const SMALL_CHUNK_BYTES: usize = 2048;
 /// So many pieces may be crumbs.
-const CRUMBS_MAX: usize = 64;
+const SMALL_CHUNKS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Input {
@@ -23,7 +23,7 @@ impl Input {
         }
         self.len += piece.len();
         self.pieces.push_back(piece);
-        if self.pieces.len() > CRUMBS_MAX + self.len / CRUMB_BYTES {
+        if self.pieces.len() > SMALL_CHUNKS_MAX + self.len / SMALL_CHUNK_BYTES {
             let mut whole = Vec::with_capacity(self.len);
             for piece in self.pieces.drain(..) {
                 whole.extend_from_slice(&piece);

@@ -7,7 +7,9 @@ use crate::{
 };
 use alloc::{string::String, vec::Vec};
 use bytes::{BufMut, Bytes};
-use holdfast_types::{CloseReason, Export, Exports, NOT_JOINED, ProcessId, SessionOutput, Sought, VolumeId};
+use holdfast_types::{
+    CloseReason, Export, ExportQuery, Exports, NOT_JOINED, ProcessId, SessionOutput, VolumeId,
+};
 
 /// How often a client may ask for all names. A few bytes ask for as many answers as there are volumes.
 pub(crate) const MAX_LISTS: usize = 16;
@@ -45,7 +47,7 @@ pub(crate) enum Step {
 }
 
 /// What a client asked for.
-struct Found<'a> {
+struct ResolvedExport<'a> {
     name: &'a str,
     export: &'a Export,
     process: Option<ProcessId>,
@@ -55,9 +57,13 @@ struct Found<'a> {
 /// is: `VOLUME@VM.PROCESS`. Where none comes from, there is no such export.
 ///
 /// `VOLUME=ID` matches only the volume with that id, and never a later one with the same name.
-fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<Found<'a>> {
+fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<ResolvedExport<'a>> {
     if name.is_empty() && exports.volumes.len() == 1 {
-        return exports.volumes.iter().next().map(|(name, export)| Found { name, export, process: None });
+        return exports.volumes.iter().next().map(|(name, export)| ResolvedExport {
+            name,
+            export,
+            process: None,
+        });
     }
     let name = core::str::from_utf8(name).ok()?;
     let (volume, process) = match name.split_once('@') {
@@ -70,21 +76,26 @@ fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<Found<'a
         None => (volume, None),
     };
     let (name, export) = exports.volumes.get_key_value(volume)?;
-    id.is_none_or(|id| id == export.volume).then_some(Found { name, export, process })
+    id.is_none_or(|id| id == export.volume).then_some(ResolvedExport { name, export, process })
 }
 
 /// What an option seeks that a newer map than that of `exports` may have.
-pub(crate) fn sought(number: u32, data: &Bytes, exports: &Exports, for_vms: bool) -> Option<Sought> {
+pub(crate) fn needed_lookup(
+    number: u32,
+    data: &Bytes,
+    exports: &Exports,
+    for_vms: bool,
+) -> Option<ExportQuery> {
     let name = match number {
         _ if exports.not_joined => return None,
-        option::LIST => return Some(Sought::List),
+        option::LIST => return Some(ExportQuery::List),
         option::EXPORT_NAME => data.clone(),
         option::INFO | option::GO | option::LIST_META_CONTEXT | option::SET_META_CONTEXT => {
             Fields(data.clone()).string()?
         }
         _ => return None,
     };
-    find(exports, &name, for_vms).is_none().then_some(Sought::Volume)
+    find(exports, &name, for_vms).is_none().then_some(ExportQuery::Volume)
 }
 
 impl Negotiation {
@@ -142,7 +153,7 @@ impl Negotiation {
         Step::Stay
     }
 
-    fn agreement(&self, found: &Found<'_>) -> Agreement {
+    fn agreement(&self, found: &ResolvedExport<'_>) -> Agreement {
         let allocation = self.structured && self.allocation_of.as_deref() == Some(found.name);
         let (volume, process) = (found.export.volume, found.process);
         Agreement { volume, process, structured: self.structured, allocation }
@@ -222,7 +233,9 @@ impl Negotiation {
             }
         }
         let Some((name, queries)) = meta_request(&mut fields) else { return answer::ERR_INVALID };
-        let Some(Found { name, .. }) = find(exports, &name, self.for_vms) else { return answer::ERR_UNKNOWN };
+        let Some(ResolvedExport { name, .. }) = find(exports, &name, self.for_vms) else {
+            return answer::ERR_UNKNOWN;
+        };
         let whole = wire::ALLOCATION_CONTEXT.as_bytes();
         let found = match choose {
             true => queries.iter().any(|query| query == whole),

@@ -3,13 +3,13 @@
 use crate::{
     command::{Header, Transmission},
     input::Input,
-    negotiate::{Negotiation, Step, sought},
+    negotiate::{Negotiation, Step, needed_lookup},
     wire,
 };
 use alloc::{string::String, vec::Vec};
 use bytes::{Buf, BufMut, Bytes};
 use holdfast_types::{
-    BlockResult, CloseReason, Duration, Exports, SessionId, SessionLogin, SessionOutput, Sought, Time,
+    BlockResult, CloseReason, Duration, ExportQuery, Exports, SessionId, SessionLogin, SessionOutput, Time,
     VolumeId,
 };
 
@@ -39,7 +39,7 @@ pub struct Session {
     opened: Time,
     deadline: Time,
     /// When the peer was last heard, or given an answer that it had to wait for.
-    heard: Time,
+    last_activity: Time,
     input: Input,
     /// An option that waits for a newer map, for as long as that takes. What follows it is not looked at yet.
     held: Option<(u32, Bytes)>,
@@ -67,7 +67,7 @@ impl Session {
             for_vms: config.for_vms,
             opened: now,
             deadline,
-            heard: now,
+            last_activity: now,
             input,
             held,
             phase: Phase::New,
@@ -98,22 +98,28 @@ impl Session {
         if let Phase::Closed = self.phase {
             return;
         }
-        self.heard = now;
+        self.last_activity = now;
         self.input.push(bytes);
         self.read(exports, out);
     }
 
     /// Somebody looked for a newer map, as [`SessionOutput::LookForVolumes`] asked. If one was found, or this one is
     /// still the newest, `exports` are as new as the question.
-    pub fn looked(&mut self, now: Time, found: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    pub fn lookup_finished(
+        &mut self,
+        now: Time,
+        found: bool,
+        exports: &Exports,
+        out: &mut Vec<SessionOutput>,
+    ) {
         let Some((number, data)) = self.held.take() else { return };
-        if !found && sought(number, &data, exports, self.for_vms) == Some(Sought::Volume) {
+        if !found && needed_lookup(number, &data, exports, self.for_vms) == Some(ExportQuery::Volume) {
             self.held = Some((number, data));
-            return out.push(SessionOutput::LookForVolumes);
+            return out.push(SessionOutput::RefreshExports);
         }
         // The client is not to blame for that time.
-        self.deadline += now.since(self.heard);
-        self.heard = now;
+        self.deadline += now.since(self.last_activity);
+        self.last_activity = now;
         self.option(number, data, exports, out);
         self.read(exports, out);
     }
@@ -136,9 +142,9 @@ impl Session {
 
     /// Whether the client takes what it is sent. While it does not, no further command is begun, so that what piles
     /// up for it is bounded.
-    pub fn peer_takes(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    pub fn set_peer_reading(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if let Phase::Commands(transmission) = &mut self.phase {
-            transmission.deaf = !takes;
+            transmission.output_blocked = !takes;
             self.read(exports, out);
         }
     }
@@ -174,7 +180,7 @@ impl Session {
             Phase::New | Phase::Greeted => true,
             // What hangs up while it waits is noticed only while it is read.
             Phase::Options(_) => self.held.is_none() || self.input.len() <= wire::MAX_OPTION_BYTES,
-            Phase::Commands(transmission) => transmission.has_room(),
+            Phase::Commands(transmission) => transmission.can_accept_command(),
             Phase::Closed => false,
         }
     }
@@ -232,9 +238,9 @@ impl Session {
         }
         self.input.skip(wire::OPTION_HEADER_LEN);
         let data = self.input.take_whole(len);
-        if sought(number, &data, exports, self.for_vms).is_some() {
+        if needed_lookup(number, &data, exports, self.for_vms).is_some() {
             self.held = Some((number, data));
-            out.push(SessionOutput::LookForVolumes);
+            out.push(SessionOutput::RefreshExports);
             return false;
         }
         self.option(number, data, exports, out);
@@ -258,7 +264,7 @@ impl Session {
 
     fn read_command(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) -> bool {
         let Phase::Commands(transmission) = &mut self.phase else { return false };
-        if !transmission.has_room() {
+        if !transmission.can_accept_command() {
             return false;
         }
         let Some(header) = self.input.peek::<{ wire::REQUEST_LEN }>() else { return false };
@@ -281,7 +287,7 @@ impl Session {
 
     fn end_if_due(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if let Phase::Commands(transmission) = &self.phase
-            && let Some(reason) = transmission.ended(exports)
+            && let Some(reason) = transmission.close_reason(exports)
         {
             self.close(reason, out);
         }

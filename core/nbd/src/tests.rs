@@ -42,9 +42,9 @@ impl Client {
         Client { session, exports, submitted, closed: None, logged_in: None, received, knows_newest: true }
     }
 
-    fn looked(&mut self, now: Time, found: bool) -> Vec<u8> {
+    fn lookup_finished(&mut self, now: Time, found: bool) -> Vec<u8> {
         let mut out = Vec::new();
-        self.session.looked(now, found, &self.exports, &mut out);
+        self.session.lookup_finished(now, found, &self.exports, &mut out);
         self.take(out);
         core::mem::take(&mut self.received)
     }
@@ -53,18 +53,18 @@ impl Client {
         for output in out {
             assert!(self.closed.is_none(), "nothing follows a close: {output:?}");
             match output {
-                SessionOutput::LookForVolumes if self.knows_newest => {
+                SessionOutput::RefreshExports if self.knows_newest => {
                     let mut more = Vec::new();
-                    self.session.looked(NOW, true, &self.exports, &mut more);
+                    self.session.lookup_finished(NOW, true, &self.exports, &mut more);
                     self.take(more);
                 }
-                SessionOutput::LookForVolumes => {}
+                SessionOutput::RefreshExports => {}
                 SessionOutput::Send(bytes) => self.received.extend(bytes),
                 SessionOutput::Submit { tag, volume, request } => {
                     assert_eq!(Some(volume), self.logged_in);
                     self.submitted.push((tag, request));
                 }
-                SessionOutput::GiveUp { .. } => panic!("NBD has no word for it"),
+                SessionOutput::Abandon { .. } => panic!("NBD has no word for it"),
                 SessionOutput::LoggedIn(login) => self.logged_in = login.volume,
                 SessionOutput::Close(reason) => self.closed = Some(reason),
             }
@@ -207,7 +207,7 @@ fn a_client_that_never_finishes_the_handshake_is_turned_away() {
 }
 
 #[test]
-fn export_name_answers_as_of_old() {
+fn export_name_gets_the_legacy_reply() {
     let mut client = Client::greeted();
     let answer = client.send(&option(1, b"demo"));
     let mut want = Vec::new();
@@ -262,7 +262,7 @@ fn go_tells_size_flags_and_block_sizes() {
 }
 
 #[test]
-fn only_where_machines_come_from_is_somebody_taken_for_one() {
+fn vm_export_names_work_only_on_the_vm_socket() {
     for for_vms in [true, false] {
         let mut client = Client::new(exports(&["demo", "other"]));
         let config = SessionConfig { for_vms, ..SessionConfig::default() };
@@ -299,17 +299,17 @@ fn an_export_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
         let both = [option(7, &info_request("new", &[])), option(8, b"")].concat();
         assert_eq!(client.send(&both), b"", "what follows waits as well");
         assert_eq!(client.session.next_timer(), None, "it is not the client that is late");
-        assert_eq!(client.looked(minutes, false), b"");
+        assert_eq!(client.lookup_finished(minutes, false), b"");
         if is_there {
             client
                 .exports
                 .volumes
                 .insert("new".into(), Export { volume: VolumeId(9), size: SIZE, unique_id: 9 });
-            client.looked(minutes, true);
+            client.lookup_finished(minutes, true);
             assert_eq!(client.logged_in, Some(VolumeId(9)));
         } else {
             let answers = [option_answer(7, ERROR | 6, b""), option_answer(8, 1, b"")].concat();
-            assert_eq!(client.looked(minutes, true), answers);
+            assert_eq!(client.lookup_finished(minutes, true), answers);
             assert_eq!(client.session.next_timer(), Some(minutes + Duration::from_secs(15)));
         }
     }
@@ -320,11 +320,11 @@ fn a_list_has_what_is_known_when_no_newer_map_can_be_had() {
     let mut client = Client::greeted();
     client.knows_newest = false;
     assert_eq!(client.send(&option(3, b"")), b"");
-    assert!(client.looked(NOW, false).ends_with(&option_answer(3, 1, b"")));
+    assert!(client.lookup_finished(NOW, false).ends_with(&option_answer(3, 1, b"")));
 }
 
 #[test]
-fn what_is_no_negotiation_closes_the_connection() {
+fn invalid_negotiation_closes_the_connection() {
     let close = |bytes: &[u8]| {
         let mut client = Client::greeted();
         client.send(bytes);
@@ -506,7 +506,7 @@ fn a_fenced_session_closes_and_answers_nothing() {
 }
 
 #[test]
-fn goodbye_waits_for_what_is_in_flight() {
+fn disconnect_waits_for_commands_in_flight() {
     let mut client = Client::on_demo(true);
     client.send(&[command(0, 3, 1, 0, 0), command(0, 2, 2, 0, 0), command(0, 3, 3, 0, 0)].concat());
     let (tag, _) = client.only_submitted();

@@ -25,7 +25,7 @@ struct Memory {
 }
 
 impl Memory {
-    fn carry_out(&mut self, request: BlockRequest) -> BlockResult {
+    fn execute(&mut self, request: BlockRequest) -> BlockResult {
         match request {
             BlockRequest::Read { offset, len } => {
                 let range = offset as usize..offset as usize + len as usize;
@@ -74,11 +74,13 @@ fn serve(mut stream: TcpStream, memory: &Mutex<Memory>, exports: &Exports) -> st
                 match output {
                     SessionOutput::Send(bytes) => stream.write_all(&bytes)?,
                     SessionOutput::Submit { tag, request, .. } => {
-                        let result = memory.lock().unwrap().carry_out(request);
+                        let result = memory.lock().unwrap().execute(request);
                         session.completed(Time(0), tag, result, exports, &mut next);
                     }
-                    SessionOutput::LookForVolumes => session.looked(Time(0), true, exports, &mut next),
-                    SessionOutput::LoggedIn(_) | SessionOutput::GiveUp { .. } => {}
+                    SessionOutput::RefreshExports => {
+                        session.lookup_finished(Time(0), true, exports, &mut next)
+                    }
+                    SessionOutput::LoggedIn(_) | SessionOutput::Abandon { .. } => {}
                     SessionOutput::Close(_) => return Ok(()),
                 }
             }

@@ -13,4 +13,4 @@ mod takeover;
 
 pub use place::{Candidate, PlaceError, Placement, place_segments};
 pub use replace::replacement;
-pub use takeover::{Copy, NextGrant, Standing, next_grant};
+pub use takeover::{CopyAvailability, NextGrant, TakeoverInput, next_grant};

@@ -19,7 +19,7 @@ use holdfast_types::{GrantReason, NodeId, ReplicaRef, seal_quorum, write_quorum}
 
 /// A copy in S, and what control knows of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Copy {
+pub struct CopyAvailability {
     /// The copy.
     pub replica: ReplicaRef,
     /// Whether it exists: its disk is not lost, in that incarnation.
@@ -34,9 +34,9 @@ pub struct Copy {
 
 /// Where a segment stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct TakeoverInput {
     /// The copies of active.S.
-    pub active: Vec<Copy>,
+    pub active: Vec<CopyAvailability>,
     /// The copies of the granted S.
     pub granted: Vec<ReplicaRef>,
     /// The granted owner.
@@ -73,8 +73,8 @@ pub enum NextGrant {
 }
 
 /// Plans the next grant of one segment. `owned` says how many segments each node owns; the caller counts on.
-pub fn next_grant(segment: &Standing, owned: &BTreeMap<NodeId, u64>) -> NextGrant {
-    let reachable: Vec<Copy> = segment.active.iter().copied().filter(|c| c.reachable).collect();
+pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<NodeId, u64>) -> NextGrant {
+    let reachable: Vec<CopyAvailability> = segment.active.iter().copied().filter(|c| c.reachable).collect();
     let is_reachable = |r: &ReplicaRef| reachable.iter().any(|c| c.replica == *r);
     let owner_has_copy = segment.granted.iter().any(|r| r.node == segment.owner && is_reachable(r))
         // A copy that an unactivated grant adds is not in active.S; the owner's own always is.
@@ -88,7 +88,7 @@ pub fn next_grant(segment: &Standing, owned: &BTreeMap<NodeId, u64>) -> NextGran
         return NextGrant::Keep;
     }
     let need = seal_quorum(segment.active.len());
-    let mut owners: Vec<Copy> = reachable.iter().copied().filter(|c| c.may_own).collect();
+    let mut owners: Vec<CopyAvailability> = reachable.iter().copied().filter(|c| c.may_own).collect();
     // After a stuck owner each gets a try, also a slow one.
     if !segment.stuck && owners.iter().any(|c| !c.slow) {
         owners.retain(|c| !c.slow);
@@ -111,7 +111,7 @@ pub fn next_grant(segment: &Standing, owned: &BTreeMap<NodeId, u64>) -> NextGran
 }
 
 /// S' out of active.S: all that is intact when that leaves a write quorum reachable, else what is reachable.
-fn next_set(active: &[Copy], reachable: &[Copy]) -> Vec<ReplicaRef> {
+fn next_set(active: &[CopyAvailability], reachable: &[CopyAvailability]) -> Vec<ReplicaRef> {
     let intact: Vec<ReplicaRef> = active.iter().filter(|c| c.intact).map(|c| c.replica).collect();
     if reachable.len() >= write_quorum(active.len()) && reachable.len() >= write_quorum(intact.len()) {
         return intact;
@@ -122,7 +122,7 @@ fn next_set(active: &[Copy], reachable: &[Copy]) -> Vec<ReplicaRef> {
 /// The node of the old owner when it may own again (its caches are warm, and clients talk to it), else the one
 /// that owns least. After a stuck owner it is the next node's turn, round and round, so that each gets a try; the
 /// stuck one is only taken again when it is the only one.
-fn choose_owner(segment: &Standing, owners: &[NodeId], owned: &BTreeMap<NodeId, u64>) -> NodeId {
+fn choose_owner(segment: &TakeoverInput, owners: &[NodeId], owned: &BTreeMap<NodeId, u64>) -> NodeId {
     if !segment.stuck && owners.contains(&segment.owner) {
         return segment.owner;
     }

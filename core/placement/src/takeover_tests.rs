@@ -9,8 +9,8 @@ fn copy_of(node: u16) -> ReplicaRef {
 }
 
 /// Copies on nodes 1.. in the states of the letters: u(p), d(own), l(ost), s(topping), (slo)w.
-fn copies(states: &str) -> Vec<Copy> {
-    let copy = |(i, state): (usize, char)| Copy {
+fn copies(states: &str) -> Vec<CopyAvailability> {
+    let copy = |(i, state): (usize, char)| CopyAvailability {
         replica: copy_of(i as u16 + 1),
         intact: state != 'l',
         reachable: matches!(state, 'u' | 's' | 'w'),
@@ -20,13 +20,13 @@ fn copies(states: &str) -> Vec<Copy> {
     states.chars().enumerate().map(copy).collect()
 }
 
-fn active(states: &str, owner: u16, owner_lives: bool) -> Standing {
+fn active(states: &str, owner: u16, owner_lives: bool) -> TakeoverInput {
     let active = copies(states);
     let granted = active.iter().map(|c| c.replica).collect();
-    Standing { active, granted, owner: NodeId(owner), owner_lives, activated: true, stuck: false }
+    TakeoverInput { active, granted, owner: NodeId(owner), owner_lives, activated: true, stuck: false }
 }
 
-fn drawn(standing: &Standing) -> String {
+fn drawn(standing: &TakeoverInput) -> String {
     let owned = BTreeMap::from([(NodeId(1), 5), (NodeId(2), 3), (NodeId(3), 1)]);
     match next_grant(standing, &owned) {
         NextGrant::Keep => "keep".into(),
@@ -39,7 +39,7 @@ fn drawn(standing: &Standing) -> String {
 }
 
 #[test]
-fn an_active_segment_is_granted_anew_only_when_its_owner_or_its_quorum_is_gone() {
+fn an_active_segment_gets_a_new_grant_only_if_its_owner_or_quorum_is_lost() {
     let table = [
         ("uuu", 1, true, "keep"),
         ("udu", 1, true, "keep"),

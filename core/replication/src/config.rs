@@ -60,7 +60,7 @@ pub struct OwnerConfig {
     /// one copy alone is what a second loss would end.
     pub stuck_after_blocking: Duration,
     /// A phase of an activation that lasts for longer is stuck: a copy is left out, or another node is to own.
-    pub activation_patience: Duration,
+    pub activation_timeout: Duration,
     /// What is unanswered is sent again after this, then at growing intervals.
     pub resend: Duration,
     /// The longest of those intervals.
@@ -88,7 +88,7 @@ impl Default for OwnerConfig {
             drop_after: Duration::from_secs(10),
             drop_after_blocking: Duration::from_millis(1500),
             stuck_after_blocking: Duration::from_secs(4),
-            activation_patience: Duration::from_millis(750),
+            activation_timeout: Duration::from_millis(750),
             resend: Duration::from_millis(100),
             resend_max: Duration::from_secs(1),
             commit_heartbeat: Duration::from_millis(50),

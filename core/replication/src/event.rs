@@ -129,12 +129,12 @@ pub enum ReplicationEvent {
         at: Lsn,
     },
     /// A copy's disk has no room for new data.
-    NoRoom {
+    DiskFull {
         /// Which copy's.
         replica: ReplicaRef,
     },
     /// A copy's disk that was full has room again.
-    RoomAgain {
+    SpaceAvailable {
         /// Which copy's.
         replica: ReplicaRef,
     },
@@ -225,12 +225,12 @@ impl fmt::Display for ReplicationEvent {
             E::Diverged { replica, applied, at } => {
                 write!(f, "copy on node {} applied {applied}, the owner's log parts at {at}", on(replica))
             }
-            E::NoRoom { replica } => write!(
+            E::DiskFull { replica } => write!(
                 f,
                 "disk of node {} is full: new data is refused with \"no space\"; discard data (fstrim) or delete volumes",
                 on(replica)
             ),
-            E::RoomAgain { replica } => write!(f, "disk of node {} has room again", on(replica)),
+            E::SpaceAvailable { replica } => write!(f, "disk of node {} has room again", on(replica)),
             E::StoreRefused { replica, reason } => write!(f, "store of node {}: {reason}", on(replica)),
         }
     }

@@ -25,7 +25,7 @@ impl LogIndex {
     }
 
     /// The index of a copy as its store found it.
-    pub fn of(state: &ReplicaState) -> Self {
+    pub fn from_state(state: &ReplicaState) -> Self {
         Self { trim: state.trim, runs: state.epochs.clone(), last: state.last }
     }
 

@@ -11,11 +11,11 @@ extern crate alloc;
 extern crate std;
 
 pub mod config;
+pub mod dedup;
 pub mod event;
 pub mod index;
 pub mod message;
 pub mod owner;
-pub mod repeats;
 pub mod replica;
 pub mod wire;
 

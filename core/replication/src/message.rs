@@ -3,13 +3,13 @@
 //! segment with its incarnation, the epoch, and the copy with its disk's incarnation, so that none is ever
 //! taken for another's (replication.md H5, H19).
 
+use crate::dedup::DedupTable;
 use crate::index::LogIndex;
-use crate::repeats::RepeatTable;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{
-    BlockDigest, BlockError, BlockIndex, BlockReply, Duration, Epoch, ExtentIndex, Generation, ImageBlock,
-    LogPosition, Lsn, Record, RepeatState, ReplicaRef, RequestId, SegmentKey, SessionId,
+    BlockDigest, BlockError, BlockIndex, BlockReply, DedupState, Duration, Epoch, ExtentIndex, Generation,
+    ImageBlock, LogPosition, Lsn, Record, ReplicaRef, RequestId, SegmentKey, SessionId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +63,7 @@ pub enum Body {
     /// Promise the envelope's epoch.
     Seal {
         /// Whether the reply is to carry the repeats: asked of the owner's own copy only.
-        repeats: bool,
+        with_dedup: bool,
     },
     /// The promise is durable.
     SealReply(SealState),
@@ -172,7 +172,7 @@ pub enum Body {
         blocks: Vec<BlockDigest>,
     },
     /// Keep room for records after `after` that put data into the extent.
-    Room {
+    ReserveSpace {
         /// Pairs.
         number: u64,
         /// Which extent.
@@ -181,7 +181,7 @@ pub enum Body {
         after: Lsn,
     },
     /// It is kept, or why not.
-    RoomReply {
+    ReserveSpaceReply {
         /// Pairs.
         number: u64,
         /// None: it is kept.
@@ -192,7 +192,7 @@ pub enum Body {
     /// Every image is in place and compared: the copy is complete.
     Finish {
         /// The repeats of everything committed.
-        repeats: RepeatState,
+        dedup: DedupState,
     },
     /// The copy counts as complete, durably.
     FinishReply,
@@ -262,7 +262,7 @@ impl Body {
             | Body::LearnReply { .. }
             | Body::ImageReply { .. }
             | Body::DigestReply { .. }
-            | Body::RoomReply { .. }
+            | Body::ReserveSpaceReply { .. }
             | Body::FinishReply => true,
             Body::Seal { .. }
             | Body::Append { .. }
@@ -274,7 +274,7 @@ impl Body {
             | Body::Learn { .. }
             | Body::Image { .. }
             | Body::Digest { .. }
-            | Body::Room { .. }
+            | Body::ReserveSpace { .. }
             | Body::Finish { .. }
             | Body::Release { .. } => false,
         }
@@ -293,7 +293,7 @@ pub struct SealState {
     /// None: complete. Else an unfinished learner, and the LSN up to which it was complete.
     pub incomplete_since: Option<Lsn>,
     /// The repeats of its whole log, when asked for.
-    pub repeats: Option<RepeatTable>,
+    pub dedup: Option<DedupTable>,
 }
 
 /// A gateway's request to the owner of a segment.

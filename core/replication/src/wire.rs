@@ -298,7 +298,7 @@ pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
     if !rest.is_empty() {
         return Err(WireError::Header);
     }
-    let mut data = Data { payload, at: 0 };
+    let mut data = PayloadReader { payload, at: 0 };
     let message = match head {
         Head::Replication { segment, epoch, replica, body } => {
             Message::Replication(Envelope { segment, epoch, replica, body: body_of(body, &mut data)? })
@@ -320,12 +320,12 @@ pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
 }
 
 /// Hands out the payload piece by piece.
-struct Data {
+struct PayloadReader {
     payload: Bytes,
     at: usize,
 }
 
-impl Data {
+impl PayloadReader {
     fn take(&mut self, len: usize) -> Result<Bytes, WireError> {
         let end = self.at.saturating_add(len);
         if end > self.payload.len() {
@@ -345,10 +345,10 @@ fn ensure(holds: bool, field: &'static str) -> Result<(), WireError> {
     if holds { Ok(()) } else { Err(WireError::Bounds { field }) }
 }
 
-fn body_of(head: BodyHead, data: &mut Data) -> Result<Body, WireError> {
+fn body_of(head: BodyHead, data: &mut PayloadReader) -> Result<Body, WireError> {
     Ok(match head {
         BodyHead::Plain(body) => {
-            plain_holds(&body)?;
+            validate_plain(&body)?;
             body
         }
         BodyHead::Append { prev, records, commit } => {
@@ -376,12 +376,12 @@ fn body_of(head: BodyHead, data: &mut Data) -> Result<Body, WireError> {
     })
 }
 
-fn plain_holds(body: &Body) -> Result<(), WireError> {
+fn validate_plain(body: &Body) -> Result<(), WireError> {
     match body {
         Body::SealReply(state) => ensure(state.index.is_valid(), "index"),
         Body::Need { index } => ensure(index.is_valid(), "index"),
         Body::Read { block, .. } => ensure(block.0 < SEGMENT_BLOCKS, "block"),
-        Body::Digest { extent, .. } | Body::Room { extent, .. } => {
+        Body::Digest { extent, .. } | Body::ReserveSpace { extent, .. } => {
             ensure(extent.0 < SEGMENT_EXTENTS, "extent")
         }
         Body::DigestReply { blocks, .. } => {
@@ -393,7 +393,7 @@ fn plain_holds(body: &Body) -> Result<(), WireError> {
     }
 }
 
-fn records_of(heads: Vec<RecordHead>, data: &mut Data) -> Result<Vec<Record>, WireError> {
+fn records_of(heads: Vec<RecordHead>, data: &mut PayloadReader) -> Result<Vec<Record>, WireError> {
     ensure(heads.len() <= MAX_RECORDS, "records")?;
     let mut records: Vec<Record> = Vec::with_capacity(heads.len());
     for head in heads {
@@ -405,11 +405,11 @@ fn records_of(heads: Vec<RecordHead>, data: &mut Data) -> Result<Vec<Record>, Wi
         let body = match head.kind {
             KindHead::Start => RecordBody::Start,
             KindHead::Zero(range) => {
-                range_holds(range)?;
+                validate_range(range)?;
                 RecordBody::Zero(range)
             }
             KindHead::Write { range, crcs } => {
-                range_holds(range)?;
+                validate_range(range)?;
                 ensure(range.bytes() <= MAX_RECORD_BYTES, "range")?;
                 ensure(crcs.len() == range.count as usize, "checksums")?;
                 RecordBody::Write(WriteData { range, data: data.take(range.bytes())?, crcs })
@@ -421,17 +421,17 @@ fn records_of(heads: Vec<RecordHead>, data: &mut Data) -> Result<Vec<Record>, Wi
     Ok(records)
 }
 
-fn range_holds(range: BlockRange) -> Result<(), WireError> {
+fn validate_range(range: BlockRange) -> Result<(), WireError> {
     ensure(range.count > 0 && range.in_segment(), "range")
 }
 
-fn block_of(head: BlockHead, data: &mut Data) -> Result<ImageBlock, WireError> {
+fn block_of(head: BlockHead, data: &mut PayloadReader) -> Result<ImageBlock, WireError> {
     ensure(head.block.0 < SEGMENT_BLOCKS, "block")?;
     let content = if head.data { Some(data.take(BLOCK_BYTES)?) } else { None };
     Ok(ImageBlock { block: head.block, lsn: head.lsn, crc: head.crc, data: content })
 }
 
-fn op_of(head: OpHead, data: &mut Data) -> Result<SegmentOp, WireError> {
+fn op_of(head: OpHead, data: &mut PayloadReader) -> Result<SegmentOp, WireError> {
     let op = match head {
         OpHead::Read { offset, len } => SegmentOp::Read { offset, len },
         OpHead::Write { offset, len } => {
@@ -444,12 +444,12 @@ fn op_of(head: OpHead, data: &mut Data) -> Result<SegmentOp, WireError> {
         }
         OpHead::Status { offset, len } => SegmentOp::Status { offset, len },
     };
-    ensure(op_holds(&op), "request")?;
+    ensure(op_is_valid(&op), "request")?;
     Ok(op)
 }
 
 /// Whether a request's range lies in a segment, in whole sectors, and carries no more than it may.
-pub(crate) fn op_holds(op: &SegmentOp) -> bool {
+pub(crate) fn op_is_valid(op: &SegmentOp) -> bool {
     let (offset, len) = op.span();
     let sectors = |x: u64| x.is_multiple_of(SECTOR_BYTES as u64);
     let inside = offset <= SEGMENT_BYTES && len <= SEGMENT_BYTES - offset;
@@ -466,7 +466,7 @@ pub(crate) fn op_holds(op: &SegmentOp) -> bool {
     len > 0 && sectors(offset) && sectors(len) && inside && fits()
 }
 
-fn result_of(head: ResultHead, data: &mut Data) -> Result<SegmentResult, WireError> {
+fn result_of(head: ResultHead, data: &mut PayloadReader) -> Result<SegmentResult, WireError> {
     let failed = SegmentResult::Failed;
     Ok(match head {
         ResultHead::Done => SegmentResult::Ok(BlockReply::Done),

@@ -32,7 +32,7 @@ struct Rig {
     /// No other node's copy hears anything.
     mute: bool,
     proposals: Vec<(u64, SegmentCommand)>,
-    passed_on: Vec<NodeId>,
+    takeover_candidates: Vec<NodeId>,
     replies: Vec<SegmentResult>,
     events: Vec<ReplicationEvent>,
 }
@@ -74,11 +74,11 @@ impl Rig {
             failed: None,
             mute: false,
             proposals,
-            passed_on,
+            takeover_candidates: passed_on,
             replies,
             events,
         };
-        rig.carry_out(out);
+        rig.process_outputs(out);
         rig
     }
 
@@ -98,17 +98,17 @@ impl Rig {
         let mut out = Vec::new();
         call(&mut self.owner, self.now, &mut out);
         self.owner.pump(self.now, &mut out);
-        self.carry_out(out);
+        self.process_outputs(out);
     }
 
-    fn carry_out(&mut self, out: Vec<OwnerOutput>) {
+    fn process_outputs(&mut self, out: Vec<OwnerOutput>) {
         let (now, me) = (self.now, self.info.granted.owner);
         let mut work: VecDeque<OwnerOutput> = out.into();
         while let Some(order) = work.pop_front() {
             let mut more = Vec::new();
             match order {
                 OwnerOutput::Send { to, message } => {
-                    for answer in self.say(me, to, message) {
+                    for answer in self.deliver(me, to, message) {
                         self.owner.receive(now, to, answer, &mut more);
                     }
                 }
@@ -124,7 +124,7 @@ impl Rig {
                 }
                 OwnerOutput::Propose { number, command } => self.proposals.push((number, command)),
                 OwnerOutput::Event(event) => self.events.push(event),
-                OwnerOutput::PassOn { nodes } => self.passed_on = nodes,
+                OwnerOutput::RequestTakeover { nodes } => self.takeover_candidates = nodes,
                 OwnerOutput::Reply { reply, .. } => self.replies.push(reply.result),
                 _ => {}
             }
@@ -134,7 +134,7 @@ impl Rig {
     }
 
     /// A message to a copy, and what the copy answers.
-    fn say(&mut self, from: NodeId, to: NodeId, message: Envelope) -> Vec<Envelope> {
+    fn deliver(&mut self, from: NodeId, to: NodeId, message: Envelope) -> Vec<Envelope> {
         let (now, hung, failed) = (self.now, self.hung.contains(&to), self.failed == Some(to));
         if self.mute && to != from {
             return Vec::new();
@@ -161,7 +161,7 @@ impl Rig {
         answers
     }
 
-    fn pass(&mut self, span: Duration) {
+    fn advance(&mut self, span: Duration) {
         let end = self.now + span;
         while let Some(at) = self.owner.next_timer().filter(|at| *at <= end) {
             self.now = self.now.max(at);
@@ -212,11 +212,11 @@ impl Rig {
 }
 
 #[test]
-fn of_two_copies_one_with_a_hung_disk_is_left_out_of_the_activation_in_under_a_second() {
+fn with_two_copies_activation_drops_a_hung_disk_within_a_second() {
     let mut rig = Rig::new(2, &[2]);
-    rig.pass(ms(700));
+    rig.advance(ms(700));
     assert!(rig.proposals.is_empty(), "a slow disk gets its time");
-    rig.pass(ms(200));
+    rig.advance(ms(200));
     assert_eq!(rig.sets(), [(NodeId(1), vec![1])]);
     let mut rig = rig.granted();
     rig.activate();
@@ -227,8 +227,8 @@ fn of_two_copies_one_with_a_hung_disk_is_left_out_of_the_activation_in_under_a_s
 #[test]
 fn an_owner_whose_own_disk_hangs_passes_the_segment_on_to_a_node_that_answers() {
     let mut rig = Rig::new(3, &[1]);
-    rig.pass(ms(900));
-    assert_eq!(rig.passed_on, [NodeId(2), NodeId(3)]);
+    rig.advance(ms(900));
+    assert_eq!(rig.takeover_candidates, [NodeId(2), NodeId(3)]);
     rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
     assert_eq!(rig.sets(), [(NodeId(2), vec![1, 2, 3])]);
     let mut rig = rig.granted();
@@ -238,7 +238,7 @@ fn an_owner_whose_own_disk_hangs_passes_the_segment_on_to_a_node_that_answers() 
 }
 
 #[test]
-fn an_owner_whose_own_copy_lost_a_part_passes_on_and_the_next_one_has_it_mended() {
+fn an_owner_with_an_incomplete_copy_is_replaced_and_its_copy_dropped() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     // Node 1 starts again, and its store says that it may lack anything.
@@ -249,17 +249,17 @@ fn an_owner_whose_own_copy_lost_a_part_passes_on_and_the_next_one_has_it_mended(
     let (owner, owner_incarnation) = (NodeId(1), ProcessIncarnation(2));
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, rig.copies, rig.hung);
-    rig.pass(ms(2000));
+    rig.advance(ms(2000));
     assert!(rig.proposals.is_empty(), "it must not serve: {:?}", rig.proposals);
     assert!(rig.events.contains(&ReplicationEvent::OwnCopyIncomplete));
-    assert_eq!(rig.passed_on, [NodeId(2), NodeId(3)]);
+    assert_eq!(rig.takeover_candidates, [NodeId(2), NodeId(3)]);
     rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
     let mut rig = rig.granted();
-    rig.pass(ms(1500));
+    rig.advance(ms(1500));
     rig.activate();
     rig.read(1);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
-    rig.pass(ms(100));
+    rig.advance(ms(100));
     assert_eq!(rig.sets(), [(NodeId(2), vec![2, 3])]);
 }
 
@@ -271,13 +271,13 @@ fn an_owner_whose_disk_failed_answers_no_read_with_an_error_and_passes_on() {
     rig.failed = Some(NodeId(1));
     rig.read(2);
     assert_eq!(rig.replies.len(), 1, "{:?}", rig.replies);
-    rig.pass(ms(1000));
-    assert_eq!((rig.replies.len(), &rig.passed_on[..]), (1, &[NodeId(2), NodeId(3)][..]));
+    rig.advance(ms(1000));
+    assert_eq!((rig.replies.len(), &rig.takeover_candidates[..]), (1, &[NodeId(2), NodeId(3)][..]));
     rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
     let failed = rig.failed;
     let mut rig = rig.granted();
     rig.failed = failed;
-    rig.pass(ms(1500));
+    rig.advance(ms(1500));
     rig.activate();
     rig.read(2);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
@@ -290,11 +290,11 @@ fn an_owner_whose_disk_falls_silent_passes_on_without_leases_to_wait_for() {
     rig.read(1);
     rig.hung.insert(NodeId(1));
     rig.read(2);
-    rig.pass(ms(1500));
-    assert!(rig.passed_on.is_empty() && rig.replies.len() == 1, "nobody knows yet");
+    rig.advance(ms(1500));
+    assert!(rig.takeover_candidates.is_empty() && rig.replies.len() == 1, "nobody knows yet");
     rig.call(|owner, _, _| owner.disk_silent(true));
-    rig.pass(ms(0));
-    assert_eq!(rig.passed_on, [NodeId(2), NodeId(3)]);
+    rig.advance(ms(0));
+    assert_eq!(rig.takeover_candidates, [NodeId(2), NodeId(3)]);
     rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
     let mut rig = rig.granted();
     rig.activate();
@@ -308,25 +308,25 @@ fn an_owner_whose_disk_answers_again_in_time_keeps_the_segment() {
     rig.activate();
     rig.call(|owner, _, _| owner.disk_silent(true));
     rig.call(|owner, _, _| owner.disk_silent(false));
-    rig.pass(ms(5000));
-    assert!(rig.passed_on.is_empty());
+    rig.advance(ms(5000));
+    assert!(rig.takeover_candidates.is_empty());
 }
 
 #[test]
-fn of_two_copies_the_owners_on_a_silent_disk_is_gone_around() {
+fn with_two_copies_the_other_node_takes_over_from_a_hung_disk() {
     let mut rig = Rig::new(2, &[]);
     rig.activate();
     rig.write(1);
     rig.hung.insert(NodeId(1));
     rig.write(2);
     assert_eq!(rig.replies.len(), 1, "both copies have it before it is acknowledged");
-    rig.pass(ms(800));
+    rig.advance(ms(800));
     rig.call(|owner, _, _| owner.disk_silent(true));
-    rig.pass(ms(0));
-    assert_eq!(rig.passed_on, [NodeId(2)]);
+    rig.advance(ms(0));
+    assert_eq!(rig.takeover_candidates, [NodeId(2)]);
     rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
     let mut rig = rig.granted();
-    rig.pass(ms(900));
+    rig.advance(ms(900));
     assert_eq!(rig.sets(), [(NodeId(2), vec![2])]);
     let mut rig = rig.granted();
     rig.activate();
@@ -343,26 +343,26 @@ fn an_owner_on_a_silent_disk_stays_where_the_others_could_not_seal_without_it() 
     rig.call(|owner, now, out| owner.link(now, NodeId(3), false, out));
     rig.write(2);
     rig.call(|owner, _, _| owner.disk_silent(true));
-    rig.pass(Duration::from_secs(9));
-    assert_eq!((rig.passed_on.len(), rig.replies.len()), (0, 1));
+    rig.advance(Duration::from_secs(9));
+    assert_eq!((rig.takeover_candidates.len(), rig.replies.len()), (0, 1));
 }
 
 #[test]
-fn of_three_copies_no_two_are_left_out() {
+fn activation_never_drops_two_hung_copies_of_three() {
     let mut rig = Rig::new(3, &[2, 3]);
-    rig.pass(Duration::from_secs(10));
-    assert!(rig.proposals.is_empty() && rig.passed_on.is_empty(), "{:?}", rig.proposals);
+    rig.advance(Duration::from_secs(10));
+    assert!(rig.proposals.is_empty() && rig.takeover_candidates.is_empty(), "{:?}", rig.proposals);
 }
 
 /// The owner died before it could drop a copy that its disk had held up. The one that is left has everything, and nobody can
 /// bring the other up to date before a set is active.
 #[test]
-fn of_three_copies_one_that_no_record_brings_up_to_date_is_not_waited_for() {
+fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.hung = BTreeSet::from([NodeId(3)]);
     (1..=3).for_each(|seq| rig.write(seq));
-    rig.pass(ms(500));
+    rig.advance(ms(500));
     assert_eq!(rig.replies.len(), 3, "two of three have it");
     // Node 1 owned, and is gone. Node 2's log begins behind what node 3 has.
     let mut copies = BTreeMap::new();
@@ -376,7 +376,7 @@ fn of_three_copies_one_that_no_record_brings_up_to_date_is_not_waited_for() {
     let (owner, owner_incarnation) = (NodeId(2), ProcessIncarnation(1));
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, copies, BTreeSet::from([NodeId(1)]));
-    rig.pass(ms(900));
+    rig.advance(ms(900));
     assert_eq!(rig.sets(), [(NodeId(2), vec![2])]);
     let leaves = |e: &ReplicationEvent| match e {
         ReplicationEvent::Dropping { replica, why, .. } => Some((replica.node.0, *why)),
@@ -385,7 +385,7 @@ fn of_three_copies_one_that_no_record_brings_up_to_date_is_not_waited_for() {
     let left: Vec<_> = rig.events.iter().filter_map(leaves).collect();
     assert_eq!(left, [(1, DropReason::Stuck), (3, DropReason::TooFarBehind)]);
     let mut rig = rig.granted();
-    rig.pass(ms(1500));
+    rig.advance(ms(1500));
     rig.activate();
     rig.read(9);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
@@ -426,9 +426,9 @@ fn a_takeover_without_a_hand_over_waits_for_the_leases() {
     let (owner, owner_incarnation) = (NodeId(2), ProcessIncarnation(1));
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, rig.copies, rig.hung);
-    rig.pass(ms(900));
+    rig.advance(ms(900));
     assert!(rig.proposals.is_empty(), "the old owner may still read");
-    rig.pass(ms(200));
+    rig.advance(ms(200));
     rig.activate();
 }
 
@@ -441,7 +441,7 @@ fn a_hand_over_that_control_does_not_answer_lets_reads_go_on() {
     });
     rig.read(1);
     assert!(rig.replies.is_empty());
-    rig.pass(ms(250));
+    rig.advance(ms(250));
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
 }
 
@@ -470,17 +470,17 @@ fn a_copy_that_has_just_started_gives_no_lease_and_reads_go_on_all_the_same() {
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
     // Another read needs another answer: the first one says nothing of what came later.
     rig.mute = true;
-    rig.pass(ms(100));
+    rig.advance(ms(100));
     rig.read(2);
-    rig.pass(ms(100));
+    rig.advance(ms(100));
     assert_eq!(rig.replies.len(), 1, "an answer from before a read proves nothing for it");
     rig.mute = false;
-    rig.pass(ms(100));
+    rig.advance(ms(100));
     assert_eq!(rig.replies.len(), 2);
 }
 
 #[test]
-fn that_a_copy_leaves_is_said_once_however_often_control_has_to_be_asked() {
+fn a_drop_is_reported_once_even_if_its_proposal_is_retried() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     let said = |rig: &Rig| {
@@ -491,7 +491,7 @@ fn that_a_copy_leaves_is_said_once_however_often_control_has_to_be_asked() {
         rig.call(|owner, now, out| owner.link(now, NodeId(3), false, out));
         let mut asked = 0;
         while asked < 20 {
-            rig.pass(ms(100));
+            rig.advance(ms(100));
             for (number, _) in std::mem::take(&mut rig.proposals) {
                 asked += 1;
                 rig.call(|o, now, out| o.control(now, number, SegmentCommandResult::Unknown, out));
@@ -500,7 +500,7 @@ fn that_a_copy_leaves_is_said_once_however_often_control_has_to_be_asked() {
         assert_eq!(said(&rig), times);
         // It is back before control could record anything; the next time is another one.
         rig.call(|owner, now, out| owner.link(now, NodeId(3), true, out));
-        rig.pass(ms(500));
+        rig.advance(ms(500));
         assert_eq!(said(&rig), times);
     }
 }

@@ -4,13 +4,13 @@
 //! Source: SBC-4 5.19, 5.20, 5.31; SPC-4 6.33, 6.39, 6.47.
 
 use crate::{
-    Cdb, Context, Outcome, Sense, Step,
+    Cdb, Context, Sense, Step, StepResult,
     unit::{LOGICAL_BLOCK_BYTES, PHYSICAL_BLOCK_EXPONENT},
 };
 use alloc::{vec, vec::Vec};
 
 /// READ CAPACITY (10)
-pub(crate) fn read_capacity_10(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn read_capacity_10(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     // PMI and an address are obsolete; an address without PMI is an error.
     if cdb.u32(2) != 0 && !cdb.bits(8, 0x01) {
         return Err(Sense::cdb_field(2, None));
@@ -22,7 +22,7 @@ pub(crate) fn read_capacity_10(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
 }
 
 /// READ CAPACITY (16)
-pub(crate) fn read_capacity_16(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn read_capacity_16(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let mut data = vec![0; 32];
     data[..8].copy_from_slice(&cx.unit.blocks().saturating_sub(1).to_be_bytes());
     data[8..12].copy_from_slice(&LOGICAL_BLOCK_BYTES.to_be_bytes());
@@ -32,12 +32,12 @@ pub(crate) fn read_capacity_16(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
 }
 
 /// TEST UNIT READY
-pub(crate) fn test_unit_ready(_cdb: &Cdb, _cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn test_unit_ready(_cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     Ok(Step::good())
 }
 
 /// REPORT LUNS
-pub(crate) fn report_luns(cdb: &Cdb, _cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn report_luns(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     let luns: &[u64] = match cdb.byte(2) {
         0x00 | 0x02 => &[0],
         0x01 => &[],
@@ -52,7 +52,7 @@ pub(crate) fn report_luns(cdb: &Cdb, _cx: &mut Context<'_>) -> Outcome {
 }
 
 /// REQUEST SENSE: hands over a unit attention that waits.
-pub(crate) fn request_sense(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn request_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let sense = cx.attentions.take().unwrap_or(Sense::NONE);
     Ok(sense_data(cdb, sense))
 }
@@ -65,14 +65,14 @@ pub(crate) fn sense_data(cdb: &Cdb, sense: Sense) -> Step {
 
 /// START STOP UNIT. The volume is shared: starting and stopping it are accepted and change nothing. There is
 /// nothing to eject and there are no power conditions.
-pub(crate) fn start_stop_unit(cdb: &Cdb, _cx: &mut Context<'_>) -> Outcome {
-    cdb.refuse(4, 0xf0)?;
-    cdb.refuse(4, 0x02)?;
+pub(crate) fn start_stop_unit(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
+    cdb.reject_if_set(4, 0xf0)?;
+    cdb.reject_if_set(4, 0x02)?;
     Ok(Step::good())
 }
 
 /// PREVENT ALLOW MEDIUM REMOVAL. The medium is not removable.
-pub(crate) fn prevent_allow(cdb: &Cdb, _cx: &mut Context<'_>) -> Outcome {
-    cdb.refuse(4, 0x02)?;
+pub(crate) fn prevent_allow(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
+    cdb.reject_if_set(4, 0x02)?;
     Ok(Step::good())
 }

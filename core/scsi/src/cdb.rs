@@ -37,7 +37,7 @@ impl Cdb {
         (u64::from(self.u32(at)) << 32) | u64::from(self.u32(at + 4))
     }
     /// Refuses the command when any of the bits `mask` of a byte is set.
-    pub fn refuse(&self, byte: u16, mask: u8) -> Result<(), Sense> {
+    pub fn reject_if_set(&self, byte: u16, mask: u8) -> Result<(), Sense> {
         let set = self.0[usize::from(byte)] & mask;
         if set == 0 {
             return Ok(());

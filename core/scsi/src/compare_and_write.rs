@@ -3,7 +3,7 @@
 //! Source: SBC-4 5.3.
 
 use crate::{
-    Cdb, Context, Outcome, Sense, Step,
+    Cdb, Context, Sense, Step, StepResult,
     extent::Extent,
     task::{DataTask, RunningTask, total},
     unit::MAX_COMPARE_AND_WRITE_BLOCKS,
@@ -19,8 +19,8 @@ pub struct CompareAndWrite {
 }
 
 /// COMPARE AND WRITE
-pub(crate) fn compare_and_write(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
-    cdb.refuse(1, 0xe0)?;
+pub(crate) fn compare_and_write(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
+    cdb.reject_if_set(1, 0xe0)?;
     let blocks = cdb.byte(13);
     let extent = Extent::checked(&cx.unit, cdb.u64(2), u64::from(blocks))?;
     if blocks > MAX_COMPARE_AND_WRITE_BLOCKS {
@@ -33,7 +33,7 @@ pub(crate) fn compare_and_write(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
 impl CompareAndWrite {
     /// Judges how much data the initiator offers. None is right for no blocks, which is no error; but 256 blocks are
     /// none in a field of one byte, and were neither compared nor written.
-    pub(crate) fn offered(&self, bytes: u32) -> Result<(), Sense> {
+    pub(crate) fn check_transfer_length(&self, bytes: u32) -> Result<(), Sense> {
         match (self.extent.blocks, bytes) {
             (0, 1..) => Err(Sense::cdb_field(13, None)),
             (_, bytes) if u64::from(bytes) == 2 * self.extent.bytes() => Ok(()),
@@ -41,7 +41,7 @@ impl CompareAndWrite {
         }
     }
 
-    pub(crate) fn data(self, data: Vec<Bytes>) -> Outcome {
+    pub(crate) fn data(self, data: Vec<Bytes>) -> StepResult {
         if self.extent.blocks == 0 {
             return Ok(Step::good());
         }

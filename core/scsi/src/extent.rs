@@ -1,6 +1,6 @@
 //! A run of logical blocks that a CDB names, checked against the unit.
 
-use crate::{Code, LogicalUnit, Sense, unit::LOGICAL_BLOCK_BYTES};
+use crate::{LogicalUnit, Sense, SenseCode, unit::LOGICAL_BLOCK_BYTES};
 
 /// A run of logical blocks that lies in the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ impl Extent {
     pub fn checked(unit: &LogicalUnit<'_>, lba: u64, blocks: u64) -> Result<Extent, Sense> {
         let end = lba.checked_add(blocks);
         if end.is_none_or(|end| end > unit.blocks()) {
-            return Err(Sense::illegal(Code::LBA_OUT_OF_RANGE));
+            return Err(Sense::illegal(SenseCode::LBA_OUT_OF_RANGE));
         }
         Ok(Extent { lba, blocks })
     }

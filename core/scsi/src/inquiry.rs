@@ -2,7 +2,7 @@
 //!
 //! Source: SPC-4 6.6.
 
-use crate::{Cdb, Context, Outcome, Sense, Step, vpd};
+use crate::{Cdb, Context, Sense, Step, StepResult, vpd};
 use alloc::{vec, vec::Vec};
 
 /// The vendor, as in SCSI identification: 8 characters.
@@ -16,10 +16,10 @@ const NO_DEVICE: u8 = 0x7f;
 const VERSION_DESCRIPTORS: [u16; 4] = [0x00a0, 0x0460, 0x04c0, 0x0960];
 
 /// INQUIRY
-pub(crate) fn inquiry(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn inquiry(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let allocation = usize::from(cdb.u16(3));
     // CMDDT, obsolete.
-    cdb.refuse(1, 0x02)?;
+    cdb.reject_if_set(1, 0x02)?;
     if cdb.bits(1, 0x01) {
         return Ok(Step::data(vpd::page(cdb.byte(2), cx)?, allocation));
     }
@@ -31,9 +31,9 @@ pub(crate) fn inquiry(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
 
 //= SPC-4 6.6.2
 /// INQUIRY of a logical unit that does not exist.
-pub(crate) fn absent_unit(cdb: &Cdb) -> Outcome {
+pub(crate) fn absent_unit(cdb: &Cdb) -> StepResult {
     if cdb.bits(1, 0x03) || cdb.byte(2) != 0 {
-        return Err(Sense::illegal(crate::Code::LOGICAL_UNIT_NOT_SUPPORTED));
+        return Err(Sense::illegal(crate::SenseCode::LOGICAL_UNIT_NOT_SUPPORTED));
     }
     Ok(Step::data(standard(NO_DEVICE), usize::from(cdb.u16(3))))
 }

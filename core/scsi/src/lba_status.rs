@@ -3,7 +3,8 @@
 //! Source: SBC-4 5.6.
 
 use crate::{
-    Cdb, Code, Context, Outcome, Sense, Step, extent::Extent, task::RunningTask, unit::LOGICAL_BLOCK_BYTES,
+    Cdb, Context, Sense, SenseCode, Step, StepResult, extent::Extent, task::RunningTask,
+    unit::LOGICAL_BLOCK_BYTES,
 };
 use alloc::{vec, vec::Vec};
 use holdfast_types::{BlockRequest, StatusRange};
@@ -25,10 +26,10 @@ pub struct LbaStatus {
 }
 
 /// GET LBA STATUS
-pub(crate) fn get_lba_status(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn get_lba_status(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let lba = cdb.u64(2);
     // One block at least is to be there.
-    Extent::checked(&cx.unit, lba, 1).map_err(|_| Sense::illegal(Code::LBA_OUT_OF_RANGE))?;
+    Extent::checked(&cx.unit, lba, 1).map_err(|_| Sense::illegal(SenseCode::LBA_OUT_OF_RANGE))?;
     let extent = Extent { lba, blocks: (cx.unit.blocks() - lba).min(MAX_BLOCKS) };
     let request = BlockRequest::Status { offset: extent.offset(), len: extent.bytes() };
     let task = RunningTask::LbaStatus(LbaStatus { extent, allocation: cdb.u32(10) as usize });

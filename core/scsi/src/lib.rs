@@ -27,8 +27,8 @@ mod vpd;
 pub mod write_same;
 
 pub use cdb::Cdb;
-pub use response::{Outcome, Response, Status, Step};
-pub use sense::{Code, FieldPointer, Sense, SenseKey};
+pub use response::{Response, Status, Step, StepResult};
+pub use sense::{FieldPointer, Sense, SenseCode, SenseKey};
 pub use task::{DataTask, RunningTask, sense_of};
 pub use unit::{Attentions, LogicalUnit};
 
@@ -71,15 +71,15 @@ pub fn execute(cdb: &Cdb, lun: Lun, unit: LogicalUnit<'_>, attentions: &mut Atte
     dispatch(cdb, lun, &mut cx).unwrap_or_else(Step::check)
 }
 
-fn dispatch(cdb: &Cdb, lun: Lun, cx: &mut Context<'_>) -> Outcome {
+fn dispatch(cdb: &Cdb, lun: Lun, cx: &mut Context<'_>) -> StepResult {
     match (lun, cdb.opcode()) {
         (Lun::Zero, _) | (Lun::ReportLuns, REPORT_LUNS) => {}
         (_, INQUIRY) => return inquiry::absent_unit(cdb),
         //= SPC-4 6.39
         (_, REQUEST_SENSE) => {
-            return Ok(capacity::sense_data(cdb, Sense::illegal(Code::LOGICAL_UNIT_NOT_SUPPORTED)));
+            return Ok(capacity::sense_data(cdb, Sense::illegal(SenseCode::LOGICAL_UNIT_NOT_SUPPORTED)));
         }
-        _ => return Err(Sense::illegal(Code::LOGICAL_UNIT_NOT_SUPPORTED)),
+        _ => return Err(Sense::illegal(SenseCode::LOGICAL_UNIT_NOT_SUPPORTED)),
     }
     let command = opcodes::find(cdb);
     //= SAM-5 5.14

@@ -4,7 +4,7 @@
 //! Source: SPC-4 6.11 to 6.14, 7.5; SBC-4 6.5.
 
 use crate::{
-    Cdb, Code, Context, Outcome, Sense, Step,
+    Cdb, Context, Sense, SenseCode, Step, StepResult,
     task::{DataTask, total},
     unit::LOGICAL_BLOCK_BYTES,
 };
@@ -59,11 +59,11 @@ fn descriptor(blocks: u64, long: bool) -> Vec<u8> {
 }
 
 /// MODE SENSE (6), (10)
-pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let six = cdb.opcode() == MODE_SENSE_6;
     let (control, code, subpage) = (cdb.byte(2) >> 6, cdb.byte(2) & 0x3f, cdb.byte(3));
     if control == SAVED {
-        return Err(Sense::illegal(Code::SAVING_NOT_SUPPORTED));
+        return Err(Sense::illegal(SenseCode::SAVING_NOT_SUPPORTED));
     }
     let codes: Vec<u8> = match (code, subpage) {
         (ALL_PAGES, 0 | ALL_SUBPAGES) => PAGES.to_vec(),
@@ -96,9 +96,9 @@ pub struct ModeSelect {
 }
 
 /// MODE SELECT (6), (10)
-pub(crate) fn mode_select(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn mode_select(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     // SP: nothing can be saved. Without PF the pages are of no known format.
-    cdb.refuse(1, 0x01)?;
+    cdb.reject_if_set(1, 0x01)?;
     if !cdb.bits(1, 0x10) {
         return Err(Sense::cdb_field(1, Some(4)));
     }
@@ -112,12 +112,12 @@ pub(crate) fn mode_select(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
 }
 
 impl ModeSelect {
-    pub(crate) fn data(self, data: Vec<Bytes>) -> Outcome {
+    pub(crate) fn data(self, data: Vec<Bytes>) -> StepResult {
         if total(&data) != self.bytes as u64 {
             return Err(Sense::wrong_length());
         }
         let list = data.concat();
-        let too_short = Sense::illegal(Code::PARAMETER_LIST_LENGTH_ERROR);
+        let too_short = Sense::illegal(SenseCode::PARAMETER_LIST_LENGTH_ERROR);
         let header = if self.six { HEADER_6_BYTES } else { HEADER_10_BYTES };
         if list.len() < header {
             return Err(too_short);
@@ -158,7 +158,7 @@ fn check_pages(mut pages: &[u8], mut at: usize) -> Result<(), Sense> {
         }
         let current = page(code, 0);
         if pages.len() < current.len() {
-            return Err(Sense::illegal(Code::PARAMETER_LIST_LENGTH_ERROR));
+            return Err(Sense::illegal(SenseCode::PARAMETER_LIST_LENGTH_ERROR));
         }
         if let Some(byte) = (1..current.len()).find(|i| pages[*i] != current[*i]) {
             return Err(Sense::parameter_field((at + byte) as u16));

@@ -4,7 +4,7 @@
 //! Source: SPC-4 6.35, 6.36; the usage masks are those of each command's CDB.
 
 use crate::{
-    Cdb, Code, Context, Outcome, Sense, Step, capacity, compare_and_write, inquiry, lba_status, mode,
+    Cdb, Context, Sense, SenseCode, Step, StepResult, capacity, compare_and_write, inquiry, lba_status, mode,
     read_write, unmap, verify, write_same,
 };
 use alloc::{vec, vec::Vec};
@@ -16,17 +16,17 @@ pub(crate) struct Command {
     /// The CDB with a one for each bit that is looked at.
     usage: &'static [u8],
     /// Carries it out.
-    pub(crate) run: fn(&Cdb, &mut Context<'_>) -> Outcome,
+    pub(crate) run: fn(&Cdb, &mut Context<'_>) -> StepResult,
 }
 
-const fn plain(usage: &'static [u8], run: fn(&Cdb, &mut Context<'_>) -> Outcome) -> Command {
+const fn plain(usage: &'static [u8], run: fn(&Cdb, &mut Context<'_>) -> StepResult) -> Command {
     Command { opcode: usage[0], action: None, usage, run }
 }
 
 const fn with_action(
     action: u8,
     usage: &'static [u8],
-    run: fn(&Cdb, &mut Context<'_>) -> Outcome,
+    run: fn(&Cdb, &mut Context<'_>) -> StepResult,
 ) -> Command {
     Command { opcode: usage[0], action: Some(action), usage, run }
 }
@@ -82,14 +82,14 @@ pub(crate) fn find(cdb: &Cdb) -> Result<&'static Command, Sense> {
         if command.action.is_none_or(|action| action == cdb.service_action()) {
             //= SAM-5 5.2
             // NACA is not supported (NORMACA is zero).
-            cdb.refuse(command.usage.len() as u16 - 1, C)?;
+            cdb.reject_if_set(command.usage.len() as u16 - 1, C)?;
             return Ok(command);
         }
     }
     if known {
         return Err(Sense::cdb_field(1, Some(4)));
     }
-    let mut sense = Sense::illegal(Code::INVALID_OPERATION_CODE);
+    let mut sense = Sense::illegal(SenseCode::INVALID_OPERATION_CODE);
     sense.field = Sense::cdb_field(0, None).field;
     Err(sense)
 }
@@ -98,7 +98,7 @@ pub(crate) fn find(cdb: &Cdb) -> Result<&'static Command, Sense> {
 const TIMEOUTS: [u8; 12] = [0, 0x0a, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// REPORT SUPPORTED OPERATION CODES
-fn report_opcodes(cdb: &Cdb, _cx: &mut Context<'_>) -> Outcome {
+fn report_opcodes(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     let timeouts = cdb.bits(2, 0x80);
     let (opcode, action) = (cdb.byte(3), cdb.u16(4));
     let allocation = cdb.u32(6) as usize;
@@ -150,7 +150,7 @@ fn one_opcode(command: Option<&Command>, timeouts: bool) -> Vec<u8> {
 }
 
 /// REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS
-fn report_task_management(cdb: &Cdb, _cx: &mut Context<'_>) -> Outcome {
+fn report_task_management(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     // ABORT TASK, ABORT TASK SET, CLEAR TASK SET, LOGICAL UNIT RESET, TARGET RESET.
     let mut data = vec![0x80 | 0x40 | 0x10 | 0x08 | 0x02, 0, 0, 0];
     if cdb.bits(2, 0x80) {

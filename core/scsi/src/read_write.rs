@@ -4,7 +4,7 @@
 //! Source: SBC-4 5.15 to 5.18 (READ), 5.40 to 5.43 (WRITE), 5.44 to 5.47 (WRITE AND VERIFY), 5.33.
 
 use crate::{
-    Cdb, Context, Outcome, Sense, Step,
+    Cdb, Context, Sense, Step, StepResult,
     extent::Extent,
     task::{DataTask, RunningTask, total},
     unit::{LOGICAL_BLOCK_BYTES, MAX_TRANSFER_BLOCKS},
@@ -16,7 +16,7 @@ use holdfast_types::BlockRequest;
 
 /// How a family of CDBs spells the first block and the number of blocks.
 #[derive(Clone, Copy, Debug)]
-enum Form {
+enum CdbLayout {
     /// 6 bytes: 21 bits of address, 8 of length, and no protection field.
     Six,
     /// 10 bytes.
@@ -27,49 +27,49 @@ enum Form {
     Sixteen,
 }
 
-impl Form {
-    fn of(cdb: &Cdb) -> Form {
+impl CdbLayout {
+    fn from_cdb(cdb: &Cdb) -> CdbLayout {
         match cdb.opcode() >> 5 {
-            0 => Form::Six,
-            4 => Form::Sixteen,
-            5 => Form::Twelve,
-            _ => Form::Ten,
+            0 => CdbLayout::Six,
+            4 => CdbLayout::Sixteen,
+            5 => CdbLayout::Twelve,
+            _ => CdbLayout::Ten,
         }
     }
     /// First block and number of blocks; for a 6-byte CDB, zero means 256.
     fn fields(self, cdb: &Cdb) -> (u64, u64) {
         match self {
-            Form::Six => {
+            CdbLayout::Six => {
                 let blocks = if cdb.byte(4) == 0 { 256 } else { u64::from(cdb.byte(4)) };
                 (u64::from(cdb.u32(0) & 0x1f_ffff), blocks)
             }
-            Form::Ten => (u64::from(cdb.u32(2)), u64::from(cdb.u16(7))),
-            Form::Twelve => (u64::from(cdb.u32(2)), u64::from(cdb.u32(6))),
-            Form::Sixteen => (cdb.u64(2), u64::from(cdb.u32(10))),
+            CdbLayout::Ten => (u64::from(cdb.u32(2)), u64::from(cdb.u16(7))),
+            CdbLayout::Twelve => (u64::from(cdb.u32(2)), u64::from(cdb.u32(6))),
+            CdbLayout::Sixteen => (cdb.u64(2), u64::from(cdb.u32(10))),
         }
     }
     fn length_byte(self) -> u16 {
         match self {
-            Form::Six => 4,
-            Form::Ten => 7,
-            Form::Twelve => 6,
-            Form::Sixteen => 10,
+            CdbLayout::Six => 4,
+            CdbLayout::Ten => 7,
+            CdbLayout::Twelve => 6,
+            CdbLayout::Sixteen => 10,
         }
     }
 }
 
 /// The run of blocks that a CDB of any form names.
 pub(crate) fn extent(cdb: &Cdb, cx: &Context<'_>) -> Result<Extent, Sense> {
-    let (lba, blocks) = Form::of(cdb).fields(cdb);
+    let (lba, blocks) = CdbLayout::from_cdb(cdb).fields(cdb);
     Extent::checked(&cx.unit, lba, blocks)
 }
 
 /// The same for a command that moves the blocks themselves: refuses protection information, which this unit
 /// has not, and more than MAXIMUM TRANSFER LENGTH.
 pub(crate) fn transfer(cdb: &Cdb, cx: &Context<'_>) -> Result<Extent, Sense> {
-    let form = Form::of(cdb);
-    if !matches!(form, Form::Six) {
-        cdb.refuse(1, 0xe0)?;
+    let form = CdbLayout::from_cdb(cdb);
+    if !matches!(form, CdbLayout::Six) {
+        cdb.reject_if_set(1, 0xe0)?;
     }
     let extent = extent(cdb, cx)?;
     //= SBC-4 6.6.4
@@ -80,7 +80,7 @@ pub(crate) fn transfer(cdb: &Cdb, cx: &Context<'_>) -> Result<Extent, Sense> {
 }
 
 /// READ (6), (10), (12), (16)
-pub(crate) fn read(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn read(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let extent = transfer(cdb, cx)?;
     if extent.blocks == 0 {
         return Ok(Step::good());
@@ -90,12 +90,12 @@ pub(crate) fn read(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
 }
 
 /// WRITE (6), (10), (12), (16)
-pub(crate) fn write(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn write(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     Ok(need_data(transfer(cdb, cx)?, AfterWrite::Nothing))
 }
 
 /// WRITE AND VERIFY (10), (12), (16)
-pub(crate) fn write_and_verify(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn write_and_verify(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let extent = transfer(cdb, cx)?;
     let after = match (cdb.byte(1) >> 1) & 0b11 {
         0b00 => AfterWrite::Read,
@@ -132,7 +132,7 @@ pub struct Write {
 impl Write {
     /// An initiator that offers fewer whole blocks than it names has those written; the transport reports the
     /// rest as a residual.
-    pub(crate) fn data(mut self, data: Vec<Bytes>) -> Outcome {
+    pub(crate) fn data(mut self, data: Vec<Bytes>) -> StepResult {
         let given = total(&data);
         if given > self.extent.bytes() || !given.is_multiple_of(u64::from(LOGICAL_BLOCK_BYTES)) {
             return Err(Sense::wrong_length());
@@ -154,7 +154,7 @@ impl Write {
 
 //= SBC-4 5.33
 /// SYNCHRONIZE CACHE (10), (16). The range is checked; the flush is of every earlier write.
-pub(crate) fn synchronize_cache(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn synchronize_cache(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     extent(cdb, cx)?;
     Ok(Step::Submit { request: BlockRequest::Flush, task: RunningTask::Last })
 }

@@ -89,4 +89,4 @@ impl Step {
 }
 
 /// A step, or the sense that ends the command: lets handlers use `?`.
-pub type Outcome = Result<Step, Sense>;
+pub type StepResult = Result<Step, Sense>;

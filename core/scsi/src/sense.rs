@@ -26,51 +26,51 @@ pub enum SenseKey {
 
 /// An additional sense code and its qualifier (SPC-4 annex F.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Code(pub u8, pub u8);
+pub struct SenseCode(pub u8, pub u8);
 
-impl Code {
+impl SenseCode {
     /// NO ADDITIONAL SENSE INFORMATION
-    pub const NONE: Code = Code(0x00, 0x00);
+    pub const NONE: SenseCode = SenseCode(0x00, 0x00);
     /// COMMANDS CLEARED BY DEVICE SERVER
-    pub const COMMANDS_CLEARED_BY_DEVICE_SERVER: Code = Code(0x2f, 0x02);
+    pub const COMMANDS_CLEARED_BY_DEVICE_SERVER: SenseCode = SenseCode(0x2f, 0x02);
     /// WRITE PROTECTED
-    pub const WRITE_PROTECTED: Code = Code(0x27, 0x00);
+    pub const WRITE_PROTECTED: SenseCode = SenseCode(0x27, 0x00);
     /// UNEXPECTED UNSOLICITED DATA
-    pub const UNEXPECTED_UNSOLICITED_DATA: Code = Code(0x0c, 0x0c);
+    pub const UNEXPECTED_UNSOLICITED_DATA: SenseCode = SenseCode(0x0c, 0x0c);
     /// INCORRECT AMOUNT OF DATA (RFC 7143 11.4.7.2)
-    pub const INCORRECT_AMOUNT_OF_DATA: Code = Code(0x0c, 0x0d);
+    pub const INCORRECT_AMOUNT_OF_DATA: SenseCode = SenseCode(0x0c, 0x0d);
     /// INVALID FIELD IN COMMAND INFORMATION UNIT: the transport moves another amount than the CDB asks for
-    pub const INVALID_FIELD_IN_INFORMATION_UNIT: Code = Code(0x0e, 0x03);
+    pub const INVALID_FIELD_IN_INFORMATION_UNIT: SenseCode = SenseCode(0x0e, 0x03);
     /// UNRECOVERED READ ERROR
-    pub const UNRECOVERED_READ_ERROR: Code = Code(0x11, 0x00);
+    pub const UNRECOVERED_READ_ERROR: SenseCode = SenseCode(0x11, 0x00);
     /// PARAMETER LIST LENGTH ERROR
-    pub const PARAMETER_LIST_LENGTH_ERROR: Code = Code(0x1a, 0x00);
+    pub const PARAMETER_LIST_LENGTH_ERROR: SenseCode = SenseCode(0x1a, 0x00);
     /// MISCOMPARE DURING VERIFY OPERATION
-    pub const MISCOMPARE_DURING_VERIFY: Code = Code(0x1d, 0x00);
+    pub const MISCOMPARE_DURING_VERIFY: SenseCode = SenseCode(0x1d, 0x00);
     /// INVALID COMMAND OPERATION CODE
-    pub const INVALID_OPERATION_CODE: Code = Code(0x20, 0x00);
+    pub const INVALID_OPERATION_CODE: SenseCode = SenseCode(0x20, 0x00);
     /// LOGICAL BLOCK ADDRESS OUT OF RANGE
-    pub const LBA_OUT_OF_RANGE: Code = Code(0x21, 0x00);
+    pub const LBA_OUT_OF_RANGE: SenseCode = SenseCode(0x21, 0x00);
     /// INVALID FIELD IN CDB
-    pub const INVALID_FIELD_IN_CDB: Code = Code(0x24, 0x00);
+    pub const INVALID_FIELD_IN_CDB: SenseCode = SenseCode(0x24, 0x00);
     /// LOGICAL UNIT NOT SUPPORTED
-    pub const LOGICAL_UNIT_NOT_SUPPORTED: Code = Code(0x25, 0x00);
+    pub const LOGICAL_UNIT_NOT_SUPPORTED: SenseCode = SenseCode(0x25, 0x00);
     /// INVALID FIELD IN PARAMETER LIST
-    pub const INVALID_FIELD_IN_PARAMETER_LIST: Code = Code(0x26, 0x00);
+    pub const INVALID_FIELD_IN_PARAMETER_LIST: SenseCode = SenseCode(0x26, 0x00);
     /// SPACE ALLOCATION FAILED WRITE PROTECT
-    pub const SPACE_ALLOCATION_FAILED: Code = Code(0x27, 0x07);
+    pub const SPACE_ALLOCATION_FAILED: SenseCode = SenseCode(0x27, 0x07);
     /// POWER ON, RESET, OR BUS DEVICE RESET OCCURRED
-    pub const POWER_ON: Code = Code(0x29, 0x00);
+    pub const POWER_ON: SenseCode = SenseCode(0x29, 0x00);
     /// BUS DEVICE RESET FUNCTION OCCURRED
-    pub const DEVICE_RESET: Code = Code(0x29, 0x03);
+    pub const DEVICE_RESET: SenseCode = SenseCode(0x29, 0x03);
     /// CAPACITY DATA HAS CHANGED
-    pub const CAPACITY_CHANGED: Code = Code(0x2a, 0x09);
+    pub const CAPACITY_CHANGED: SenseCode = SenseCode(0x2a, 0x09);
     /// SAVING PARAMETERS NOT SUPPORTED
-    pub const SAVING_NOT_SUPPORTED: Code = Code(0x39, 0x00);
+    pub const SAVING_NOT_SUPPORTED: SenseCode = SenseCode(0x39, 0x00);
     /// INTERNAL TARGET FAILURE
-    pub const INTERNAL_TARGET_FAILURE: Code = Code(0x44, 0x00);
+    pub const INTERNAL_TARGET_FAILURE: SenseCode = SenseCode(0x44, 0x00);
     /// PROTOCOL SERVICE CRC ERROR
-    pub const PROTOCOL_SERVICE_CRC_ERROR: Code = Code(0x47, 0x05);
+    pub const PROTOCOL_SERVICE_CRC_ERROR: SenseCode = SenseCode(0x47, 0x05);
 }
 
 /// Which field of the CDB or of the parameter list is at fault (SPC-4 4.5.2.4.2).
@@ -105,7 +105,7 @@ pub struct Sense {
     /// The class.
     pub key: SenseKey,
     /// The exact reason.
-    pub code: Code,
+    pub code: SenseCode,
     /// A number that goes with it, such as the first differing byte.
     pub information: Option<u64>,
     /// The field at fault.
@@ -118,32 +118,32 @@ const DESCRIPTOR_KEY_SPECIFIC: u8 = 0x02;
 
 impl Sense {
     /// Nothing to report.
-    pub const NONE: Sense = Sense::new(SenseKey::NoSense, Code::NONE);
+    pub const NONE: Sense = Sense::new(SenseKey::NoSense, SenseCode::NONE);
 
     /// A failure with no more to say than its code.
-    pub const fn new(key: SenseKey, code: Code) -> Self {
+    pub const fn new(key: SenseKey, code: SenseCode) -> Self {
         Self { key, code, information: None, field: None }
     }
     /// ILLEGAL REQUEST of that code.
-    pub const fn illegal(code: Code) -> Self {
+    pub const fn illegal(code: SenseCode) -> Self {
         Self::new(SenseKey::IllegalRequest, code)
     }
     /// The CDB's byte `byte` holds what is not supported; `bit` is the field's highest bit, when it is not the
     /// whole byte.
     pub const fn cdb_field(byte: u16, bit: Option<u8>) -> Self {
-        let mut sense = Self::illegal(Code::INVALID_FIELD_IN_CDB);
+        let mut sense = Self::illegal(SenseCode::INVALID_FIELD_IN_CDB);
         sense.field = Some(FieldPointer { in_cdb: true, byte, bit });
         sense
     }
     /// The parameter list's byte `byte` holds what is not supported.
     pub const fn parameter_field(byte: u16) -> Self {
-        let mut sense = Self::illegal(Code::INVALID_FIELD_IN_PARAMETER_LIST);
+        let mut sense = Self::illegal(SenseCode::INVALID_FIELD_IN_PARAMETER_LIST);
         sense.field = Some(FieldPointer { in_cdb: false, byte, bit: None });
         sense
     }
     /// The initiator moves another amount of data than its CDB asks for.
     pub const fn wrong_length() -> Self {
-        Self::illegal(Code::INVALID_FIELD_IN_INFORMATION_UNIT)
+        Self::illegal(SenseCode::INVALID_FIELD_IN_INFORMATION_UNIT)
     }
     /// The same, with a number.
     pub const fn with_information(mut self, information: u64) -> Self {
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn fixed_sense_carries_the_information_or_says_it_is_not_valid() {
-        let sense = Sense::new(SenseKey::Miscompare, Code::MISCOMPARE_DURING_VERIFY);
+        let sense = Sense::new(SenseKey::Miscompare, SenseCode::MISCOMPARE_DURING_VERIFY);
         let fits = sense.with_information(0x1234).fixed();
         assert_eq!((fits[0], &fits[3..7]), (0xf0, &[0, 0, 0x12, 0x34][..]));
         let wide = sense.with_information(1 << 40).fixed();

@@ -4,7 +4,7 @@
 //! A task has at most one request at the volume at a time.
 
 use crate::{
-    Code, Response, Sense, SenseKey, Step,
+    Response, Sense, SenseCode, SenseKey, Step,
     compare_and_write::CompareAndWrite,
     lba_status::LbaStatus,
     mode::ModeSelect,
@@ -38,10 +38,10 @@ pub enum DataTask {
 impl DataTask {
     /// Judges how many bytes the initiator offers. Of most commands it may offer more than the CDB asks for, which is left
     /// unread, or less.
-    pub fn offered(&self, bytes: u32) -> Result<(), Sense> {
+    pub fn check_transfer_length(&self, bytes: u32) -> Result<(), Sense> {
         match self {
             DataTask::WriteSame(_) if bytes != LOGICAL_BLOCK_BYTES => Err(Sense::wrong_length()),
-            DataTask::CompareAndWrite(task) => task.offered(bytes),
+            DataTask::CompareAndWrite(task) => task.check_transfer_length(bytes),
             _ => Ok(()),
         }
     }
@@ -97,7 +97,7 @@ impl RunningTask {
             (RunningTask::Unmap(task), BlockReply::Done) => Ok(task.next()),
             (RunningTask::LbaStatus(task), BlockReply::Status(runs)) => Ok(task.status(&runs)),
             // The volume answered something else than was asked: a fault of ours, told rather than hidden.
-            _ => Err(Sense::new(SenseKey::HardwareError, Code::INTERNAL_TARGET_FAILURE)),
+            _ => Err(Sense::new(SenseKey::HardwareError, SenseCode::INTERNAL_TARGET_FAILURE)),
         };
         step.unwrap_or_else(Step::check)
     }
@@ -113,15 +113,18 @@ pub fn sense_of(error: BlockError) -> Sense {
     match error {
         //= SBC-4 5.3
         BlockError::Miscompare { at } => {
-            Sense::new(SenseKey::Miscompare, Code::MISCOMPARE_DURING_VERIFY).with_information(u64::from(at))
+            Sense::new(SenseKey::Miscompare, SenseCode::MISCOMPARE_DURING_VERIFY)
+                .with_information(u64::from(at))
         }
-        BlockError::OutOfRange => Sense::illegal(Code::LBA_OUT_OF_RANGE),
+        BlockError::OutOfRange => Sense::illegal(SenseCode::LBA_OUT_OF_RANGE),
         //= SBC-4 4.7.3.6
-        BlockError::NoSpace => Sense::new(SenseKey::DataProtect, Code::SPACE_ALLOCATION_FAILED),
-        BlockError::Unreadable => Sense::new(SenseKey::MediumError, Code::UNRECOVERED_READ_ERROR),
-        BlockError::Gone => Sense::illegal(Code::LOGICAL_UNIT_NOT_SUPPORTED),
-        BlockError::InUse => Sense::new(SenseKey::DataProtect, Code::WRITE_PROTECTED),
-        BlockError::Fenced => Sense::new(SenseKey::AbortedCommand, Code::COMMANDS_CLEARED_BY_DEVICE_SERVER),
-        BlockError::Invalid => Sense::new(SenseKey::HardwareError, Code::INTERNAL_TARGET_FAILURE),
+        BlockError::NoSpace => Sense::new(SenseKey::DataProtect, SenseCode::SPACE_ALLOCATION_FAILED),
+        BlockError::Unreadable => Sense::new(SenseKey::MediumError, SenseCode::UNRECOVERED_READ_ERROR),
+        BlockError::Gone => Sense::illegal(SenseCode::LOGICAL_UNIT_NOT_SUPPORTED),
+        BlockError::InUse => Sense::new(SenseKey::DataProtect, SenseCode::WRITE_PROTECTED),
+        BlockError::Fenced => {
+            Sense::new(SenseKey::AbortedCommand, SenseCode::COMMANDS_CLEARED_BY_DEVICE_SERVER)
+        }
+        BlockError::Invalid => Sense::new(SenseKey::HardwareError, SenseCode::INTERNAL_TARGET_FAILURE),
     }
 }

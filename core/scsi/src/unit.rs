@@ -1,6 +1,6 @@
 //! The logical unit behind a target, and what one initiator port has yet to be told about it.
 
-use crate::{Code, Sense, SenseKey};
+use crate::{Sense, SenseCode, SenseKey};
 use alloc::collections::VecDeque;
 use holdfast_types::{BLOCK_BYTES, Export, SECTOR_BYTES};
 
@@ -50,16 +50,16 @@ const MAX_ATTENTIONS: usize = 8;
 /// What an initiator port has yet to be told: unit attention conditions, each reported once.
 #[derive(Debug, Default)]
 pub struct Attentions {
-    waiting: VecDeque<Code>,
+    waiting: VecDeque<SenseCode>,
 }
 
 impl Attentions {
     /// Those of a new nexus.
     pub fn power_on() -> Self {
-        Self { waiting: VecDeque::from([Code::POWER_ON]) }
+        Self { waiting: VecDeque::from([SenseCode::POWER_ON]) }
     }
     /// Adds one, unless the same one waits already.
-    pub fn raise(&mut self, code: Code) {
+    pub fn raise(&mut self, code: SenseCode) {
         if self.waiting.len() < MAX_ATTENTIONS && !self.waiting.contains(&code) {
             self.waiting.push_back(code);
         }
@@ -77,10 +77,10 @@ mod tests {
     #[test]
     fn an_attention_waits_once_however_often_it_is_raised() {
         let mut attentions = Attentions::power_on();
-        attentions.raise(Code::CAPACITY_CHANGED);
-        attentions.raise(Code::CAPACITY_CHANGED);
-        assert_eq!(attentions.take().map(|s| s.code), Some(Code::POWER_ON));
-        assert_eq!(attentions.take().map(|s| s.code), Some(Code::CAPACITY_CHANGED));
+        attentions.raise(SenseCode::CAPACITY_CHANGED);
+        attentions.raise(SenseCode::CAPACITY_CHANGED);
+        assert_eq!(attentions.take().map(|s| s.code), Some(SenseCode::POWER_ON));
+        assert_eq!(attentions.take().map(|s| s.code), Some(SenseCode::CAPACITY_CHANGED));
         assert_eq!(attentions.take(), None);
     }
 }

@@ -3,7 +3,7 @@
 //! Source: SBC-4 5.34.
 
 use crate::{
-    Cdb, Code, Context, Outcome, Sense, Step,
+    Cdb, Context, Sense, SenseCode, Step, StepResult,
     extent::Extent,
     task::{DataTask, RunningTask, total},
     unit::{LogicalUnit, MAX_UNMAP_BLOCKS, MAX_UNMAP_DESCRIPTORS},
@@ -23,22 +23,22 @@ pub struct UnmapList {
 }
 
 /// UNMAP
-pub(crate) fn unmap(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn unmap(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     // ANCHOR
-    cdb.refuse(1, 0x01)?;
+    cdb.reject_if_set(1, 0x01)?;
     let bytes = cdb.u16(7);
     if bytes == 0 {
         return Ok(Step::good());
     }
     if usize::from(bytes) < HEADER_BYTES {
-        return Err(Sense::illegal(Code::PARAMETER_LIST_LENGTH_ERROR));
+        return Err(Sense::illegal(SenseCode::PARAMETER_LIST_LENGTH_ERROR));
     }
     let task = UnmapList { bytes: usize::from(bytes), export: cx.unit.export.clone() };
     Ok(Step::NeedData { bytes: u32::from(bytes), task: DataTask::Unmap(task) })
 }
 
 impl UnmapList {
-    pub(crate) fn data(self, data: Vec<Bytes>) -> Outcome {
+    pub(crate) fn data(self, data: Vec<Bytes>) -> StepResult {
         if total(&data) != self.bytes as u64 {
             return Err(Sense::wrong_length());
         }

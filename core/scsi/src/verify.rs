@@ -4,7 +4,7 @@
 //! Source: SBC-4 5.35 to 5.37.
 
 use crate::{
-    Cdb, Code, Context, Outcome, Sense, SenseKey, Step,
+    Cdb, Context, Sense, SenseCode, SenseKey, Step, StepResult,
     extent::Extent,
     read_write,
     task::{DataTask, RunningTask, total},
@@ -35,8 +35,8 @@ pub struct Verify {
 }
 
 /// VERIFY (10), (12), (16)
-pub(crate) fn verify(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
-    cdb.refuse(1, 0xe0)?;
+pub(crate) fn verify(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
+    cdb.reject_if_set(1, 0xe0)?;
     match (cdb.byte(1) >> 1) & 0b11 {
         0b00 => Ok(Verify::new(read_write::extent(cdb, cx)?, Expected::Anything).next()),
         0b01 => {
@@ -63,7 +63,7 @@ impl Verify {
         Self { rest: extent, done: 0, expected }
     }
 
-    pub(crate) fn data(mut self, data: Vec<Bytes>) -> Outcome {
+    pub(crate) fn data(mut self, data: Vec<Bytes>) -> StepResult {
         let wanted = match &self.expected {
             Expected::Repeated(_) => u64::from(LOGICAL_BLOCK_BYTES),
             Expected::Data(_) | Expected::Anything => self.rest.bytes(),
@@ -89,13 +89,13 @@ impl Verify {
     }
 
     /// A stretch was read.
-    pub(crate) fn read(mut self, data: &[Bytes]) -> Outcome {
+    pub(crate) fn read(mut self, data: &[Bytes]) -> StepResult {
         let (now, rest) = self.rest.split(STEP_BLOCKS);
         if total(data) != now.bytes() {
-            return Err(Sense::new(SenseKey::HardwareError, Code::INTERNAL_TARGET_FAILURE));
+            return Err(Sense::new(SenseKey::HardwareError, SenseCode::INTERNAL_TARGET_FAILURE));
         }
         if let Some(at) = self.first_difference(data) {
-            let sense = Sense::new(SenseKey::Miscompare, Code::MISCOMPARE_DURING_VERIFY);
+            let sense = Sense::new(SenseKey::Miscompare, SenseCode::MISCOMPARE_DURING_VERIFY);
             return Err(sense.with_information(self.done + at));
         }
         self.done += now.bytes();

@@ -5,7 +5,7 @@
 //! Source: SBC-4 5.52, 5.53.
 
 use crate::{
-    Cdb, Context, Outcome, Sense, Step,
+    Cdb, Context, Sense, Step, StepResult,
     extent::Extent,
     read_write,
     task::{DataTask, RunningTask, total},
@@ -26,12 +26,12 @@ pub struct WriteSame {
 }
 
 /// WRITE SAME (10), (16)
-pub(crate) fn write_same(cdb: &Cdb, cx: &mut Context<'_>) -> Outcome {
+pub(crate) fn write_same(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     // WRPROTECT, ANCHOR and the obsolete PBDATA and LBDATA.
-    cdb.refuse(1, 0xe0 | 0x10 | 0x06)?;
+    cdb.reject_if_set(1, 0xe0 | 0x10 | 0x06)?;
     let sixteen = cdb.opcode() == OPCODE_16;
     if !sixteen {
-        cdb.refuse(1, 0x01)?;
+        cdb.reject_if_set(1, 0x01)?;
     }
     let extent = read_write::extent(cdb, cx)?;
     //= SBC-4 6.6.4
@@ -52,7 +52,7 @@ fn zero(extent: Extent) -> Step {
 }
 
 impl WriteSame {
-    pub(crate) fn data(self, data: Vec<Bytes>) -> Outcome {
+    pub(crate) fn data(self, data: Vec<Bytes>) -> StepResult {
         if total(&data) != u64::from(LOGICAL_BLOCK_BYTES) {
             return Err(Sense::wrong_length());
         }

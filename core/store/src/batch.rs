@@ -9,10 +9,10 @@ use crate::format::journal::{
     BATCH_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, SegmentState, encode_batch, encode_entry,
 };
 use crate::layout::{BLOCK, MIN_JOURNAL_BYTES};
-use crate::read_log::is_missing;
-use crate::relief::WASTE_SHARE;
-use crate::ring::Place;
-use crate::segment::{ExtentEntry, RecordPlace};
+use crate::read_log::needs_data_read;
+use crate::reclaim::WASTE_SHARE;
+use crate::ring::BatchPosition;
+use crate::segment::{ExtentEntry, RecordLocation};
 use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
@@ -67,7 +67,7 @@ pub(crate) enum Urgent {
 
 /// A record that would pin the ring and is to be written again.
 #[derive(Debug)]
-pub(crate) struct Copy {
+pub(crate) struct RecordCopy {
     pub key: SegmentKey,
     pub life: u64,
     pub record: Record,
@@ -121,7 +121,7 @@ struct InFlightRecord {
 
 #[derive(Debug)]
 struct InFlight {
-    place: Place,
+    place: BatchPosition,
     data_offset: u64,
     records: Vec<InFlightRecord>,
     completions: Vec<Completion>,
@@ -137,7 +137,7 @@ struct InFlight {
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     pub urgent: VecDeque<Urgent>,
-    pub copies: VecDeque<Copy>,
+    pub copies: VecDeque<RecordCopy>,
     pub normal: VecDeque<Queued>,
     in_flight: Option<InFlight>,
     /// Batches that must stay until something later is durable.
@@ -146,9 +146,9 @@ pub(crate) struct Journal {
     /// An entry waits for room.
     pub blocked: bool,
     /// How much was written when the tail was last looked after.
-    pub relieved_at: u64,
+    pub reclaimed_at: u64,
     /// Something happened that may let the tail move.
-    pub relief_due: bool,
+    pub reclaim_due: bool,
     pub times: JournalTimes,
 }
 
@@ -235,7 +235,7 @@ impl Builder {
     }
 
     /// Whether this much more data can go elsewhere with this batch.
-    fn has_room_for_direct(&self, bytes: usize) -> bool {
+    fn has_space_for_direct(&self, bytes: usize) -> bool {
         self.direct_bytes == 0 || self.direct_bytes + bytes as u64 <= MAX_BATCH_BYTES
     }
 
@@ -269,7 +269,7 @@ impl Disk {
         if self.journal.in_flight.is_some() {
             return;
         }
-        let room = self.ring.room();
+        let room = self.ring.contiguous_free();
         let limit = self.max_batch().min(room);
         // What the store writes to free room must find room itself, and what frees most goes first.
         let left_by = |batches: u64| limit.min(room.saturating_sub(batches * self.max_batch()));
@@ -301,7 +301,7 @@ impl Disk {
             builder.data_blocks,
         ));
         self.ring.take(place, len);
-        self.ring.tells_of(builder.direct_bytes);
+        self.ring.add_direct_bytes(builder.direct_bytes);
         self.journal.in_flight = Some(InFlight {
             place,
             data_offset: place.offset + header.len() as u64,
@@ -318,9 +318,9 @@ impl Disk {
         // Alone it is made durable as it is written; with data elsewhere, one flush is for all.
         let durable = builder.direct.is_empty();
         for (offset, data) in builder.direct {
-            self.begin(DiskOrderKind::Write { offset, data, durable: false }, Purpose::Batch, out);
+            self.submit_io(DiskOrderKind::Write { offset, data, durable: false }, Purpose::Batch, out);
         }
-        self.begin(DiskOrderKind::Write { offset: place.offset, data, durable }, Purpose::Batch, out);
+        self.submit_io(DiskOrderKind::Write { offset: place.offset, data, durable }, Purpose::Batch, out);
     }
 
     /// An order of the batch in flight is done.
@@ -332,7 +332,7 @@ impl Disk {
         }
         if core::mem::take(&mut batch.flush) {
             batch.outstanding = 1;
-            return self.begin(DiskOrderKind::Flush, Purpose::Batch, out);
+            return self.submit_io(DiskOrderKind::Flush, Purpose::Batch, out);
         }
         self.batch_done(now, out);
     }
@@ -340,14 +340,14 @@ impl Disk {
     fn take_urgent(&mut self, builder: &mut Builder, limit: u64) {
         while let Some(urgent) = self.journal.urgent.front().cloned() {
             let added = match urgent {
-                Urgent::State { key, life, hold } => self.living(key, life).is_none_or(|s| {
+                Urgent::State { key, life, hold } => self.live_segment(key, life).is_none_or(|s| {
                     let (state, trim) = (s.state(false), s.trim.lsn);
                     builder.push(key, &Entry::State(state), limit) && {
                         builder.completions.push(Completion::State { key, life, trim, hold });
                         true
                     }
                 }),
-                Urgent::Mark { key, life } => self.living(key, life).is_none_or(|s| {
+                Urgent::Mark { key, life } => self.live_segment(key, life).is_none_or(|s| {
                     let lsn = s.commit.min(s.durable);
                     builder.push(key, &Entry::Mark(lsn), limit) && {
                         builder.completions.push(Completion::Mark { key, life, lsn });
@@ -364,20 +364,20 @@ impl Disk {
 
     /// A copy of a record that has left the log meanwhile, or was committed, is not needed.
     fn take_copies(&mut self, builder: &mut Builder, limit: u64) {
-        while let Some(Copy { key, life, record }) = self.journal.copies.pop_front() {
+        while let Some(RecordCopy { key, life, record }) = self.journal.copies.pop_front() {
             let position = record.position;
             let data_block = builder.data_blocks;
-            let Some(s) = self.living(key, life) else { continue };
+            let Some(s) = self.live_segment(key, life) else { continue };
             let Some(current) = s.entry(position.lsn).filter(|e| e.record.position == position) else {
-                self.way_is_clear(key);
+                self.retry_blocked_extents(key);
                 continue;
             };
             let direct = match current.direct {
                 direct if position.lsn > s.commit => direct,
                 // In place, and in the way.
-                Some(_) if position.lsn <= s.settled && !is_missing(&record) => None,
+                Some(_) if position.lsn <= s.settled && !needs_data_read(&record) => None,
                 _ => {
-                    self.way_is_clear(key);
+                    self.retry_blocked_extents(key);
                     continue;
                 }
             };
@@ -385,7 +385,7 @@ impl Disk {
             if builder.push(key, &entry, limit) {
                 builder.records.push(InFlightRecord { key, life, position, data_block, direct, copy: true });
             } else if let Entry::Record { record, .. } = entry {
-                self.journal.copies.push_front(Copy { key, life, record });
+                self.journal.copies.push_front(RecordCopy { key, life, record });
                 return;
             }
         }
@@ -394,7 +394,7 @@ impl Disk {
     fn take_orders(&mut self, builder: &mut Builder, limit: u64) {
         while let Some(queued) = self.journal.normal.pop_front() {
             if let QueuedEntry::Record { record, direct: Some(_) } = &queued.entry
-                && !builder.has_room_for_direct(record.data_bytes())
+                && !builder.has_space_for_direct(record.data_bytes())
             {
                 self.journal.normal.push_front(queued);
                 return;
@@ -403,7 +403,7 @@ impl Disk {
             let data_block = builder.data_blocks;
             let entry = match entry {
                 QueuedEntry::Record { record, direct } => {
-                    let commit = self.living(key, life).map_or(Lsn(0), |s| s.commit);
+                    let commit = self.live_segment(key, life).map_or(Lsn(0), |s| s.commit);
                     Entry::Record { record, commit, data_block, direct }
                 }
                 QueuedEntry::Seal(epoch) => Entry::Seal(epoch),
@@ -449,7 +449,7 @@ impl Disk {
         for r in batch.records {
             let in_batch = batch.data_offset + u64::from(r.data_block) * BLOCK_BYTES as u64;
             let data = r.direct.unwrap_or(in_batch);
-            let Some(s) = self.living(r.key, r.life) else { continue };
+            let Some(s) = self.live_segment(r.key, r.life) else { continue };
             let committed = r.position.lsn <= s.commit;
             let Some(entry) = s.entry_mut(r.position.lsn).filter(|e| e.record.position == r.position) else {
                 continue;
@@ -460,14 +460,14 @@ impl Disk {
                 // Committed meanwhile: its content may be read from where it was first.
                 continue;
             }
-            entry.place = Some(RecordPlace { batch: batch.place, data });
+            entry.place = Some(RecordLocation { batch: batch.place, data });
             entry.direct = r.direct;
             if comes_home {
                 home.entry((r.key, r.life)).or_default().push(r.position);
                 continue;
             }
             if freed < excess {
-                freed += s.leave_to_journal(r.position.lsn, data);
+                freed += s.evict_data(r.position.lsn, data);
             }
             if !r.copy {
                 s.durable = s.durable.max(r.position.lsn);
@@ -477,12 +477,12 @@ impl Disk {
         for ((key, life), gone) in home {
             self.forget_pointers(key, life, |record| gone.contains(&record));
         }
-        copied.into_iter().for_each(|key| self.way_is_clear(key));
+        copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
         for completion in batch.completions {
             self.complete_entry(batch.place.sequence, completion, out);
         }
-        if self.ring.told() > self.ring_target() {
-            self.journal.relief_due = true;
+        if self.ring.used_with_direct() > self.ring_target() {
+            self.journal.reclaim_due = true;
         }
     }
 
@@ -496,20 +496,20 @@ impl Disk {
                 self.forget_pointers(key, life, |record| gone.contains(&record));
             }
             Completion::State { key, life, trim, hold } => {
-                if let Some(s) = self.living(key, life) {
-                    s.stated = Some(sequence);
+                if let Some(s) = self.live_segment(key, life) {
+                    s.state_batch = Some(sequence);
                     s.state_queued = false;
                 }
                 self.journal.release(hold);
                 self.forget_pointers(key, life, |record| record.lsn <= trim);
-                self.unrecorded.retain(|of| (of.0, of.1) != (key, life) || of.2 > sequence);
-                self.round_stated(key, sequence, out);
+                self.unrecorded_losses.retain(|of| (of.0, of.1) != (key, life) || of.2 > sequence);
+                self.round_state_durable(key, sequence, out);
             }
             Completion::Mark { key, life, lsn } => {
-                if let Some(s) = self.living(key, life) {
+                if let Some(s) = self.live_segment(key, life) {
                     s.marked = s.marked.max(lsn);
                 }
-                self.round_marked(key, out);
+                self.round_mark_durable(key, out);
             }
             Completion::Dropped { key, hold, extents, shadows } => {
                 self.journal.release(hold);

@@ -7,12 +7,12 @@
 use crate::api::{DiskActivity, StoreConfig, StoreEvent, StoreOutput, Usage};
 use crate::batch::{Completion, Journal, Queued, QueuedEntry};
 use crate::format::superblock::Superblock;
-use crate::pace::Pace;
+use crate::pace::LatencyMonitor;
 use crate::pages::PageCache;
 use crate::read::{Job, JobKind};
-use crate::ring::{Place, Ring};
+use crate::ring::{BatchPosition, Ring};
 use crate::segment::Segment;
-use crate::silence::Silence;
+use crate::silence::SilenceDetector;
 use crate::space::Slots;
 use crate::throttle::Throttle;
 use crate::writeback::Round;
@@ -30,7 +30,7 @@ pub(crate) enum Purpose {
     /// The journal batch in flight.
     Batch,
     /// A superblock.
-    Superblock { allows: Allowed, ordered: Time },
+    Superblock { allows: WriteLimits, ordered: Time },
     /// A page that jobs wait for.
     Page { key: SegmentKey, life: u64, extent: u32, sequence: u64 },
     /// Blocks for a job.
@@ -41,15 +41,15 @@ pub(crate) enum Purpose {
 
 /// What a superblock allows, if the other one does too: either may be lost, and the disk is opened with what is left.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Allowed {
+pub(crate) struct WriteLimits {
     /// Batches before this one may be written over.
-    hint: Place,
+    hint: BatchPosition,
     /// Pages below this may be written.
     page_limit: u32,
 }
 
-impl Allowed {
-    pub(crate) fn by(superblock: &Superblock) -> Self {
+impl WriteLimits {
+    pub(crate) fn from_superblock(superblock: &Superblock) -> Self {
         Self { hint: superblock.tail, page_limit: superblock.page_limit }
     }
 }
@@ -61,7 +61,7 @@ pub(crate) struct Disk {
     /// As it was written last, or is being written.
     pub superblock: Superblock,
     /// What the newer durable superblock allows, and the older one may not yet.
-    pub newer_allows: Allowed,
+    pub newer_limits: WriteLimits,
     /// Pages below this may be written: both durable superblocks say so.
     pub page_limit: u32,
     pub superblock_in_flight: bool,
@@ -75,20 +75,20 @@ pub(crate) struct Disk {
     /// Extents kept free for writes in the log, and for writes that are to come.
     pub promised: u64,
     /// When the first of what is kept for writes to come is given back.
-    pub kept_until: Time,
+    pub next_reservation_expiry: Time,
     pub page_sequence: u64,
     /// Pages with a sequence up to this one are durable.
     pub pages_durable: u64,
     /// Copies, each with its life, of which it is not on the disk yet that they are incomplete since a page was lost, and the
     /// first batch that can say so. No round begins before: a later run would no more find what shows it.
-    pub unrecorded: Vec<(SegmentKey, u64, u64)>,
+    pub unrecorded_losses: Vec<(SegmentKey, u64, u64)>,
     /// Pages that were lost when the disk was opened: they are in no use, and the next round erases what is left of them.
     pub lost_pages: Vec<u32>,
     pub cache: PageCache,
     /// What is under way, each with whether it is a read.
     pub purposes: BTreeMap<DiskToken, (Purpose, bool)>,
-    pub silence: Silence,
-    pub pace: Pace,
+    pub silence: SilenceDetector,
+    pub pace: LatencyMonitor,
     pub next_token: u64,
     pub jobs: BTreeMap<u64, Job>,
     pub next_job: u64,
@@ -101,9 +101,9 @@ pub(crate) struct Disk {
     pub round: Option<Round>,
     pub throttle: Throttle,
     /// Places that nothing needs any more, each with the copy whose records may point to it.
-    pub leaving: Vec<(SegmentKey, u64, u32)>,
+    pub retired_locations: Vec<(SegmentKey, u64, u32)>,
     /// Something was refused that such a place has room for.
-    pub places_wanted: bool,
+    pub space_wanted: bool,
     /// Of a checkpoint: the copies, each with its life and how far it is to be in place, that are not yet.
     pub checkpoint: Vec<(SegmentKey, u64, Lsn)>,
     /// Write back: the timer fired.
@@ -126,17 +126,17 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// An order to the disk; what it is for comes back with it.
-    pub(crate) fn begin(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
+    pub(crate) fn submit_io(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
         let token = DiskToken(self.next_token);
         self.next_token += 1;
         let is_read = matches!(kind, DiskOrderKind::Read { .. });
-        self.silence.ordered(is_read);
+        self.silence.submitted(is_read);
         self.purposes.insert(token, (purpose, is_read));
         out.push(StoreOutput::Disk(DiskOrder { token, kind }));
     }
 
     /// The segment, in the life in which something was begun for it.
-    pub(crate) fn living(&mut self, key: SegmentKey, life: u64) -> Option<&mut Segment> {
+    pub(crate) fn live_segment(&mut self, key: SegmentKey, life: u64) -> Option<&mut Segment> {
         self.segments.get_mut(&key).filter(|s| s.life == life)
     }
 
@@ -171,7 +171,7 @@ impl Disk {
             }
             StoreOrder::Commit { lsn } => self.commit(now, key, lsn),
             StoreOrder::Reset { base, sealed } => self.reset(key, token, base, sealed),
-            StoreOrder::Complete { repeats } => self.complete(key, token, repeats),
+            StoreOrder::Complete { dedup: repeats } => self.complete(key, token, repeats),
             StoreOrder::Changed { since } => {
                 let extents = self.changed(key, since);
                 out.push(StoreOutput::Done {
@@ -181,10 +181,10 @@ impl Disk {
                 });
             }
             StoreOrder::InstallImage { blocks } => self.install(key, token, blocks, out),
-            StoreOrder::KeepRoom { extent, after } => {
-                let kept = self.keep_room(now, key, extent.0, after);
+            StoreOrder::ReserveSpace { extent, after } => {
+                let kept = self.reserve_space(now, key, extent.0, after);
                 let outcome = match kept {
-                    Ok(spare) => StoreOutcome::RoomKept { spare },
+                    Ok(spare) => StoreOutcome::SpaceReserved { spare },
                     Err(refusal) => StoreOutcome::Refused(refusal),
                 };
                 out.push(StoreOutput::Done { segment: key, token, outcome });
@@ -205,9 +205,9 @@ impl Disk {
     }
 
     /// A copy's first durable order is preceded by its state.
-    pub(crate) fn ensure_stated(&mut self, key: SegmentKey) {
+    pub(crate) fn ensure_state_entry(&mut self, key: SegmentKey) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        if s.stated.is_none() && !s.state_queued {
+        if s.state_batch.is_none() && !s.state_queued {
             s.state_queued = true;
             let (life, state) = (s.life, s.state(false));
             let done = Completion::State { key, life, trim: Lsn(0), hold: None };
@@ -225,7 +225,7 @@ impl Disk {
         if self.failed {
             return;
         }
-        let waited = self.silence.answered(now, is_read, out);
+        let waited = self.silence.completed(now, is_read, out);
         if is_read {
             self.pace.read(now, waited, out);
         }
@@ -239,7 +239,7 @@ impl Disk {
                     self.pace.wrote(now, now.since(ordered), out);
                     self.superblock_in_flight = false;
                     // What was the newer one is the older one now, and allows no more than this one.
-                    let both = core::mem::replace(&mut self.newer_allows, allows);
+                    let both = core::mem::replace(&mut self.newer_limits, allows);
                     self.ring.advance_hint(both.hint);
                     self.page_limit = both.page_limit;
                     self.superblock_wanted |= both.page_limit < self.superblock.page_limit;
@@ -251,7 +251,7 @@ impl Disk {
                 self.page_read(key, life, extent, sequence, done.result, out);
             }
             Purpose::Blocks { job, read } => self.blocks_read(job, read, done.result, out),
-            Purpose::Round { order, cost } => self.round_done(order, cost, done.result, out),
+            Purpose::Round { order, cost } => self.round_io_done(order, cost, done.result, out),
         }
     }
 
@@ -266,7 +266,7 @@ impl Disk {
             return;
         }
         self.failed = true;
-        self.silence = Silence::default();
+        self.silence = SilenceDetector::default();
         out.push(StoreOutput::Event(StoreEvent::DiskFailed { activity, fault }));
         for (key, token) in self.journal.waiting_orders() {
             refuse(key, token, StoreRefusal::Failed, out);
@@ -288,11 +288,11 @@ impl Disk {
         if self.failed {
             return;
         }
-        self.expire_kept(now);
-        self.throttle.look(now);
+        self.expire_reservations(now);
+        self.throttle.open_if_idle(now);
         self.advance_round(out);
-        self.free_places(out);
-        self.relieve(out);
+        self.unpin_retired_locations(out);
+        self.reclaim_journal(out);
         self.start_round(now, out);
         self.write_batch(now, out);
         self.write_superblock(now, out);
@@ -308,9 +308,9 @@ impl Disk {
         self.superblock.tail = self.ring.tail();
         let offset = (self.superblock.generation % 2) * BLOCK_BYTES as u64;
         let data = Bytes::from(self.superblock.encode());
-        let allows = Allowed::by(&self.superblock);
+        let allows = WriteLimits::from_superblock(&self.superblock);
         let kind = DiskOrderKind::Write { offset, data: alloc::vec![data], durable: true };
-        self.begin(kind, Purpose::Superblock { allows, ordered: now }, out);
+        self.submit_io(kind, Purpose::Superblock { allows, ordered: now }, out);
     }
 
     /// Bytes that wait in memory to be written in place.
@@ -321,7 +321,7 @@ impl Disk {
     pub(crate) fn usage(&self) -> Usage {
         Usage {
             extents_total: self.extents.total().into(),
-            extents_free: u64::from(self.extents.free()) + self.leaving.len() as u64,
+            extents_free: u64::from(self.extents.free()) + self.retired_locations.len() as u64,
             extents_for_new_data: self.spare_extents(),
             pages_used: u64::from(self.pages.total() - self.pages.free()),
             journal_bytes: self.ring.capacity(),
@@ -356,7 +356,7 @@ impl Disk {
         let (segments, postponed) = (&self.segments, &self.postponed);
         self.checkpoint.retain(|(key, life, target)| {
             segments.get(key).is_some_and(|s| s.life == *life && s.settled < *target)
-                && !postponed.keys().any(|(k, e)| k == key && !segments[k].held.contains(e))
+                && !postponed.keys().any(|(k, e)| k == key && !segments[k].blocked_extents.contains(e))
         });
     }
 }

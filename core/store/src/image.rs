@@ -44,14 +44,14 @@ impl Disk {
         let extents: BTreeSet<u32> = blocks.iter().map(|b| b.block.extent().0).collect();
         let with_data: BTreeSet<u32> =
             blocks.iter().filter(|b| b.data.is_some()).map(|b| b.block.extent().0).collect();
-        let fresh = with_data.iter().filter(|e| s.needs_place(**e)).count() as u64;
-        let placeless = with_data.iter().any(|e| !s.has_place(*e));
+        let fresh = with_data.iter().filter(|e| s.needs_location(**e)).count() as u64;
+        let placeless = with_data.iter().any(|e| !s.has_location(*e));
         if fresh > self.spare_extents() || (placeless && self.has_unbacked_promises()) {
-            let refusal = self.no_room();
+            let refusal = self.refuse_for_space();
             return refuse(key, token, refusal, out);
         }
         // The pages carry the copy's life: its state must be in the journal before they count.
-        self.ensure_stated(key);
+        self.ensure_state_entry(key);
         let Some(s) = self.segments.get_mut(&key) else { return };
         for b in blocks {
             let content = b.data.map_or(Content::Absent, Content::Memory);

@@ -20,7 +20,7 @@ const DEFAULT_JOURNAL_MIN: u64 = 64 << 20;
 /// The largest ring that is chosen by itself.
 const DEFAULT_JOURNAL_MAX: u64 = 4 << 30;
 /// Of the pages, what is written once before a file becomes a disk.
-const PREWRITTEN_PAGES_MOST: u64 = 1 << 30;
+const MAX_PREWRITTEN_PAGE_BYTES: u64 = 1 << 30;
 /// Each page has two slots.
 pub(crate) const PAGE_BYTES: u64 = 2 * BLOCK;
 /// Pages beyond one for each extent on the disk, for tombstones of extents that hold no space.
@@ -33,28 +33,28 @@ pub const GROWTHS_MAX: usize = 32;
 
 /// Pages, then the extents that they are for: what a larger device added.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Region {
     /// Extent pages, numbered on from those before.
     pub metadata: Range<u64>,
     /// Extents, numbered on from those before.
     pub extents: Range<u64>,
 }
 
-impl Piece {
+impl Region {
     /// So many extents from `begin` on. There is a page for each, an eighth more, and `spare`.
-    fn of(begin: u64, extents: u64, spare: u64) -> Piece {
+    fn with_extents(begin: u64, extents: u64, spare: u64) -> Region {
         let pages_end = begin + (extents + extents / 8 + spare) * PAGE_BYTES;
         let first = pages_end.next_multiple_of(EXTENT);
-        Piece { metadata: begin..pages_end, extents: first..first + extents * EXTENT }
+        Region { metadata: begin..pages_end, extents: first..first + extents * EXTENT }
     }
 
     /// As many as fit before `end`, where one does.
-    fn filling(begin: u64, end: u64, spare: u64) -> Piece {
+    fn filling(begin: u64, end: u64, spare: u64) -> Region {
         let mut extents = ((end - begin) / (EXTENT + PAGE_BYTES)).max(1);
-        while Piece::of(begin, extents, spare).extents.end > end {
+        while Region::with_extents(begin, extents, spare).extents.end > end {
             extents -= 1;
         }
-        Piece::of(begin, extents, spare)
+        Region::with_extents(begin, extents, spare)
     }
 }
 
@@ -70,7 +70,7 @@ pub struct Layout {
     /// The extents.
     pub extents: Range<u64>,
     /// What was added since, at most [`GROWTHS_MAX`].
-    pub grown: Vec<Piece>,
+    pub grown: Vec<Region>,
 }
 
 /// Why a disk cannot be formatted.
@@ -119,19 +119,19 @@ impl Layout {
     }
     /// Takes the rest of a device that has grown to `size`. Whether anything was added.
     pub fn grow(&mut self, size: u64) -> bool {
-        let size = size.min(MOST) / BLOCK * BLOCK;
+        let size = size.min(MAX_DEVICE_BYTES) / BLOCK * BLOCK;
         if size < self.size + GROWTH_MIN_BYTES || self.grown.len() == GROWTHS_MAX {
             return false;
         }
         let begin = self.extent_parts().last().map_or(0, |part| part.end);
-        self.grown.push(Piece::filling(begin, size, 0));
+        self.grown.push(Region::filling(begin, size, 0));
         self.size = size;
         true
     }
     /// What a shell writes once, with anything, before a file becomes a disk: a write to it later then changes no metadata
     /// of the file system's. Pages are many on a large disk, and written in rounds that nobody waits for.
     pub fn prewrite(&self) -> Vec<Range<u64>> {
-        let all = 0..self.metadata.end.min(self.metadata.start + PREWRITTEN_PAGES_MOST);
+        let all = 0..self.metadata.end.min(self.metadata.start + MAX_PREWRITTEN_PAGE_BYTES);
         vec![all]
     }
     /// Whether the parts follow each other inside the size.
@@ -151,7 +151,7 @@ impl Layout {
     }
     fn pieces_are_sound(&self) -> bool {
         let mut end = self.extents.end;
-        self.grown.iter().all(|Piece { metadata, extents }| {
+        self.grown.iter().all(|Region { metadata, extents }| {
             let bounds = [end, metadata.start, metadata.end, extents.start, extents.end, self.size];
             end = extents.end;
             bounds.is_sorted()
@@ -163,11 +163,11 @@ impl Layout {
     }
     /// Where slot `slot` of page `page` lies.
     pub(crate) fn page_offset(&self, page: u32, slot: bool) -> u64 {
-        self.page_place(page).0 + if slot { BLOCK } else { 0 }
+        self.page_run(page).0 + if slot { BLOCK } else { 0 }
     }
     /// Where a page lies, and how many pages from it on follow each other without a gap.
-    pub(crate) fn page_place(&self, page: u32) -> (u64, u64) {
-        place(self.metadata_parts(), PAGE_BYTES, page).unwrap_or((self.size, 0))
+    pub(crate) fn page_run(&self, page: u32) -> (u64, u64) {
+        locate(self.metadata_parts(), PAGE_BYTES, page).unwrap_or((self.size, 0))
     }
     /// Which extent starts at byte `offset`.
     pub(crate) fn location_at(&self, offset: u64) -> Option<u32> {
@@ -182,13 +182,13 @@ impl Layout {
     }
     /// Where extent `location` starts.
     pub(crate) fn extent_offset(&self, location: u32) -> u64 {
-        place(self.extent_parts(), EXTENT, location).map_or(self.size, |(offset, _)| offset)
+        locate(self.extent_parts(), EXTENT, location).map_or(self.size, |(offset, _)| offset)
     }
 }
 
 /// Where a thing of `bytes` lies, by its number throughout the parts, and how many there are from it to its part's end.
 /// One that is in no part lies behind the device's end for its callers, where the disk refuses every order.
-fn place<'a>(parts: impl Iterator<Item = &'a Range<u64>>, bytes: u64, number: u32) -> Option<(u64, u64)> {
+fn locate<'a>(parts: impl Iterator<Item = &'a Range<u64>>, bytes: u64, number: u32) -> Option<(u64, u64)> {
     let mut number = u64::from(number);
     for part in parts {
         let count = (part.end - part.start) / bytes;
@@ -201,12 +201,12 @@ fn place<'a>(parts: impl Iterator<Item = &'a Range<u64>>, bytes: u64, number: u3
 }
 
 /// The largest device that is used throughout.
-const MOST: u64 = 1 << 51;
+const MAX_DEVICE_BYTES: u64 = 1 << 51;
 
 /// Divides a device of `size` bytes.
 pub fn layout(size: u64, config: &StoreConfig) -> Result<Layout, FormatError> {
-    if size > MOST {
-        return Err(FormatError::TooLarge { size, most: MOST });
+    if size > MAX_DEVICE_BYTES {
+        return Err(FormatError::TooLarge { size, most: MAX_DEVICE_BYTES });
     }
     let usable = size / BLOCK * BLOCK;
     let journal = match config.journal_bytes {
@@ -217,11 +217,11 @@ pub fn layout(size: u64, config: &StoreConfig) -> Result<Layout, FormatError> {
         None => (usable / 16).clamp(DEFAULT_JOURNAL_MIN, DEFAULT_JOURNAL_MAX) / BLOCK * BLOCK,
     };
     let metadata_start = HEADER_BYTES + journal;
-    let needed = Piece::of(metadata_start, 1, SPARE_PAGES_MIN).extents.end;
+    let needed = Region::with_extents(metadata_start, 1, SPARE_PAGES_MIN).extents.end;
     if usable < needed {
         return Err(FormatError::TooSmall { size, needed });
     }
-    let Piece { metadata, extents } = Piece::filling(metadata_start, usable, SPARE_PAGES_MIN);
+    let Region { metadata, extents } = Region::filling(metadata_start, usable, SPARE_PAGES_MIN);
     Ok(Layout { size: usable, journal: HEADER_BYTES..metadata_start, metadata, extents, grown: Vec::new() })
 }
 
@@ -259,7 +259,7 @@ mod tests {
             );
             assert_eq!(l.page_offset(before.pages() - 1, true), before.page_offset(before.pages() - 1, true));
             assert!(l.page_offset(pages, false) >= l.extent_offset(extents - 1) + EXTENT);
-            assert_eq!(l.page_place(pages - 1).1, 1, "reading pages stops at the end of a part");
+            assert_eq!(l.page_run(pages - 1).1, 1, "reading pages stops at the end of a part");
         }
         assert_eq!((l.page_offset(l.pages(), false), l.extent_offset(l.extent_count())), (l.size, l.size));
         (0..GROWTHS_MAX as u64).for_each(|n| _ = l.grow((1000 << 30) + n * GROWTH_MIN_BYTES));

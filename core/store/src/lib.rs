@@ -15,7 +15,6 @@ extern crate alloc;
 #[cfg(any(test, feature = "testing"))]
 extern crate std;
 
-mod apart;
 pub mod api;
 mod batch;
 mod disk;
@@ -29,11 +28,11 @@ mod pace;
 mod pages;
 mod read;
 mod read_log;
+mod reclaim;
 mod recovery;
-mod relief;
 mod replay;
+mod reservation;
 mod ring;
-mod room;
 mod segment;
 mod select;
 mod shadow;
@@ -44,18 +43,19 @@ mod space;
 pub mod testing;
 mod throttle;
 mod twins;
+mod unreadable;
 mod writeback;
 
 pub use api::*;
 pub use layout::{FormatError, Layout, layout};
 pub use pace::{CLEAN_PERIODS, SLOW_FROM};
-pub use ring::Place;
+pub use ring::BatchPosition;
 pub use silence::SILENT_AFTER;
 
 use alloc::{boxed::Box, vec::Vec};
 use disk::{Disk, refuse};
 use holdfast_types::{DiskDone, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time};
-use pace::Pace;
+use pace::LatencyMonitor;
 use recovery::{Progress, Recovery};
 
 /// One disk's store.
@@ -141,13 +141,13 @@ impl Store {
             Phase::Refused => return,
         };
         match progress {
-            Progress::Going => {}
+            Progress::Pending => {}
             Progress::Failed(error) => {
                 self.phase = Phase::Refused;
                 out.push(StoreOutput::OpenFailed(error));
             }
             Progress::Open(mut disk, report) => {
-                (disk.last_commit, disk.pace) = (now, Pace::new(now));
+                (disk.last_commit, disk.pace) = (now, LatencyMonitor::new(now));
                 self.phase = Phase::Open(disk);
                 out.push(StoreOutput::Opened(report));
             }
@@ -177,7 +177,7 @@ impl Store {
         disk.silence.timer(now, out);
         let writes_back = disk.idle_until().is_some_and(|t| t <= now);
         let probes = disk.probe_at().is_some_and(|t| t <= now);
-        let goes_on = disk.held_until().is_some_and(|t| t <= now);
+        let goes_on = disk.throttled_until().is_some_and(|t| t <= now);
         disk.writeback_due |= writes_back;
         disk.superblock_wanted |= probes;
         if writes_back || probes || goes_on {
@@ -192,7 +192,7 @@ impl Store {
             Phase::Opening(recovery) => return recovery.silence.next_timer(),
             Phase::Refused => return None,
         };
-        [disk.idle_until(), disk.held_until(), disk.probe_at(), disk.silence.next_timer()]
+        [disk.idle_until(), disk.throttled_until(), disk.probe_at(), disk.silence.next_timer()]
             .into_iter()
             .flatten()
             .min()

@@ -4,17 +4,17 @@
 use crate::api::{StoreEvent, StoreOutput};
 use crate::batch::{Completion, QueuedEntry};
 use crate::disk::Disk;
-use crate::format::journal::{SegmentState, is_whole};
+use crate::format::journal::{SegmentState, is_intact};
 use crate::segment::{LogEntry, Segment, written_extents};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{
-    BLOCK_BYTES, Epoch, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, RecordBody, RepeatState,
+    BLOCK_BYTES, DedupState, Epoch, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, RecordBody,
     SegmentKey, StoreOutcome, StoreRefusal, Time,
 };
 
 impl Disk {
     pub(crate) fn seal(&mut self, key: SegmentKey, token: OrderToken, epoch: Epoch) {
-        self.ensure_stated(key);
+        self.ensure_state_entry(key);
         let Some(s) = self.segments.get_mut(&key) else { return };
         s.sealed = s.sealed.max(epoch);
         let (life, epoch) = (s.life, s.sealed);
@@ -50,11 +50,11 @@ impl Disk {
             None => self.fits(key, &records),
         };
         let fresh = fits.map_err(|refusal| {
-            let refusal = if refusal == StoreRefusal::Full { self.no_room() } else { refusal };
+            let refusal = if refusal == StoreRefusal::Full { self.refuse_for_space() } else { refusal };
             self.refusing.insert(key, refusal);
             refusal
         })?;
-        self.ensure_stated(key);
+        self.ensure_state_entry(key);
         if let Some(after) = cut_after {
             self.cut(key, after);
         }
@@ -89,7 +89,7 @@ impl Disk {
         let lsn = record.position.lsn;
         for extent in written_extents(&record) {
             self.pending_add(key, extent.0);
-            self.use_kept(key, extent.0, lsn);
+            self.consume_reservation(key, extent.0, lsn);
         }
         self.queue(key, life, QueuedEntry::Record { record, direct }, None);
     }
@@ -107,7 +107,7 @@ impl Disk {
         let gone: Vec<LogEntry> = s.log.drain(keep..).collect();
         let oldest = gone.iter().filter_map(|e| e.place).map(|p| p.batch.sequence).min();
         let hold = oldest.map(|sequence| self.journal.hold(sequence));
-        let pointing = pointing(&gone);
+        let pointing = direct_positions(&gone);
         self.queue(
             key,
             life,
@@ -172,7 +172,7 @@ impl Disk {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let (life, commit, settled) = (s.life, s.commit, s.settled);
         let mut oldest = s.oldest_batch();
-        if let (Some(stated), oldest) = (s.stated, &mut oldest) {
+        if let (Some(stated), oldest) = (s.state_batch, &mut oldest) {
             *oldest = Some(oldest.map_or(stated, |o| o.min(stated)));
         }
         let gone: Vec<LogEntry> = s.log.drain(..).collect();
@@ -181,7 +181,7 @@ impl Disk {
         s.incomplete_since = Some(since);
         s.trim = base;
         (s.commit, s.durable, s.settled, s.marked) = (base.lsn, base.lsn, base.lsn, base.lsn);
-        s.repeats = RepeatState::default();
+        s.repeats = DedupState::default();
         // Committed content that is not in place would be lost with its records by a crash; it is newer than
         // `incomplete_since`, so that it comes back with the images.
         let extents: Vec<u32> = s.overlay.extents.keys().copied().collect();
@@ -191,7 +191,7 @@ impl Disk {
         s.state_queued = true;
         let state = s.state(true);
         let hold = oldest.map(|sequence| self.journal.hold(sequence));
-        let pointing = pointing(&gone);
+        let pointing = direct_positions(&gone);
         let done = Completion::State { key, life, trim: Lsn(0), hold };
         self.queue(key, life, QueuedEntry::State(state), Some(done));
         if !pointing.is_empty() {
@@ -203,11 +203,11 @@ impl Disk {
         self.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
     }
 
-    pub(crate) fn complete(&mut self, key: SegmentKey, token: OrderToken, repeats: RepeatState) {
+    pub(crate) fn complete(&mut self, key: SegmentKey, token: OrderToken, repeats: DedupState) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         s.incomplete_since = None;
         let since_base = core::mem::replace(&mut s.repeats, repeats);
-        merge_repeats(&mut s.repeats, since_base);
+        merge_dedup_state(&mut s.repeats, since_base);
         s.state_queued = true;
         let (life, state, sealed) = (s.life, s.state(false), s.sealed);
         let done = Completion::State { key, life, trim: Lsn(0), hold: None };
@@ -235,18 +235,18 @@ impl Disk {
         };
         let (commit, settled) = (s.commit, s.settled);
         let mut oldest = s.oldest_batch();
-        oldest = [oldest, s.stated].into_iter().flatten().min();
+        oldest = [oldest, s.state_batch].into_iter().flatten().min();
         let gone: Vec<LogEntry> = s.log.drain(..).collect();
         let life = s.life;
         let mut shadows: Vec<u32> =
             core::mem::take(&mut s.shadows).into_values().map(|s| s.location).collect();
         let is_of = |of: &&mut (SegmentKey, u64, u32)| (of.0, of.1) == (key, life);
-        shadows.extend(self.leaving.extract_if(.., |of| is_of(&of)).map(|of| of.2));
+        shadows.extend(self.retired_locations.extract_if(.., |of| is_of(&of)).map(|of| of.2));
         self.forget_entries(key, &gone, commit, settled);
         let Some(mut s) = self.segments.remove(&key) else { return };
         // Images that wait to be installed hold promises of their own.
-        let claimed: BTreeSet<u32> = s.pending.keys().chain(s.kept.keys()).copied().collect();
-        for extent in claimed.into_iter().filter(|e| !s.has_place(*e)) {
+        let claimed: BTreeSet<u32> = s.pending.keys().chain(s.reservations.keys()).copied().collect();
+        for extent in claimed.into_iter().filter(|e| !s.has_location(*e)) {
             self.promise_ended(key, s.life, extent);
         }
         self.dirty.remove(&key);
@@ -259,7 +259,7 @@ impl Disk {
         for entry in &extents {
             self.cache.remove(entry.page);
         }
-        if s.stated.is_some() || s.state_queued {
+        if s.state_batch.is_some() || s.state_queued {
             let state = SegmentState { life: s.life, dropped: true, ..SegmentState::default() };
             let hold = oldest.map(|sequence| self.journal.hold(sequence));
             let done = Completion::Dropped { key, hold, extents, shadows };
@@ -275,7 +275,7 @@ impl Disk {
 }
 
 /// Those of records that have their data elsewhere.
-fn pointing(records: &[LogEntry]) -> Vec<LogPosition> {
+fn direct_positions(records: &[LogEntry]) -> Vec<LogPosition> {
     records.iter().filter(|e| e.direct.is_some()).map(|e| e.record.position).collect()
 }
 
@@ -295,12 +295,12 @@ fn damaged_record(records: &[Record]) -> Option<Lsn> {
         let RecordBody::Write(w) = &record.body else { return false };
         assert_eq!(w.data.len(), w.range.bytes(), "a write's data covers its range");
         assert_eq!(w.crcs.len(), w.range.count as usize, "a write has a checksum for each block");
-        !is_whole(w, &w.data)
+        !is_intact(w, &w.data)
     };
     records.iter().find(is_damaged).map(|r| r.position.lsn)
 }
 
-fn merge_repeats(into: &mut RepeatState, later: RepeatState) {
+fn merge_dedup_state(into: &mut DedupState, later: DedupState) {
     for (gateway, mut repeats) in later.gateways {
         let of = into.gateways.entry(gateway).or_default();
         of.low = of.low.max(repeats.low);

@@ -9,28 +9,28 @@
 use crate::api::{StoreEvent, StoreOutput};
 use crate::batch::Urgent;
 use crate::disk::Disk;
-use crate::format::page::{Page, Remains};
-use crate::replay::Found;
+use crate::format::page::{Page, PageSummary};
+use crate::replay::FoundPage;
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_types::{ExtentIndex, Lsn, SegmentKey};
 
 impl Disk {
     /// A page was found damaged while the disk is opened. Of no living copy it is waste; so is one of nothing but tombstones
     /// that the segment's floor stands for, which was being erased.
-    pub(crate) fn page_lost_before(
+    pub(crate) fn page_lost_at_open(
         &mut self,
         page: u32,
-        lost: &Remains,
-        found: &mut Vec<Found>,
+        lost: &PageSummary,
+        found: &mut Vec<FoundPage>,
         out: &mut Vec<StoreOutput>,
     ) {
-        let Remains { key, life, extent, sequence, .. } = *lost;
+        let PageSummary { key, life, extent, sequence, .. } = *lost;
         let Some(s) = self.segments.get(&key).filter(|s| s.life == life) else { return };
-        let is_replaced = found.iter().any(|f| f.is_of(key, life, extent) && f.sequence() > sequence);
+        let is_replaced = found.iter().any(|f| f.belongs_to(key, life, extent) && f.sequence() > sequence);
         if is_replaced || (!lost.has_blocks && lost.newest <= s.floor) {
             return;
         }
-        found.retain(|f| !f.is_of(key, life, extent));
+        found.retain(|f| !f.belongs_to(key, life, extent));
         self.make_incomplete(key, life);
         if self.pages.take_this(page) {
             self.lost_pages.push(page);
@@ -47,11 +47,11 @@ impl Disk {
         extent: ExtentIndex,
         out: &mut Vec<StoreOutput>,
     ) -> Option<Box<Page>> {
-        let s = self.living(key, life)?;
+        let s = self.live_segment(key, life)?;
         let entry = s.extents.get_mut(&extent.0)?;
         entry.is_lost = true;
         let entry = *entry;
-        s.hollow.insert(extent.0);
+        s.empty_extents.insert(extent.0);
         let mut empty = Page::empty(key, life, extent);
         empty.location = entry.location;
         self.cache.put(entry.page, empty.clone());
@@ -63,10 +63,12 @@ impl Disk {
 
     fn make_incomplete(&mut self, key: SegmentKey, life: u64) {
         let next = self.ring.next().sequence;
-        let Some(s) = self.living(key, life).filter(|s| s.incomplete_since != Some(Lsn(0))) else { return };
+        let Some(s) = self.live_segment(key, life).filter(|s| s.incomplete_since != Some(Lsn(0))) else {
+            return;
+        };
         s.incomplete_since = Some(Lsn(0));
         s.state_queued = true;
         self.journal.urgent.push_back(Urgent::State { key, life, hold: None });
-        self.unrecorded.push((key, life, next));
+        self.unrecorded_losses.push((key, life, next));
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct OverlayBlock {
 #[derive(Debug, Default)]
 pub(crate) struct ExtentOverlay {
     /// All blocks are absent since this record, but for those in `blocks`.
-    pub whole: Option<Lsn>,
+    pub zeroed_at: Option<Lsn>,
     /// Blocks by their place in the extent.
     pub blocks: BTreeMap<u32, OverlayBlock>,
 }
@@ -65,7 +65,8 @@ impl Overlay {
     /// Adds a block's state, unless a newer one is here. Whether it was added.
     pub(crate) fn insert(&mut self, extent: ExtentIndex, index: u32, block: OverlayBlock) -> bool {
         let part = self.extents.entry(extent.0).or_default();
-        let newest = part.blocks.get(&index).map_or(Lsn(0), |b| b.lsn).max(part.whole.unwrap_or_default());
+        let newest =
+            part.blocks.get(&index).map_or(Lsn(0), |b| b.lsn).max(part.zeroed_at.unwrap_or_default());
         if block.lsn < newest {
             return false;
         }
@@ -89,7 +90,7 @@ impl Overlay {
     }
 
     /// What record `lsn` gave a block is no more kept in memory: the journal has it at byte `at` of the disk.
-    pub(crate) fn leave_to_journal(&mut self, block: BlockIndex, lsn: Lsn, at: u64) {
+    pub(crate) fn evict_data(&mut self, block: BlockIndex, lsn: Lsn, at: u64) {
         let part = self.extents.get_mut(&block.extent().0);
         let Some(found) = part.and_then(|p| p.blocks.get_mut(&block.in_extent())).filter(|b| b.lsn == lsn)
         else {
@@ -102,7 +103,7 @@ impl Overlay {
     /// All blocks of an extent are absent since `lsn`, but for those that are newer.
     pub(crate) fn clear_extent(&mut self, extent: ExtentIndex, lsn: Lsn) {
         let part = self.extents.entry(extent.0).or_default();
-        part.whole = Some(part.whole.map_or(lsn, |w| w.max(lsn)));
+        part.zeroed_at = Some(part.zeroed_at.map_or(lsn, |w| w.max(lsn)));
         let bytes = &mut self.bytes;
         part.blocks.retain(|_, b| {
             let stays = b.lsn > lsn;
@@ -125,8 +126,8 @@ impl Overlay {
             *bytes -= if stays { 0 } else { memory_bytes(b) };
             stays
         });
-        part.whole = part.whole.filter(|w| *w > whole_up_to);
-        if part.blocks.is_empty() && part.whole.is_none() {
+        part.zeroed_at = part.zeroed_at.filter(|w| *w > whole_up_to);
+        if part.blocks.is_empty() && part.zeroed_at.is_none() {
             self.extents.remove(&extent.0);
         }
     }
@@ -137,7 +138,7 @@ impl Overlay {
             .values()
             .flat_map(|e| {
                 let blocks = e.blocks.values().filter(|b| !b.image).map(|b| b.lsn);
-                blocks.chain(e.whole)
+                blocks.chain(e.zeroed_at)
             })
             .min()
     }
@@ -147,19 +148,19 @@ impl ExtentOverlay {
     /// The state of block `index`, as far as it is decided here: LSN and, when it is not absent as a whole,
     /// the block.
     pub(crate) fn block(&self, index: u32) -> Option<(Lsn, Option<&OverlayBlock>)> {
-        match (self.blocks.get(&index), self.whole) {
+        match (self.blocks.get(&index), self.zeroed_at) {
             (Some(b), _) => Some((b.lsn, Some(b))),
             (None, Some(lsn)) => Some((lsn, None)),
             (None, None) => None,
         }
     }
     /// Whether blocks that may be in place are absent from now on.
-    pub(crate) fn takes_data_away(&self) -> bool {
-        self.whole.is_some() || self.blocks.values().any(|b| matches!(b.content, Content::Absent))
+    pub(crate) fn discards_data(&self) -> bool {
+        self.zeroed_at.is_some() || self.blocks.values().any(|b| matches!(b.content, Content::Absent))
     }
     /// The newest LSN of anything here.
     pub(crate) fn newest(&self) -> Lsn {
-        self.blocks.values().map(|b| b.lsn).chain(self.whole).max().unwrap_or_default()
+        self.blocks.values().map(|b| b.lsn).chain(self.zeroed_at).max().unwrap_or_default()
     }
 }
 

@@ -15,17 +15,17 @@ pub const SLOW_FROM: Duration = Duration::from_millis(100);
 const PERIOD: Duration = Duration::from_secs(1);
 /// Of the last [`LOOKED_AT`] periods, so many must be slow.
 const SLOW_PERIODS: u32 = 5;
-const LOOKED_AT: u32 = 10;
+const WINDOW_PERIODS: u32 = 10;
 /// So many in a row must not be before it keeps up; twice as many each time that it was soon slow again.
 pub const CLEAN_PERIODS: u32 = 30;
-const CLEAN_MOST: u32 = 3600;
+const MAX_CLEAN_PERIODS: u32 = 3600;
 /// Soon: within so many periods.
-const SOON: u32 = 600;
+const RELAPSE_PERIODS: u32 = 600;
 
 /// How a device does. Only periods in which it answered something count.
 #[derive(Debug)]
-pub(crate) struct Pace {
-    ends: Time,
+pub(crate) struct LatencyMonitor {
+    period_end: Time,
     journal: Mean,
     reads: Mean,
     /// A bit for each of the last periods, the newest lowest: whether it was slow.
@@ -54,44 +54,52 @@ impl Mean {
     }
 }
 
-impl Pace {
+impl LatencyMonitor {
     pub(crate) fn new(now: Time) -> Self {
         let (journal, reads) = (Mean::default(), Mean::default());
         let ends = now + PERIOD;
-        Self { ends, journal, reads, recent: 0, clean: SOON, clean_needed: CLEAN_PERIODS, slow_since: None }
+        Self {
+            period_end: ends,
+            journal,
+            reads,
+            recent: 0,
+            clean: RELAPSE_PERIODS,
+            clean_needed: CLEAN_PERIODS,
+            slow_since: None,
+        }
     }
 
     /// A batch of the journal, or a superblock, is durable.
     pub(crate) fn wrote(&mut self, now: Time, took: Duration, out: &mut Vec<StoreOutput>) {
         self.journal.note(took);
-        self.look(now, out);
+        self.end_period_if_due(now, out);
     }
 
     /// A read came back. `waited`: how long nothing had while some were owed.
     pub(crate) fn read(&mut self, now: Time, waited: Duration, out: &mut Vec<StoreOutput>) {
         self.reads.note(waited);
-        self.look(now, out);
+        self.end_period_if_due(now, out);
     }
 
     /// Ends the period if it is over.
-    fn look(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
-        if now < self.ends {
+    fn end_period_if_due(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
+        if now < self.period_end {
             return;
         }
-        self.ends = now + PERIOD;
+        self.period_end = now + PERIOD;
         let (journal, reads) = (self.journal.take(), self.reads.take());
         let takes = journal.max(reads);
         let is_slow = takes >= SLOW_FROM;
         // What takes seconds is slow in each of them; once, as after a stop of the process, is not often.
         let periods = (takes.0 / PERIOD.0).clamp(1, u64::from(SLOW_PERIODS) - 2);
         for _ in 0..periods {
-            self.recent = (self.recent << 1 | u32::from(is_slow)) & ((1 << LOOKED_AT) - 1);
+            self.recent = (self.recent << 1 | u32::from(is_slow)) & ((1 << WINDOW_PERIODS) - 1);
         }
         match self.slow_since {
             None if is_slow && self.recent.count_ones() >= SLOW_PERIODS => {
-                let is_soon = self.clean < SOON;
+                let is_soon = self.clean < RELAPSE_PERIODS;
                 self.clean_needed =
-                    if is_soon { (self.clean_needed * 2).min(CLEAN_MOST) } else { CLEAN_PERIODS };
+                    if is_soon { (self.clean_needed * 2).min(MAX_CLEAN_PERIODS) } else { CLEAN_PERIODS };
                 (self.slow_since, self.clean) = (Some(now), 0);
                 out.push(StoreOutput::Event(StoreEvent::DiskSlow { journal, reads }));
             }
@@ -110,7 +118,7 @@ impl Pace {
 
     /// When to have it write something, if nothing else does before: a device that is slow and idle would stay so.
     pub(crate) fn probe_at(&self) -> Option<Time> {
-        self.is_slow().then_some(self.ends + SLOW_FROM)
+        self.is_slow().then_some(self.period_end + SLOW_FROM)
     }
 }
 
@@ -124,25 +132,25 @@ mod tests {
 
     /// A device that is asked for a write each time that the one before is done; and what was said of it, with when.
     struct Rig {
-        pace: Pace,
+        pace: LatencyMonitor,
         now: Time,
         said: Vec<(u64, StoreEvent)>,
     }
 
     impl Rig {
         fn new() -> Self {
-            Rig { pace: Pace::new(Time(0)), now: Time(0), said: Vec::new() }
+            Rig { pace: LatencyMonitor::new(Time(0)), now: Time(0), said: Vec::new() }
         }
 
         fn writes(&mut self, ms: u64, seconds: u64) {
-            self.each(ms, seconds * 1000, Pace::wrote);
+            self.each(ms, seconds * 1000, LatencyMonitor::wrote);
         }
 
         fn each(
             &mut self,
             ms: u64,
             for_ms: u64,
-            call: impl Fn(&mut Pace, Time, Duration, &mut Vec<StoreOutput>),
+            call: impl Fn(&mut LatencyMonitor, Time, Duration, &mut Vec<StoreOutput>),
         ) {
             let until = self.now + Duration::from_millis(for_ms);
             while self.now < until {
@@ -156,7 +164,7 @@ mod tests {
             }
         }
 
-        fn said(&mut self) -> Vec<(u64, StoreEvent)> {
+        fn take_events(&mut self) -> Vec<(u64, StoreEvent)> {
             core::mem::take(&mut self.said)
         }
     }
@@ -174,23 +182,23 @@ mod tests {
     fn a_device_is_slow_after_five_periods_and_keeps_up_after_thirty() {
         let mut rig = Rig::new();
         rig.writes(FAST, 20);
-        assert_eq!(rig.said(), vec![]);
+        assert_eq!(rig.take_events(), vec![]);
         rig.writes(SLOW, 40);
-        assert_eq!(rig.said(), [(25, is_slow(SLOW, 0))]);
+        assert_eq!(rig.take_events(), [(25, is_slow(SLOW, 0))]);
         rig.writes(FAST, 29);
-        assert!(rig.pace.is_slow() && rig.said().is_empty());
+        assert!(rig.pace.is_slow() && rig.take_events().is_empty());
         rig.writes(FAST, 2);
-        assert_eq!(rig.said(), [(90, keeps_up(65))]);
+        assert_eq!(rig.take_events(), [(90, keeps_up(65))]);
     }
 
     #[test]
     fn writes_that_are_fast_do_not_hide_slow_reads() {
         let mut rig = Rig::new();
         for _ in 0..30 {
-            rig.each(FAST, 100, Pace::wrote);
-            rig.each(200, 200, Pace::read);
+            rig.each(FAST, 100, LatencyMonitor::wrote);
+            rig.each(200, 200, LatencyMonitor::read);
         }
-        assert_eq!(rig.said(), [(5, is_slow(FAST, 200))]);
+        assert_eq!(rig.take_events(), [(5, is_slow(FAST, 200))]);
     }
 
     #[test]
@@ -200,35 +208,35 @@ mod tests {
             rig.writes(SLOW, 4);
             rig.writes(FAST, 7);
         }
-        assert_eq!(rig.said(), vec![]);
+        assert_eq!(rig.take_events(), vec![]);
     }
 
     #[test]
     fn a_device_that_gives_an_answer_in_a_second_and_a_half_is_slow_too() {
         let mut rig = Rig::new();
         rig.writes(1400, 30);
-        assert_eq!(rig.said(), [(7, is_slow(1400, 0))]);
+        assert_eq!(rig.take_events(), [(7, is_slow(1400, 0))]);
         let mut rig = Rig::new();
         rig.writes(2500, 30);
-        assert_eq!(rig.said(), [(7, is_slow(2500, 0))]);
+        assert_eq!(rig.take_events(), [(7, is_slow(2500, 0))]);
     }
 
     #[test]
-    fn one_that_hung_once_is_not() {
+    fn a_device_that_hung_once_is_not_slow() {
         let mut rig = Rig::new();
         rig.writes(FAST, 20);
         rig.writes(60_000, 60);
         rig.writes(FAST, 60);
-        assert_eq!(rig.said(), vec![]);
+        assert_eq!(rig.take_events(), vec![]);
     }
 
     #[test]
-    fn one_that_is_soon_slow_again_must_do_well_for_longer() {
+    fn a_relapse_doubles_the_recovery_time() {
         let mut rig = Rig::new();
         for clean in [30, 60, 120] {
             rig.writes(SLOW, 10);
             rig.writes(FAST, clean + 2);
-            let said: Vec<StoreEvent> = rig.said().into_iter().map(|(_, event)| event).collect();
+            let said: Vec<StoreEvent> = rig.take_events().into_iter().map(|(_, event)| event).collect();
             assert!(
                 matches!(said[..], [StoreEvent::DiskSlow { .. }, StoreEvent::DiskKeepsUp { .. }]),
                 "{said:?}"
@@ -238,7 +246,7 @@ mod tests {
         rig.writes(FAST, 700);
         rig.writes(SLOW, 10);
         rig.writes(FAST, 32);
-        assert_eq!(rig.said().len(), 2, "that was long ago");
+        assert_eq!(rig.take_events().len(), 2, "that was long ago");
     }
 
     #[test]

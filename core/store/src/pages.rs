@@ -12,7 +12,7 @@ pub(crate) struct PageCache {
     /// Pages by when they were last used.
     by_use: BTreeMap<u64, u32>,
     clock: u64,
-    most: usize,
+    capacity: usize,
 }
 
 impl PageCache {
@@ -21,7 +21,7 @@ impl PageCache {
             pages: BTreeMap::new(),
             by_use: BTreeMap::new(),
             clock: 0,
-            most: (bytes / BLOCK_BYTES).max(16),
+            capacity: (bytes / BLOCK_BYTES).max(16),
         }
     }
 
@@ -38,7 +38,7 @@ impl PageCache {
     /// Adds or replaces a page; the one that was not used for longest makes room.
     pub(crate) fn put(&mut self, number: u32, page: Box<Page>) {
         self.remove(number);
-        while self.pages.len() >= self.most {
+        while self.pages.len() >= self.capacity {
             let Some((_, oldest)) = self.by_use.pop_first() else { break };
             self.pages.remove(&oldest);
         }
@@ -64,7 +64,7 @@ mod tests {
     use holdfast_types::{ExtentIndex, SegmentKey};
 
     #[test]
-    fn the_page_not_used_for_longest_makes_room() {
+    fn the_least_recently_used_page_is_evicted() {
         let mut cache = PageCache::new(16 * BLOCK_BYTES);
         for n in 0..16 {
             cache.put(n, Page::empty(SegmentKey::default(), 1, ExtentIndex(n)));

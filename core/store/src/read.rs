@@ -4,7 +4,7 @@
 //! reports nothing false.
 
 use crate::api::StoreOutput;
-use crate::batch::Copy;
+use crate::batch::RecordCopy;
 use crate::disk::{Disk, Purpose, bad_image_blocks, refuse};
 use crate::format::page::Page;
 use crate::layout::BLOCK;
@@ -58,7 +58,7 @@ impl JobKind {
         JobKind::Status { range, present: BTreeMap::new() }
     }
     /// Whether an owner wants to know what the copy holds: an incomplete one does not know.
-    fn is_of_owner(&self) -> bool {
+    fn is_owner_read(&self) -> bool {
         matches!(self, JobKind::Read { .. } | JobKind::Status { .. })
     }
 }
@@ -129,7 +129,7 @@ impl Disk {
             let outcome = StoreOutcome::BadBlocks { blocks: vec![block.block] };
             return out.push(StoreOutput::Done { segment: key, token, outcome });
         }
-        if kind.is_of_owner() && self.segments.get(&key).is_some_and(|s| s.incomplete_since.is_some()) {
+        if kind.is_owner_read() && self.segments.get(&key).is_some_and(|s| s.incomplete_since.is_some()) {
             return refuse(key, token, StoreRefusal::Incomplete, out);
         }
         let force = match &kind {
@@ -219,11 +219,11 @@ impl Disk {
                 slot.take(view(segment, page, at, extent, slot.block.in_extent()));
             }
         }
-        self.order_reads(id, extent, out);
+        self.submit_reads(id, extent, out);
     }
 
     /// Orders reads for the slots that were resolved to places on the disk; adjacent blocks go together.
-    fn order_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
+    fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
@@ -246,7 +246,7 @@ impl Disk {
             job.reads.insert(read, run);
         }
         for (read, offset, len) in orders {
-            self.begin(DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read }, out);
+            self.submit_io(DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read }, out);
         }
     }
 
@@ -263,7 +263,7 @@ impl Disk {
     ) {
         let offset = self.superblock.layout.page_offset(page, slot);
         let purpose = Purpose::Page { key, life, extent, sequence };
-        self.begin(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
+        self.submit_io(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
     }
 
     /// A page was read for the jobs that wait for it.
@@ -278,7 +278,7 @@ impl Disk {
     ) {
         let jobs = self.page_waiters.remove(&(key, extent)).unwrap_or_default();
         let nonce = self.superblock.format_nonce;
-        let entry = self.living(key, life).and_then(|s| s.extents.get(&extent)).copied();
+        let entry = self.live_segment(key, life).and_then(|s| s.extents.get(&extent)).copied();
         let current = entry.filter(|e| e.sequence == sequence);
         let mut damaged = false;
         if let Some(e) = current.filter(|e| self.cache.get(e.page).is_none()) {
@@ -351,17 +351,17 @@ impl Disk {
     fn finish_job(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.remove(&id) else { return };
         let (key, life, token) = (job.key, job.life, job.token);
-        let alive = self.living(key, life).is_some();
+        let alive = self.live_segment(key, life).is_some();
         let is_bad = |s: &Slot| matches!(s.state, SlotState::Bad(_));
-        let of_owner = job.kind.is_of_owner();
-        let lost_part = self.living(key, life).is_some_and(|s| s.incomplete_since.is_some());
+        let of_owner = job.kind.is_owner_read();
+        let lost_part = self.live_segment(key, life).is_some_and(|s| s.incomplete_since.is_some());
         let outcome = match job.kind {
             JobKind::Copy { first, records } => {
                 if records.is_empty() && alive {
-                    self.copy_is_damaged(key, first);
+                    self.copy_forward_failed(key, first);
                 }
                 for record in records {
-                    self.journal.copies.push_back(Copy { key, life, record });
+                    self.journal.copies.push_back(RecordCopy { key, life, record });
                 }
                 return;
             }

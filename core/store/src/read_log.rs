@@ -2,14 +2,14 @@
 
 use crate::api::StoreOutput;
 use crate::disk::{Disk, Purpose};
-use crate::format::journal::is_whole;
+use crate::format::journal::is_intact;
 use crate::read::JobKind;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{DiskFault, DiskOrderKind, Lsn, OrderToken, Record, RecordBody, SegmentKey};
 
 /// So many at a time: those without data cost next to nothing here, but a message holds only so many.
-const RECORDS_MOST: usize = 1024;
+const MAX_RECORDS_PER_READ: usize = 1024;
 
 impl Disk {
     /// Collects records after `after`.
@@ -23,7 +23,7 @@ impl Disk {
     ) {
         let records = self.collect_records(key, after, max_bytes);
         let Some(id) = self.new_job(key, Some(token), JobKind::Log { records }) else { return };
-        self.order_record_reads(id, out);
+        self.submit_record_reads(id, out);
         self.job_step(id, out);
     }
 
@@ -39,7 +39,7 @@ impl Disk {
         let Some(id) = self.new_job(key, None, JobKind::Copy { first: after.next(), records }) else {
             return;
         };
-        self.order_record_reads(id, out);
+        self.submit_record_reads(id, out);
         self.job_step(id, out);
     }
 
@@ -52,7 +52,7 @@ impl Disk {
                 RecordBody::Write(w) => w.range.bytes(),
                 _ => 0,
             };
-            if records.len() == RECORDS_MOST || !records.is_empty() && bytes + size > max_bytes {
+            if records.len() == MAX_RECORDS_PER_READ || !records.is_empty() && bytes + size > max_bytes {
                 break;
             }
             bytes += size;
@@ -62,17 +62,17 @@ impl Disk {
         records
     }
 
-    pub(crate) fn order_record_reads(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
+    pub(crate) fn submit_record_reads(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get(&id) else { return };
         let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &job.kind else { return };
-        let missing: Vec<usize> = (0..records.len()).filter(|i| is_missing(&records[*i])).collect();
+        let missing: Vec<usize> = (0..records.len()).filter(|i| needs_data_read(&records[*i])).collect();
         for index in missing {
-            self.order_record_read(id, index, out);
+            self.submit_record_read(id, index, out);
         }
     }
 
     /// Orders the data of one of a job's records, or ends the job's list before it when it is gone.
-    pub(crate) fn order_record_read(&mut self, id: u64, index: usize, out: &mut Vec<StoreOutput>) {
+    pub(crate) fn submit_record_read(&mut self, id: u64, index: usize, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &mut job.kind else { return };
         let Some(record) = records.get(index) else { return };
@@ -88,7 +88,7 @@ impl Disk {
         job.waiting += 1;
         job.reads.insert(read, vec![index]);
         let kind = DiskOrderKind::Read { offset: place.data, len: range.bytes() };
-        self.begin(kind, Purpose::Blocks { job: id, read }, out);
+        self.submit_io(kind, Purpose::Blocks { job: id, read }, out);
     }
 
     pub(crate) fn record_read(&mut self, id: u64, index: usize, result: Result<Bytes, DiskFault>) {
@@ -96,7 +96,7 @@ impl Disk {
         let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &mut job.kind else { return };
         let Some(Record { body: RecordBody::Write(w), .. }) = records.get_mut(index) else { return };
         let data = result.unwrap_or_default();
-        if is_whole(w, &data) {
+        if is_intact(w, &data) {
             w.data = data;
         } else {
             // Damaged, or trimmed and overwritten meanwhile: either way it is not in the log any more.
@@ -106,6 +106,6 @@ impl Disk {
 }
 
 /// Whether a write's data must be read from the disk.
-pub(crate) fn is_missing(record: &Record) -> bool {
+pub(crate) fn needs_data_read(record: &Record) -> bool {
     matches!(&record.body, RecordBody::Write(w) if w.data.is_empty() && w.range.count > 0)
 }

@@ -15,18 +15,18 @@
 //! Limit: damage to the very last batch cannot be told from a torn write; the replicas notice that records are missing
 //! (replication.md H20).
 
-use crate::apart::{Read, Reads, UNREADABLE_PAGES_MOST};
 use crate::api::{DiskExpected, DiskIdentity, OpenError, OpenReport, StoreConfig, StoreOutput};
 use crate::disk::Disk;
-use crate::format::journal::{Batch, BatchHeader, decode_batch, encode_batch, is_whole};
+use crate::format::journal::{Batch, BatchHeader, decode_batch, encode_batch, is_intact};
 use crate::format::superblock::{self, Superblock, SuperblockError};
 use crate::layout::{BLOCK, PAGE_BYTES, layout};
-use crate::replay::{Found, FoundPages, Replay};
-use crate::ring::{Place, Ring};
+use crate::replay::{FoundPage, FoundPages, Replay};
+use crate::ring::{BatchPosition, Ring};
 use crate::select::ROUND_EXTENTS;
-use crate::silence::Silence;
+use crate::silence::SilenceDetector;
 use crate::slot::ZEROS;
-use crate::twins::{Mend, judge};
+use crate::twins::{SlotRepair, evaluate_slots};
+use crate::unreadable::{MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Time};
@@ -36,7 +36,7 @@ const CHUNK: u64 = 1 << 20;
 /// How far behind the log's end a later batch is looked for: several times the longest batch.
 const PROOF_WINDOW: u64 = 32 << 20;
 /// Slots of pages that are mended with what the other slot has, at most: a round of writing back tears no more.
-const COPIES_MOST: usize = 2 * ROUND_EXTENTS;
+const MAX_SLOT_COPIES: usize = 2 * ROUND_EXTENTS;
 
 /// What is being done.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ enum Stage {
         next: u32,
     },
     /// Mending slots of pages.
-    Mend,
+    Repair,
     /// Writing the empty batch.
     Batch,
     /// Writing superblocks; how many are left after this one.
@@ -72,7 +72,7 @@ enum Stage {
 
 /// What came of a step.
 pub(crate) enum Progress {
-    Going,
+    Pending,
     Failed(OpenError),
     Open(alloc::boxed::Box<Disk>, OpenReport),
 }
@@ -80,7 +80,7 @@ pub(crate) enum Progress {
 /// The state of following the journal before a batch.
 #[derive(Debug)]
 struct BeforeBatch {
-    expected: Place,
+    expected: BatchPosition,
     tail: u64,
     pages_durable: u64,
 }
@@ -96,26 +96,26 @@ pub(crate) struct Recovery {
     /// Of the one order that is under way, and whether that is a read.
     token: u64,
     is_read: bool,
-    reads: Reads,
-    page_reads: Reads,
-    pub(crate) silence: Silence,
+    reads: RecoveryReads,
+    page_reads: RecoveryReads,
+    pub(crate) silence: SilenceDetector,
     superblock: Option<Superblock>,
     previous_boot_nonce: u64,
-    expected: Place,
+    expected: BatchPosition,
     ring: Option<Ring>,
     buffer_at: u64,
     buffer: Bytes,
     torn: bool,
     /// Batches, each with where its data starts.
-    batches: Vec<(Place, u64, Batch)>,
+    batches: Vec<(BatchPosition, u64, Batch)>,
     /// What was known before the last batch.
     before_last: Option<BeforeBatch>,
     /// The batch that ends the log, if it is only its data that is not whole.
-    not_whole: Option<(BatchHeader, Batch)>,
+    bad_data_batch: Option<(BatchHeader, Batch)>,
     tail: u64,
     pages: FoundPages,
     /// Slots of pages that are to be mended: where, and with what.
-    mends: Vec<(u64, Bytes)>,
+    repairs: Vec<(u64, Bytes)>,
     /// The device has grown: how much of it was used before.
     grown_from: Option<u64>,
 }
@@ -143,7 +143,7 @@ impl Recovery {
     ) -> Result<Self, OpenError> {
         let layout = layout(size, &config).map_err(OpenError::Format)?;
         let mut r = Self::new(size, None, identity.boot_nonce, config);
-        let tail = Place { sequence: 1, offset: layout.journal.start };
+        let tail = BatchPosition { sequence: 1, offset: layout.journal.start };
         r.previous_boot_nonce = identity.boot_nonce;
         r.ring = Some(Ring::new(layout.journal.clone(), tail));
         r.superblock = Some(Superblock {
@@ -168,22 +168,22 @@ impl Recovery {
             stage: Stage::Superblocks,
             token: 0,
             is_read: false,
-            reads: Reads::new(1),
-            page_reads: Reads::new(UNREADABLE_PAGES_MOST),
-            silence: Silence::default(),
+            reads: RecoveryReads::new(1),
+            page_reads: RecoveryReads::new(MAX_UNREADABLE_PAGES),
+            silence: SilenceDetector::default(),
             superblock: None,
             previous_boot_nonce: 0,
-            expected: Place { sequence: 0, offset: 0 },
+            expected: BatchPosition { sequence: 0, offset: 0 },
             ring: None,
             buffer_at: 0,
             buffer: Bytes::new(),
             torn: false,
             batches: Vec::new(),
             before_last: None,
-            not_whole: None,
+            bad_data_batch: None,
             tail: 0,
             pages: FoundPages::default(),
-            mends: Vec::new(),
+            repairs: Vec::new(),
             grown_from: None,
         }
     }
@@ -196,17 +196,17 @@ impl Recovery {
     fn order(&mut self, kind: DiskOrderKind, out: &mut Vec<StoreOutput>) {
         self.token += 1;
         self.is_read = matches!(kind, DiskOrderKind::Read { .. });
-        self.silence.ordered(self.is_read);
+        self.silence.submitted(self.is_read);
         out.push(StoreOutput::Disk(DiskOrder { token: DiskToken(self.token), kind }));
     }
     fn read(&mut self, offset: u64, len: u64, out: &mut Vec<StoreOutput>) {
         self.buffer_at = offset;
-        self.reads_now().begin(offset, len);
+        self.current_reads().begin(offset, len);
         self.order(DiskOrderKind::Read { offset, len: len as usize }, out);
     }
 
     /// Pages have a limit of their own: what cannot be read of them hides no batch of the journal.
-    fn reads_now(&mut self) -> &mut Reads {
+    fn current_reads(&mut self) -> &mut RecoveryReads {
         match self.stage {
             Stage::Pages { .. } => &mut self.page_reads,
             _ => &mut self.reads,
@@ -216,16 +216,19 @@ impl Recovery {
     /// Takes what came of the order.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) -> Progress {
         if done.token != DiskToken(self.token) {
-            return Progress::Going;
+            return Progress::Pending;
         }
-        self.silence.answered(now, self.is_read, out);
-        let read =
-            if self.is_read { self.reads_now().done(done.result) } else { done.result.map(Read::Whole) };
+        self.silence.completed(now, self.is_read, out);
+        let read = if self.is_read {
+            self.current_reads().done(done.result)
+        } else {
+            done.result.map(ReadStep::Whole)
+        };
         let data = match read {
-            Ok(Read::Whole(data)) => data,
-            Ok(Read::Next(offset, len)) => {
+            Ok(ReadStep::Whole(data)) => data,
+            Ok(ReadStep::Next(offset, len)) => {
                 self.order(DiskOrderKind::Read { offset, len: len as usize }, out);
-                return Progress::Going;
+                return Progress::Pending;
             }
             Err(fault) => return Progress::Failed(OpenError::Io(fault)),
         };
@@ -238,8 +241,8 @@ impl Recovery {
             Stage::Verify { next } => self.verified(next, &data, out),
             Stage::Prove { at } => self.prove(at, &data, out),
             Stage::Pages { next } => self.pages_read(next, &data, out),
-            Stage::Mend => {
-                self.mend(out);
+            Stage::Repair => {
+                self.repair_next_slot(out);
                 Ok(())
             }
             Stage::Batch => {
@@ -254,7 +257,7 @@ impl Recovery {
             Stage::Over => Ok(()),
         };
         match step {
-            Ok(()) => Progress::Going,
+            Ok(()) => Progress::Pending,
             Err(error) => Progress::Failed(error),
         }
     }
@@ -340,7 +343,7 @@ impl Recovery {
                     self.take_batch(h, batch);
                     continue;
                 }
-                (Some(h), Some(batch)) => self.not_whole = Some((h, batch)),
+                (Some(h), Some(batch)) => self.bad_data_batch = Some((h, batch)),
                 _ => {}
             }
             self.torn |= header.is_some();
@@ -354,22 +357,24 @@ impl Recovery {
 
     fn take_batch(&mut self, header: BatchHeader, batch: Batch) {
         let Some(ring) = &mut self.ring else { return };
-        let place = Place { sequence: header.sequence, offset: header.offset };
+        let place = BatchPosition { sequence: header.sequence, offset: header.offset };
         let (expected, tail, pages_durable) = (self.expected, self.tail, self.pages.durable);
         self.before_last = Some(BeforeBatch { expected, tail, pages_durable });
         ring.take(place, header.bytes());
-        ring.tells_of(batch.elsewhere().map(|(_, w)| w.range.bytes() as u64).sum());
+        ring.add_direct_bytes(batch.direct_writes().map(|(_, w)| w.range.bytes() as u64).sum());
         self.expected = ring.next();
         self.tail = header.tail.sequence;
         self.pages.durable = self.pages.durable.max(header.pages);
         self.batches.push((place, place.offset + u64::from(header.header_blocks) * BLOCK, batch));
-        (self.torn, self.not_whole) = (false, None);
+        (self.torn, self.bad_data_batch) = (false, None);
         self.stage = Stage::Walk { from_start: false };
     }
 
     /// The batch that seemed to end the log was durable: what is not whole of it is damaged.
-    fn is_damaged(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
-        let Some((header, batch)) = self.not_whole.take() else { return Err(self.corrupt(self.expected)) };
+    fn handle_damaged_batch(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
+        let Some((header, batch)) = self.bad_data_batch.take() else {
+            return Err(self.corrupt(self.expected));
+        };
         self.take_batch(header, batch);
         self.walk(out)
     }
@@ -377,17 +382,21 @@ impl Recovery {
     fn log_ends(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         if self.batches.is_empty() {
             // The batch that the superblock names was durable before the superblock was.
-            return self.is_damaged(out);
+            return self.handle_damaged_batch(out);
         }
         self.buffer = Bytes::new();
         // The next one is written only when this one is durable, with all of its data; and so is the superblock that names it.
-        if self.torn || self.batches.len() == 1 { self.look_for_proof(out) } else { self.verify(0, out) }
+        if self.torn || self.batches.len() == 1 {
+            self.scan_for_later_batch(out)
+        } else {
+            self.verify(0, out)
+        }
     }
 
     /// Reads a piece of data that the last batch has elsewhere.
     fn verify(&mut self, next: usize, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
-        let piece = self.batches.last().and_then(|(.., batch)| batch.elsewhere().nth(next));
-        let Some((at, w)) = piece else { return self.look_for_proof(out) };
+        let piece = self.batches.last().and_then(|(.., batch)| batch.direct_writes().nth(next));
+        let Some((at, w)) = piece else { return self.scan_for_later_batch(out) };
         let len = w.range.bytes() as u64;
         self.stage = Stage::Verify { next };
         self.read(at, len, out);
@@ -396,26 +405,26 @@ impl Recovery {
 
     /// A piece was read. One that is not whole was being written, with its batch.
     fn verified(&mut self, next: usize, data: &Bytes, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
-        let piece = self.batches.last().and_then(|(.., batch)| batch.elsewhere().nth(next));
-        if piece.is_some_and(|(_, w)| is_whole(w, data)) {
+        let piece = self.batches.last().and_then(|(.., batch)| batch.direct_writes().nth(next));
+        if piece.is_some_and(|(_, w)| is_intact(w, data)) {
             return self.verify(next + 1, out);
         }
         if let (Some(before), Some(ring)) = (self.before_last.take(), &mut self.ring) {
             self.batches.pop();
-            ring.give_back(before.expected);
+            ring.undo_take(before.expected);
             (self.expected, self.tail, self.pages.durable) =
                 (before.expected, before.tail, before.pages_durable);
             self.torn = true;
         }
-        self.look_for_proof(out)
+        self.scan_for_later_batch(out)
     }
 
-    fn look_for_proof(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
+    fn scan_for_later_batch(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         self.stage = Stage::Prove { at: 0 };
         self.read_window(0, out)
     }
 
-    fn corrupt(&self, at: Place) -> OpenError {
+    fn corrupt(&self, at: BatchPosition) -> OpenError {
         OpenError::JournalCorrupt { sequence: at.sequence, offset: at.offset }
     }
 
@@ -441,9 +450,9 @@ impl Recovery {
             let offset = self.buffer_at + n as u64 * BLOCK;
             let later = BatchHeader::peek(block, nonce)
                 .filter(|h| h.offset == offset && h.sequence > self.expected.sequence)
-                .is_some_and(|h| h.header_holds(&data[n * BLOCK_BYTES..]));
+                .is_some_and(|h| h.header_is_valid(&data[n * BLOCK_BYTES..]));
             if later {
-                return self.is_damaged(out);
+                return self.handle_damaged_batch(out);
             }
         }
         self.read_window(at + data.len() as u64, out)
@@ -452,10 +461,10 @@ impl Recovery {
     fn read_pages(&mut self, next: u32, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         let Some(superblock) = &self.superblock else { return Ok(()) };
         if next >= superblock.page_limit {
-            self.mend(out);
+            self.repair_next_slot(out);
             return Ok(());
         }
-        let (offset, run) = superblock.layout.page_place(next);
+        let (offset, run) = superblock.layout.page_run(next);
         let count = (CHUNK / PAGE_BYTES).min(u64::from(superblock.page_limit - next)).min(run);
         self.stage = Stage::Pages { next };
         self.read(offset, count * PAGE_BYTES, out);
@@ -472,22 +481,22 @@ impl Recovery {
             let fault = |slot| self.page_reads.unreadable().iter().find(|(at, _)| *at == place(slot));
             let (first, second) = (fault(false), fault(true));
             let pair = [(slots.0, first.is_some()), (slots.1, second.is_some())];
-            let judged = judge(pair, nonce, self.pages.durable, has_twins);
+            let judged = evaluate_slots(pair, nonce, self.pages.durable, has_twins);
             if let (true, Some((_, fault))) = (judged.is_in_doubt, first.or(second)) {
                 return Err(OpenError::Io(*fault));
             }
             self.pages.newest = self.pages.newest.max(judged.newest);
             self.pages.lost.extend(judged.lost.into_iter().map(|lost| (number, lost)));
-            for (slot, mend) in judged.mends {
+            for (slot, mend) in judged.repairs {
                 let other = if slot { slots.0 } else { slots.1 };
                 let content = match mend {
-                    Mend::Copy if self.mends.len() < COPIES_MOST => Bytes::copy_from_slice(other),
-                    Mend::Copy | Mend::Erase => Bytes::from_static(&ZEROS[..BLOCK_BYTES]),
+                    SlotRepair::Copy if self.repairs.len() < MAX_SLOT_COPIES => Bytes::copy_from_slice(other),
+                    SlotRepair::Copy | SlotRepair::Erase => Bytes::from_static(&ZEROS[..BLOCK_BYTES]),
                 };
-                self.mends.push((place(slot), content));
+                self.repairs.push((place(slot), content));
             }
             if let Some((slot, page)) = judged.found {
-                self.pages.found.push(Found::new(number, slot, &page));
+                self.pages.found.push(FoundPage::new(number, slot, &page));
             }
             number += 1;
         }
@@ -498,9 +507,9 @@ impl Recovery {
     }
 
     /// Mends the next slot, or goes on to the batch.
-    fn mend(&mut self, out: &mut Vec<StoreOutput>) {
-        let Some((offset, content)) = self.mends.pop() else { return self.write_batch(out) };
-        self.stage = Stage::Mend;
+    fn repair_next_slot(&mut self, out: &mut Vec<StoreOutput>) {
+        let Some((offset, content)) = self.repairs.pop() else { return self.write_batch(out) };
+        self.stage = Stage::Repair;
         self.order(DiskOrderKind::Write { offset, data: vec![content], durable: true }, out);
     }
 
@@ -537,7 +546,7 @@ impl Recovery {
     fn finish(&mut self, out: &mut Vec<StoreOutput>) -> Progress {
         self.stage = Stage::Over;
         let (Some(superblock), Some(mut ring)) = (self.superblock.take(), self.ring.take()) else {
-            return Progress::Going;
+            return Progress::Pending;
         };
         ring.advance_hint(superblock.tail);
         let identity = superblock.identity;

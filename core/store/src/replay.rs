@@ -2,16 +2,16 @@
 
 use crate::api::{StoreConfig, StoreOutput};
 use crate::batch::Journal;
-use crate::disk::{Allowed, Disk};
+use crate::disk::{Disk, WriteLimits};
 use crate::format::journal::{Entry, SegmentState};
-use crate::format::page::{Page, Remains};
+use crate::format::page::{Page, PageSummary};
 use crate::format::superblock::Superblock;
 use crate::log::journal_cost;
-use crate::pace::Pace;
+use crate::pace::LatencyMonitor;
 use crate::pages::PageCache;
-use crate::ring::{Place, Ring};
-use crate::segment::{ExtentEntry, LogEntry, RecordPlace, Segment, written_extents};
-use crate::silence::Silence;
+use crate::ring::{BatchPosition, Ring};
+use crate::segment::{ExtentEntry, LogEntry, RecordLocation, Segment, written_extents};
+use crate::silence::SilenceDetector;
 use crate::space::Slots;
 use crate::throttle::Throttle;
 use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec::Vec};
@@ -19,14 +19,14 @@ use holdfast_types::{BLOCK_BYTES, ExtentIndex, LogPosition, Lsn, SegmentKey, Tim
 
 /// A page as it was found.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct FoundPage {
     key: SegmentKey,
     life: u64,
     extent: u32,
     entry: ExtentEntry,
 }
 
-impl Found {
+impl FoundPage {
     pub(crate) fn new(number: u32, slot: bool, page: &Page) -> Self {
         let entry = ExtentEntry {
             page: number,
@@ -39,7 +39,7 @@ impl Found {
         };
         Self { key: page.key, life: page.life, extent: page.extent.0, entry }
     }
-    pub(crate) fn is_of(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
+    pub(crate) fn belongs_to(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
         (self.key, self.life, self.extent) == (key, life, extent.0)
     }
     pub(crate) fn sequence(&self) -> u64 {
@@ -50,13 +50,13 @@ impl Found {
 /// All pages as they were found.
 #[derive(Debug, Default)]
 pub(crate) struct FoundPages {
-    pub found: Vec<Found>,
+    pub found: Vec<FoundPage>,
     /// Pages up to this sequence were durable.
     pub durable: u64,
     /// The highest sequence of any page, sound or not.
     pub newest: u64,
     /// Pages that were durable and are damaged, with their numbers.
-    pub lost: Vec<(u32, Remains)>,
+    pub lost: Vec<(u32, PageSummary)>,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     /// Adds a batch whose data starts at byte `data` of the disk.
-    pub(crate) fn batch(&mut self, batch: Place, data: u64, entries: Vec<(SegmentKey, Entry)>) {
+    pub(crate) fn batch(&mut self, batch: BatchPosition, data: u64, entries: Vec<(SegmentKey, Entry)>) {
         for (key, entry) in entries {
             if let Entry::State(state) = entry {
                 self.state(key, batch, state);
@@ -89,7 +89,7 @@ impl Replay {
                     self.records += 1;
                     r.commit = r.commit.max(commit);
                     let in_batch = data + u64::from(data_block) * BLOCK_BYTES as u64;
-                    let place = RecordPlace { batch, data: direct.unwrap_or(in_batch) };
+                    let place = RecordLocation { batch, data: direct.unwrap_or(in_batch) };
                     r.log.insert(record.position.lsn, LogEntry { record, place: Some(place), direct });
                 }
                 Entry::Seal(epoch) => r.segment.sealed = r.segment.sealed.max(epoch),
@@ -100,14 +100,14 @@ impl Replay {
         }
     }
 
-    fn state(&mut self, key: SegmentKey, batch: Place, state: SegmentState) {
+    fn state(&mut self, key: SegmentKey, batch: BatchPosition, state: SegmentState) {
         self.life = self.life.max(state.life);
         if state.dropped {
             self.segments.remove(&key);
             return;
         }
         let r = self.segments.entry(key).or_default();
-        if r.segment.stated.is_some() && r.segment.life != state.life {
+        if r.segment.state_batch.is_some() && r.segment.life != state.life {
             *r = Replayed::default();
         }
         if state.reset {
@@ -117,7 +117,7 @@ impl Replay {
         r.commit = r.commit.max(state.commit);
         let s = &mut r.segment;
         s.life = state.life;
-        s.stated = Some(batch.sequence);
+        s.state_batch = Some(batch.sequence);
         s.sealed = s.sealed.max(state.sealed);
         s.trim = state.trim;
         s.incomplete_since = state.incomplete_since;
@@ -130,7 +130,7 @@ impl Replay {
     pub(crate) fn finish(self) -> Option<Recovered> {
         let mut segments = BTreeMap::new();
         for (key, mut r) in self.segments {
-            r.segment.stated?;
+            r.segment.state_batch?;
             let mut s = r.segment;
             let log = r.log.split_off(&s.trim.lsn.next());
             let mut expected = s.trim.lsn;
@@ -160,7 +160,7 @@ pub(crate) struct Recovered {
 impl Recovered {
     /// Whether a record is in the log, lies in this batch and is not known to be committed: this copy may be one of those
     /// that it was acknowledged for.
-    pub(crate) fn needs(&self, key: SegmentKey, position: LogPosition, batch: Place) -> bool {
+    pub(crate) fn needs(&self, key: SegmentKey, position: LogPosition, batch: BatchPosition) -> bool {
         let Some(s) = self.segments.get(&key) else { return false };
         let lies_there =
             |e: &&LogEntry| e.record.position == position && e.place.is_some_and(|p| p.batch == batch);
@@ -184,7 +184,7 @@ impl Disk {
         let mut disk = Disk {
             config,
             // Opening it wrote both superblocks alike.
-            newer_allows: Allowed::by(&superblock),
+            newer_limits: WriteLimits::from_superblock(&superblock),
             page_limit: superblock.page_limit,
             superblock_in_flight: false,
             superblock_wanted: false,
@@ -195,15 +195,15 @@ impl Disk {
             extents: Slots::new(superblock.layout.extent_count()),
             pages: Slots::new(superblock.layout.pages()),
             promised: 0,
-            kept_until: Time::NEVER,
+            next_reservation_expiry: Time::NEVER,
             page_sequence: newest.max(durable),
             pages_durable: durable,
-            unrecorded: Vec::new(),
+            unrecorded_losses: Vec::new(),
             lost_pages: Vec::new(),
             cache: PageCache::new(config.page_cache_bytes),
             purposes: BTreeMap::new(),
-            silence: Silence::default(),
-            pace: Pace::new(Time(0)),
+            silence: SilenceDetector::default(),
+            pace: LatencyMonitor::new(Time(0)),
             next_token: last_token + 1,
             jobs: BTreeMap::new(),
             next_job: 0,
@@ -212,8 +212,8 @@ impl Disk {
             postponed: BTreeMap::new(),
             round: None,
             throttle: Throttle::default(),
-            leaving: Vec::new(),
-            places_wanted: false,
+            retired_locations: Vec::new(),
+            space_wanted: false,
             checkpoint: Vec::new(),
             writeback_due: false,
             last_commit: Time::default(),
@@ -227,7 +227,7 @@ impl Disk {
             superblock,
         };
         for (page, remains) in lost {
-            disk.page_lost_before(page, &remains, &mut found, out);
+            disk.page_lost_at_open(page, &remains, &mut found, out);
         }
         // The newest page first: of two that claim the same, the newer one is right.
         found.sort_by_key(|f| core::cmp::Reverse(f.entry.sequence));
@@ -243,8 +243,8 @@ impl Disk {
     }
 
     /// A page of no living copy is waste, and its slot free.
-    fn adopt_page(&mut self, found: Found) {
-        let Found { key, life, extent, mut entry } = found;
+    fn adopt_page(&mut self, found: FoundPage) {
+        let FoundPage { key, life, extent, mut entry } = found;
         let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) else { return };
         if s.extents.contains_key(&extent) || !self.pages.take_this(entry.page) {
             return;
@@ -252,7 +252,7 @@ impl Disk {
         // Where the place cannot be right its blocks are bad, and healed one by one.
         entry.location = entry.location.filter(|l| self.extents.take_this(*l));
         if entry.present == 0 && entry.location.is_some() {
-            s.hollow.insert(extent);
+            s.empty_extents.insert(extent);
             self.dirty.insert(key);
         }
         s.extents.insert(extent, entry);

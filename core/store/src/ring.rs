@@ -9,7 +9,7 @@ use core::ops::Range;
 
 /// A batch's number and where it lies on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct BatchPosition {
     /// Counts up by one from batch to batch.
     pub sequence: u64,
     /// In bytes from the disk's start.
@@ -18,12 +18,12 @@ pub struct Place {
 
 #[derive(Clone, Copy, Debug)]
 struct Span {
-    place: Place,
+    place: BatchPosition,
     len: u64,
     /// Bytes of the ring that are used up to its end, counted since the ring was made or opened.
     end_total: u64,
     /// What the batches before it tell of that lies elsewhere, counted likewise.
-    elsewhere_before: u64,
+    direct_bytes_before: u64,
 }
 
 /// The ring's state.
@@ -32,16 +32,16 @@ pub(crate) struct Ring {
     area: Range<u64>,
     spans: VecDeque<Span>,
     tail: u64,
-    next: Place,
+    next: BatchPosition,
     total: u64,
-    elsewhere: u64,
+    direct_bytes: u64,
 }
 
 impl Ring {
     /// An empty ring whose next batch is `next`.
-    pub(crate) fn new(area: Range<u64>, next: Place) -> Self {
+    pub(crate) fn new(area: Range<u64>, next: BatchPosition) -> Self {
         debug_assert!(area.contains(&next.offset));
-        Self { area, spans: VecDeque::new(), tail: next.sequence, next, total: 0, elsewhere: 0 }
+        Self { area, spans: VecDeque::new(), tail: next.sequence, next, total: 0, direct_bytes: 0 }
     }
 
     /// Bytes of the ring.
@@ -49,16 +49,16 @@ impl Ring {
         self.area.end - self.area.start
     }
     /// The next batch's number, and where the last one ended.
-    pub(crate) fn next(&self) -> Place {
+    pub(crate) fn next(&self) -> BatchPosition {
         self.next
     }
     /// The oldest batch that is needed.
-    pub(crate) fn tail(&self) -> Place {
+    pub(crate) fn tail(&self) -> BatchPosition {
         self.span(self.tail).map_or(self.next, |s| s.place)
     }
     /// Bytes written since the ring was made or opened, padding and data that lies elsewhere included.
     pub(crate) fn total(&self) -> u64 {
-        self.total + self.elsewhere
+        self.total + self.direct_bytes
     }
 
     fn span(&self, sequence: u64) -> Option<&Span> {
@@ -74,9 +74,9 @@ impl Ring {
         self.total - self.start_total(self.tail)
     }
     /// Bytes that batches from the tail on tell of: their own, and those of data that lies elsewhere.
-    pub(crate) fn told(&self) -> u64 {
-        let before = self.span(self.tail).map_or(self.elsewhere, |s| s.elsewhere_before);
-        self.used() + self.elsewhere - before
+    pub(crate) fn used_with_direct(&self) -> u64 {
+        let before = self.span(self.tail).map_or(self.direct_bytes, |s| s.direct_bytes_before);
+        self.used() + self.direct_bytes - before
     }
     /// Bytes that the superblocks keep although nobody needs them.
     pub(crate) fn reclaimable(&self) -> u64 {
@@ -87,7 +87,7 @@ impl Ring {
     }
 
     /// Contiguous room where the last batch ended, and at the ring's start.
-    fn rooms(&self) -> (u64, u64) {
+    fn free_spans(&self) -> (u64, u64) {
         let head = self.next.offset;
         match self.spans.front() {
             None => (self.area.end - head, head - self.area.start),
@@ -100,30 +100,30 @@ impl Ring {
     }
 
     /// The longest batch that can be written now.
-    pub(crate) fn room(&self) -> u64 {
-        let (here, start) = self.rooms();
+    pub(crate) fn contiguous_free(&self) -> u64 {
+        let (here, start) = self.free_spans();
         here.max(start)
     }
 
     /// Where a batch of `len` bytes would go.
-    pub(crate) fn place(&self, len: u64) -> Option<Place> {
-        let (here, start) = self.rooms();
+    pub(crate) fn place(&self, len: u64) -> Option<BatchPosition> {
+        let (here, start) = self.free_spans();
         if len <= here {
             Some(self.next)
         } else if len <= start {
-            Some(Place { sequence: self.next.sequence, offset: self.area.start })
+            Some(BatchPosition { sequence: self.next.sequence, offset: self.area.start })
         } else {
             None
         }
     }
 
     /// What is left out at the ring's end when a batch goes to `place`, and the one before it ended at `end`.
-    fn padding(&self, end: Place, place: Place) -> u64 {
+    fn padding(&self, end: BatchPosition, place: BatchPosition) -> u64 {
         if place.offset == end.offset { 0 } else { self.area.end - end.offset }
     }
 
     /// Takes the room that [`Ring::place`] named. Also used to tell the ring what was found on the disk.
-    pub(crate) fn take(&mut self, place: Place, len: u64) {
+    pub(crate) fn take(&mut self, place: BatchPosition, len: u64) {
         assert_eq!(place.sequence, self.next.sequence, "batches follow each other");
         let padding = self.padding(self.next, place);
         if let (true, Some(last)) = (padding > 0, self.spans.back_mut()) {
@@ -131,19 +131,24 @@ impl Ring {
             last.end_total += padding;
         }
         self.total += padding + len;
-        self.spans.push_back(Span { place, len, end_total: self.total, elsewhere_before: self.elsewhere });
+        self.spans.push_back(Span {
+            place,
+            len,
+            end_total: self.total,
+            direct_bytes_before: self.direct_bytes,
+        });
         let end = place.offset + len;
         let offset = if end == self.area.end { self.area.start } else { end };
-        self.next = Place { sequence: place.sequence + 1, offset };
+        self.next = BatchPosition { sequence: place.sequence + 1, offset };
     }
 
     /// The last batch tells of so many bytes that lie elsewhere.
-    pub(crate) fn tells_of(&mut self, elsewhere: u64) {
-        self.elsewhere += elsewhere;
+    pub(crate) fn add_direct_bytes(&mut self, elsewhere: u64) {
+        self.direct_bytes += elsewhere;
     }
 
     /// Undoes the last [`Ring::take`], before which the next batch was `next`.
-    pub(crate) fn give_back(&mut self, next: Place) {
+    pub(crate) fn undo_take(&mut self, next: BatchPosition) {
         let Some(span) = self.spans.pop_back() else { return };
         let padding = self.padding(next, span.place);
         if let (true, Some(last)) = (padding > 0, self.spans.back_mut()) {
@@ -151,7 +156,7 @@ impl Ring {
             last.end_total -= padding;
         }
         self.total -= padding + span.len;
-        self.elsewhere = span.elsewhere_before;
+        self.direct_bytes = span.direct_bytes_before;
         self.next = next;
     }
 
@@ -161,8 +166,8 @@ impl Ring {
     }
 
     /// The first batch such that it and all later ones tell of at most `bytes`.
-    pub(crate) fn telling_of(&self, bytes: u64) -> u64 {
-        let from = |s: &Span| self.total - (s.end_total - s.len) + self.elsewhere - s.elsewhere_before;
+    pub(crate) fn within_with_direct(&self, bytes: u64) -> u64 {
+        let from = |s: &Span| self.total - (s.end_total - s.len) + self.direct_bytes - s.direct_bytes_before;
         self.first(|s| from(s) <= bytes)
     }
 
@@ -179,7 +184,7 @@ impl Ring {
     }
 
     /// Both superblocks now say to read from `hint` or a later one.
-    pub(crate) fn advance_hint(&mut self, hint: Place) {
+    pub(crate) fn advance_hint(&mut self, hint: BatchPosition) {
         debug_assert!(hint.sequence <= self.tail);
         while self.spans.front().is_some_and(|s| s.place.sequence < hint.sequence) {
             self.spans.pop_front();
@@ -193,7 +198,7 @@ mod tests {
     use std::format;
 
     fn ring() -> Ring {
-        Ring::new(0x10000..0x20000, Place { sequence: 1, offset: 0x10000 })
+        Ring::new(0x10000..0x20000, BatchPosition { sequence: 1, offset: 0x10000 })
     }
     fn put(ring: &mut Ring, len: u64) -> Option<u64> {
         let place = ring.place(len)?;
@@ -209,18 +214,18 @@ mod tests {
         }
         assert_eq!(put(&mut r, 0x1000), Some(0x1f000));
         assert_eq!(put(&mut r, 0x1000), None);
-        assert_eq!((r.used(), r.room()), (0x10000, 0));
+        assert_eq!((r.used(), r.contiguous_free()), (0x10000, 0));
     }
 
     #[test]
-    fn what_is_given_back_was_never_taken() {
+    fn undo_take_restores_the_previous_state() {
         let mut r = ring();
         // The third does not fit before the end.
         for len in [0x6000, 0x9000, 0x3000] {
             let (before, next) = (format!("{r:?}"), r.next());
             put(&mut r, len).expect("there is room");
-            r.tells_of(0x20000);
-            r.give_back(next);
+            r.add_direct_bytes(0x20000);
+            r.undo_take(next);
             assert_eq!(format!("{r:?}"), before);
             put(&mut r, len);
             r.advance_tail(2);
@@ -230,16 +235,16 @@ mod tests {
     }
 
     #[test]
-    fn data_that_lies_elsewhere_counts_for_what_is_told_and_takes_no_room() {
+    fn direct_data_is_counted_but_takes_no_ring_space() {
         let mut r = ring();
         for _ in 0..4 {
             put(&mut r, 0x1000);
-            r.tells_of(0x20000);
+            r.add_direct_bytes(0x20000);
         }
-        assert_eq!((r.used(), r.told(), r.total()), (0x4000, 0x84000, 0x84000));
-        assert_eq!([0x84000, 0x83fff, 0x42000, 0x21000, 0].map(|b| r.telling_of(b)), [1, 2, 3, 4, 5]);
+        assert_eq!((r.used(), r.used_with_direct(), r.total()), (0x4000, 0x84000, 0x84000));
+        assert_eq!([0x84000, 0x83fff, 0x42000, 0x21000, 0].map(|b| r.within_with_direct(b)), [1, 2, 3, 4, 5]);
         r.advance_tail(3);
-        assert_eq!((r.used(), r.told()), (0x2000, 0x42000));
+        assert_eq!((r.used(), r.used_with_direct()), (0x2000, 0x42000));
     }
 
     #[test]
@@ -251,7 +256,7 @@ mod tests {
         assert_eq!(put(&mut r, 0x5000), None, "the superblock still points there");
         assert_eq!(r.reclaimable(), 0x6000);
         r.advance_hint(r.tail());
-        assert_eq!((r.tail(), r.reclaimable()), (Place { sequence: 2, offset: 0x16000 }, 0));
+        assert_eq!((r.tail(), r.reclaimable()), (BatchPosition { sequence: 2, offset: 0x16000 }, 0));
         assert_eq!(put(&mut r, 0x5000), Some(0x10000));
         assert_eq!(r.used(), 0x6000 + 0x4000 + 0x5000, "what was skipped is used, too");
         assert_eq!(put(&mut r, 0x1000), None, "a block stays free");

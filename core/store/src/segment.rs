@@ -3,20 +3,20 @@
 
 use crate::format::journal::SegmentState;
 use crate::overlay::{Content, Overlay, OverlayBlock};
-use crate::ring::Place;
+use crate::ring::BatchPosition;
 use crate::shadow::{Pointer, Shadow};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, EXTENT_BLOCKS, Epoch, ExtentIndex, Generation, LogPosition, Lsn,
-    Record, RecordBody, RepeatState, ReplicaState, Time, WriteData,
+    BLOCK_BYTES, BlockIndex, BlockRange, DedupState, EXTENT_BLOCKS, Epoch, ExtentIndex, Generation,
+    LogPosition, Lsn, Record, RecordBody, ReplicaState, Time, WriteData,
 };
 
 /// Where a record lies in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RecordPlace {
+pub(crate) struct RecordLocation {
     /// Its batch.
-    pub batch: Place,
+    pub batch: BatchPosition,
     /// Its data's first byte on the disk.
     pub data: u64,
 }
@@ -27,7 +27,7 @@ pub(crate) struct LogEntry {
     /// The record; a write's data is empty when it is only in the journal.
     pub record: Record,
     /// None until its batch was ordered.
-    pub place: Option<RecordPlace>,
+    pub place: Option<RecordLocation>,
     /// Where a write's data lies, if not in its batch.
     pub direct: Option<u64>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct ExtentEntry {
 
 /// Room that is kept for records to come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct Reservation {
     /// For those after this one.
     pub after: Lsn,
     /// Until then.
@@ -75,24 +75,24 @@ pub(crate) struct Segment {
     pub marked: Lsn,
     pub incomplete_since: Option<Lsn>,
     pub floor: Lsn,
-    pub repeats: RepeatState,
+    pub repeats: DedupState,
     pub log: VecDeque<LogEntry>,
     pub overlay: Overlay,
     pub extents: BTreeMap<u32, ExtentEntry>,
     /// For each extent, how many writes in the log or by images are not in place.
     pub pending: BTreeMap<u32, u32>,
     /// Extents for which room is kept, although no write waits for it yet.
-    pub kept: BTreeMap<u32, Kept>,
+    pub reservations: BTreeMap<u32, Reservation>,
     /// Where bulk is written to before its extents' pages name the place.
     pub shadows: BTreeMap<u32, Shadow>,
     /// What records of the log point to, by place.
-    pub pointing: BTreeMap<u32, Vec<Pointer>>,
+    pub pointers: BTreeMap<u32, Vec<Pointer>>,
     /// Extents of which a round left blocks, as a record points to what they would be written over.
-    pub held: BTreeSet<u32>,
+    pub blocked_extents: BTreeSet<u32>,
     /// Extents that hold space for no block; freed by the next writeback.
-    pub hollow: BTreeSet<u32>,
+    pub empty_extents: BTreeSet<u32>,
     /// The batch of its last durable state entry; None before the first.
-    pub stated: Option<u64>,
+    pub state_batch: Option<u64>,
     /// A state entry was queued and is not durable.
     pub state_queued: bool,
 }
@@ -121,16 +121,16 @@ impl Segment {
     }
 
     /// Whether the extent has its place on the disk.
-    pub(crate) fn has_place(&self, extent: u32) -> bool {
+    pub(crate) fn has_location(&self, extent: u32) -> bool {
         self.extents.get(&extent).is_some_and(|e| e.location.is_some())
     }
     /// Whether data for the extent takes a place that nobody has been promised for it.
-    pub(crate) fn needs_place(&self, extent: u32) -> bool {
-        !self.claims(extent) && !self.has_place(extent)
+    pub(crate) fn needs_location(&self, extent: u32) -> bool {
+        !self.claims(extent) && !self.has_location(extent)
     }
     /// Whether a place that the extent has, or is to get, must stay its.
     pub(crate) fn claims(&self, extent: u32) -> bool {
-        self.pending.contains_key(&extent) || self.kept.contains_key(&extent)
+        self.pending.contains_key(&extent) || self.reservations.contains_key(&extent)
     }
 
     /// What a state entry says now.
@@ -156,7 +156,7 @@ impl Segment {
             applied: self.commit,
             last: self.last(),
             incomplete_since: self.incomplete_since,
-            repeats: self.repeats.clone(),
+            dedup: self.repeats.clone(),
             ..ReplicaState::default()
         };
         for LogEntry { record, .. } in &self.log {
@@ -192,7 +192,7 @@ impl Segment {
     }
 
     /// Leaves the data of a durable record to the journal, `data` being its first byte there. How many bytes that frees.
-    pub(crate) fn leave_to_journal(&mut self, lsn: Lsn, data: u64) -> u64 {
+    pub(crate) fn evict_data(&mut self, lsn: Lsn, data: u64) -> u64 {
         let committed = lsn <= self.commit;
         let Some(entry) = self.entry_mut(lsn) else { return 0 };
         let RecordBody::Write(w) = &mut entry.record.body else { return 0 };
@@ -200,7 +200,7 @@ impl Segment {
         if committed && freed > 0 {
             // Content that others overwrote, or that is in place, is not in the overlay any more.
             for (i, block) in range.blocks().enumerate() {
-                self.overlay.leave_to_journal(block, lsn, data + (i * BLOCK_BYTES) as u64);
+                self.overlay.evict_data(block, lsn, data + (i * BLOCK_BYTES) as u64);
             }
         }
         freed
@@ -244,19 +244,19 @@ impl Segment {
     }
 
     /// Adds what a record that is trimmed says of repeats.
-    pub(crate) fn absorb(repeats: &mut RepeatState, record: &Record) {
+    pub(crate) fn absorb(repeats: &mut DedupState, record: &Record) {
         if let Some(tag) = record.request {
             // A later run's write ends the earlier ones: nothing of them is repeated.
-            repeats.gateways.extract_if(tag.gateway.earlier_runs(), |_, _| true).for_each(drop);
+            repeats.gateways.extract_if(tag.gateway.earlier_incarnations(), |_, _| true).for_each(drop);
             let of = repeats.gateways.entry(tag.gateway).or_default();
             of.low = of.low.max(tag.low).max(1);
             of.done.insert(tag.seq, record.position.lsn);
             of.done = of.done.split_off(&of.low);
         }
         if let RecordBody::Fence { gateway, session } = &record.body {
-            if Generation::of_fence(*gateway).is_some() {
+            if Generation::from_fence(*gateway).is_some() {
                 // Of the generations of writers the latest says all.
-                repeats.gateways.extract_if(gateway.earlier_runs(), |_, _| true).for_each(drop);
+                repeats.gateways.extract_if(gateway.earlier_incarnations(), |_, _| true).for_each(drop);
             }
             let of = repeats.gateways.entry(*gateway).or_default();
             match session {

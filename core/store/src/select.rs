@@ -18,8 +18,8 @@ impl Disk {
     /// Starts a round if there is a reason and none is in progress.
     pub(crate) fn start_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let segments = &self.segments;
-        self.unrecorded.retain(|(key, life, _)| segments.get(key).is_some_and(|s| s.life == *life));
-        if self.round.is_some() || !self.unrecorded.is_empty() {
+        self.unrecorded_losses.retain(|(key, life, _)| segments.get(key).is_some_and(|s| s.life == *life));
+        if self.round.is_some() || !self.unrecorded_losses.is_empty() {
             return;
         }
         self.advance_checkpoint();
@@ -82,10 +82,13 @@ impl Disk {
     /// time would keep others from their turn, and these the tail of the journal.
     fn select_all(&mut self) -> Vec<RoundExtent> {
         let segments = &self.segments;
-        self.dirty.retain(|k| segments.get(k).is_some_and(|s| !s.overlay.is_empty() || !s.hollow.is_empty()));
+        self.dirty.retain(|k| {
+            segments.get(k).is_some_and(|s| !s.overlay.is_empty() || !s.empty_extents.is_empty())
+        });
         let waited: Vec<(SegmentKey, u32)> = self.extent_waiters.keys().copied().collect();
         let dirty = self.dirty.iter().filter_map(|k| Some((*k, self.segments.get(k)?)));
-        let all = dirty.flat_map(|(k, s)| s.overlay.extents.keys().chain(&s.hollow).map(move |e| (k, *e)));
+        let all =
+            dirty.flat_map(|(k, s)| s.overlay.extents.keys().chain(&s.empty_extents).map(move |e| (k, *e)));
         let last = self.last_selected;
         let in_turn = all.clone().filter(|e| Some(*e) > last).chain(all.filter(|e| Some(*e) <= last));
         let mut seen = BTreeSet::new();
@@ -93,7 +96,7 @@ impl Disk {
         let mut blocks = 0;
         // What is still being filled is soon whole; what a record is in the way of is due when it is not.
         let patient = !self.writeback_due && self.checkpoint.is_empty();
-        let waits = |s: &Segment, extent: &u32| s.is_filling(*extent) || s.held.contains(extent);
+        let waits = |s: &Segment, extent: &u32| s.is_filling(*extent) || s.blocked_extents.contains(extent);
         let waits = |key: &SegmentKey, extent: &u32| segments.get(key).is_some_and(|s| waits(s, extent));
         let in_turn = in_turn.filter(|(key, extent)| !patient || !waits(key, extent));
         for (key, extent) in waited.into_iter().chain(in_turn) {
@@ -121,14 +124,14 @@ impl Disk {
         let s = self.segments.get(&key)?;
         let ready = s.commit.min(s.durable);
         let overlay = s.overlay.extents.get(&extent);
-        let whole = overlay.and_then(|o| o.whole).filter(|w| *w <= ready);
+        let whole = overlay.and_then(|o| o.zeroed_at).filter(|w| *w <= ready);
         let blocks: Vec<(u32, OverlayBlock)> = overlay
             .into_iter()
             .flat_map(|o| &o.blocks)
             .filter(|(_, b)| b.image || b.lsn <= ready)
             .map(|(i, b)| (*i, b.clone()))
             .collect();
-        if whole.is_none() && blocks.is_empty() && !s.hollow.contains(&extent) {
+        if whole.is_none() && blocks.is_empty() && !s.empty_extents.contains(&extent) {
             return None;
         }
         let taken = blocks.iter().map(|(i, b)| (*i, b.lsn, b.heal)).collect();
@@ -137,7 +140,7 @@ impl Disk {
             life: s.life,
             extent: ExtentIndex(extent),
             old: s.extents.get(&extent).copied(),
-            whole,
+            zeroed_at: whole,
             blocks,
             taken,
             page: None,
@@ -147,13 +150,14 @@ impl Disk {
             unpromised: false,
             freed_location: None,
             replaced: None,
-            left_some: false,
+            has_deferred_blocks: false,
         })
     }
 
     fn marks_needed(&self, extents: &[RoundExtent]) -> BTreeSet<SegmentKey> {
         let needs = |e: &&RoundExtent| {
-            let newest = e.blocks.iter().filter(|(_, b)| !b.image).map(|(_, b)| b.lsn).chain(e.whole).max();
+            let newest =
+                e.blocks.iter().filter(|(_, b)| !b.image).map(|(_, b)| b.lsn).chain(e.zeroed_at).max();
             self.segments.get(&e.key).is_some_and(|s| newest > Some(s.marked))
         };
         extents.iter().filter(needs).map(|e| e.key).collect()

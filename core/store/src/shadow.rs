@@ -23,9 +23,9 @@ use holdfast_types::{
 };
 
 /// Shadows of a disk at most: as many streams may write at once.
-const SHADOWS_MOST: usize = 64;
+const MAX_SHADOWS: usize = 64;
 /// The part of the disk that must be left for new data when one is taken.
-const LEFT_PART: u64 = 16;
+const MIN_FREE_DIVISOR: u64 = 16;
 
 /// An extent's place to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,9 +45,10 @@ pub(crate) struct Pointer {
 
 impl Disk {
     /// Whether another shadow can be begun. What records are promised is not touched.
-    fn has_room_for_a_shadow(&self, promised: u64) -> bool {
+    fn can_allocate_shadow(&self, promised: u64) -> bool {
         let taken: usize = self.segments.values().map(|s| s.shadows.len()).sum();
-        taken < SHADOWS_MOST && self.spare_extents() > promised + u64::from(self.extents.total()) / LEFT_PART
+        taken < MAX_SHADOWS
+            && self.spare_extents() > promised + u64::from(self.extents.total()) / MIN_FREE_DIVISOR
     }
 
     /// Where in its extent's shadow a record's data goes, if it is of that kind. Its append is promised `fresh` extents.
@@ -60,7 +61,7 @@ impl Disk {
         let s = self.segments.get(&key).filter(|s| s.incomplete_since.is_none())?;
         let location = match s.shadows.get(&extent.0) {
             Some(shadow) if shadow.filled == start => shadow.location,
-            None if start == 0 && self.has_room_for_a_shadow(fresh) => self.extents.take()?,
+            None if start == 0 && self.can_allocate_shadow(fresh) => self.extents.take()?,
             _ => return None,
         };
         let s = self.segments.get_mut(&key)?;
@@ -74,39 +75,39 @@ impl Disk {
     pub(crate) fn retire_shadow(&mut self, key: SegmentKey, extent: u32) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let Some(shadow) = s.shadows.remove(&extent) else { return };
-        self.leaving.push((key, s.life, shadow.location));
-        self.let_go();
+        self.retired_locations.push((key, s.life, shadow.location));
+        self.free_retired_locations();
     }
 
     /// Gives places back that no record points to any more.
-    pub(crate) fn let_go(&mut self) {
+    pub(crate) fn free_retired_locations(&mut self) {
         let segments = &self.segments;
         let is_free = |(key, life, location): &mut (SegmentKey, u64, u32)| {
-            segments.get(key).is_none_or(|s| s.life != *life || !s.pointing.contains_key(location))
+            segments.get(key).is_none_or(|s| s.life != *life || !s.pointers.contains_key(location))
         };
-        let free: Vec<u32> = self.leaving.extract_if(.., is_free).map(|of| of.2).collect();
+        let free: Vec<u32> = self.retired_locations.extract_if(.., is_free).map(|of| of.2).collect();
         free.into_iter().for_each(|location| self.extents.release(location));
     }
 
     /// Records do not point anywhere any more, and no crash can have them do so.
     pub(crate) fn forget_pointers(&mut self, key: SegmentKey, life: u64, gone: impl Fn(LogPosition) -> bool) {
-        let Some(s) = self.living(key, life).filter(|s| !s.pointing.is_empty()) else { return };
-        s.pointing.retain(|_, pointers| {
+        let Some(s) = self.live_segment(key, life).filter(|s| !s.pointers.is_empty()) else { return };
+        s.pointers.retain(|_, pointers| {
             pointers.retain(|p| !gone(p.record));
             !pointers.is_empty()
         });
-        self.way_is_clear(key);
-        self.let_go();
+        self.retry_blocked_extents(key);
+        self.free_retired_locations();
     }
 
     /// What was in the way of a segment's blocks may be there no more.
-    pub(crate) fn way_is_clear(&mut self, key: SegmentKey) {
-        let held = self.segments.get_mut(&key).map(|s| core::mem::take(&mut s.held));
+    pub(crate) fn retry_blocked_extents(&mut self, key: SegmentKey) {
+        let held = self.segments.get_mut(&key).map(|s| core::mem::take(&mut s.blocked_extents));
         self.writeback_due |= held.is_some_and(|held| !held.is_empty());
     }
 
     /// Has record `lsn`, which is in place, and some that follow it copied to the journal, so that they point nowhere else.
-    pub(crate) fn clear_the_way(&mut self, key: SegmentKey, lsn: Lsn, out: &mut Vec<StoreOutput>) {
+    pub(crate) fn unpin_records(&mut self, key: SegmentKey, lsn: Lsn, out: &mut Vec<StoreOutput>) {
         if !self.is_copying(key) {
             self.start_copy(key, Lsn(lsn.0 - 1), self.max_batch() as usize, out);
         }
@@ -114,26 +115,26 @@ impl Disk {
 
     /// Nothing of a copy's records from `lsn` on could be read. Data that is damaged is of no use to anybody: if the record is in
     /// place, it leaves the log.
-    pub(crate) fn copy_is_damaged(&mut self, key: SegmentKey, lsn: Lsn) {
+    pub(crate) fn copy_forward_failed(&mut self, key: SegmentKey, lsn: Lsn) {
         let Some(s) = self.segments.get(&key).filter(|s| lsn <= s.settled) else { return };
         if s.entry(lsn).is_some_and(|e| e.direct.is_some()) {
-            self.state_anew(key, Some(lsn));
+            self.rewrite_state(key, Some(lsn));
         }
     }
 
     /// As long as places are short, has those given back that only records keep.
-    pub(crate) fn free_places(&mut self, out: &mut Vec<StoreOutput>) {
-        self.places_wanted = self.places_wanted && self.spare_extents() == 0;
-        if !self.places_wanted {
+    pub(crate) fn unpin_retired_locations(&mut self, out: &mut Vec<StoreOutput>) {
+        self.space_wanted = self.space_wanted && self.spare_extents() == 0;
+        if !self.space_wanted {
             return;
         }
         let oldest = |(key, life, location): &(SegmentKey, u64, u32)| {
             let s = self.segments.get(key).filter(|s| s.life == *life)?;
-            let lsn = s.pointing.get(location)?.iter().map(|p| p.record.lsn).min()?;
+            let lsn = s.pointers.get(location)?.iter().map(|p| p.record.lsn).min()?;
             (lsn <= s.settled).then_some((*key, lsn))
         };
-        let records: Vec<(SegmentKey, Lsn)> = self.leaving.iter().filter_map(oldest).collect();
-        records.into_iter().for_each(|(key, lsn)| self.clear_the_way(key, lsn, out));
+        let records: Vec<(SegmentKey, Lsn)> = self.retired_locations.iter().filter_map(oldest).collect();
+        records.into_iter().for_each(|(key, lsn)| self.unpin_records(key, lsn, out));
     }
 
     /// Finds the shadows of a disk that is opened: where records point to and no page does. Of an extent's places the one with
@@ -152,11 +153,11 @@ impl Disk {
                 let extent = range.start.extent().0;
                 let is_place = s.extents.get(&extent).is_some_and(|e| e.location == Some(location));
                 let is_new =
-                    !s.pointing.contains_key(&location) && !is_place && self.extents.take_this(location);
+                    !s.pointers.contains_key(&location) && !is_place && self.extents.take_this(location);
                 if is_new && !s.shadows.contains_key(&extent) {
                     s.shadows.insert(extent, Shadow { location, filled: EXTENT_BLOCKS });
                 } else if is_new {
-                    self.leaving.push((*key, s.life, location));
+                    self.retired_locations.push((*key, s.life, location));
                 }
                 s.point_to(location, range, record);
             }
@@ -184,76 +185,78 @@ impl Segment {
     /// Notes that a record of this range has its data in a place on the disk.
     fn point_to(&mut self, location: u32, range: BlockRange, record: LogPosition) {
         let pointer = Pointer { start: range.start.in_extent(), count: range.count, record };
-        self.pointing.entry(location).or_default().push(pointer);
+        self.pointers.entry(location).or_default().push(pointer);
     }
 
     /// The last record that points to a place.
     fn pointed_to_by(&self, location: u32) -> Option<Lsn> {
-        self.pointing.get(&location)?.iter().map(|p| p.record.lsn).max()
+        self.pointers.get(&location)?.iter().map(|p| p.record.lsn).max()
     }
 
     /// The last record that points to block `i` of a place.
     fn block_pointed_to_by(&self, location: u32, i: u32) -> Option<Lsn> {
         let holds = |p: &&Pointer| (p.start..p.start + p.count).contains(&i);
-        self.pointing.get(&location)?.iter().filter(holds).map(|p| p.record.lsn).max()
+        self.pointers.get(&location)?.iter().filter(holds).map(|p| p.record.lsn).max()
     }
 }
 
 /// What a round is to do with an extent.
 #[derive(Default)]
-pub(crate) struct Choice {
+pub(crate) struct ExtentPlan {
     /// Where its blocks go. None: where it is to get its place.
-    pub target: Option<Target>,
+    pub target: Option<WritebackTarget>,
     /// The first record in the way that is in place.
-    pub in_place: Option<Lsn>,
+    pub record_to_unpin: Option<Lsn>,
     /// Another one is not, and what is older than it has to be written first, wherever it lies.
-    pub later: bool,
+    pub needs_full_round: bool,
 }
 
 impl RoundExtent {
     /// Decides where the extent's blocks go, its page being known, and leaves those that something is in the way of.
-    pub(crate) fn choose(&mut self, s: &mut Segment, layout: &Layout) -> Choice {
-        let Some(page) = &self.page else { return Choice::default() };
+    pub(crate) fn choose(&mut self, s: &mut Segment, layout: &Layout) -> ExtentPlan {
+        let Some(page) = &self.page else { return ExtentPlan::default() };
         let shadow = s.shadow_of(self.extent).filter(|location| s.is_committed(*location));
-        let shadow = shadow.map(|location| Target::new(location, layout));
-        let moves = |t: &Target| page.location.is_none() || t.takes_over(s, page, self.whole, &self.blocks);
+        let shadow = shadow.map(|location| WritebackTarget::new(location, layout));
+        let moves = |t: &WritebackTarget| {
+            page.location.is_none() || t.can_replace_location(s, page, self.zeroed_at, &self.blocks)
+        };
         let shadow = shadow.filter(moves);
         self.shadow = shadow.map(|t| t.location);
-        let target = shadow.or(page.location.map(|location| Target::new(location, layout)));
-        let mut choice = Choice { target, ..Choice::default() };
+        let target = shadow.or(page.location.map(|location| WritebackTarget::new(location, layout)));
+        let mut choice = ExtentPlan { target, ..ExtentPlan::default() };
         let mut left = BTreeSet::new();
         for (i, b) in &self.blocks {
-            let Some(lsn) = target.and_then(|t| t.record_in_the_way(s, *i, b)) else { continue };
+            let Some(lsn) = target.and_then(|t| t.pinning_record(s, *i, b)) else { continue };
             left.insert(*i);
             if lsn <= s.settled {
-                choice.in_place = Some(choice.in_place.map_or(lsn, |first| lsn.min(first)));
+                choice.record_to_unpin = Some(choice.record_to_unpin.map_or(lsn, |first| lsn.min(first)));
             } else {
-                choice.later = true;
+                choice.needs_full_round = true;
             }
         }
         self.blocks.retain(|(i, _)| !left.contains(i));
         self.taken.retain(|(i, ..)| !left.contains(i));
-        self.left_some = !left.is_empty();
+        self.has_deferred_blocks = !left.is_empty();
         if let (Some(_), Some(shadow)) = (self.shadow, s.shadows.get_mut(&self.extent.0)) {
             // It becomes the extent's place: no more is written to it.
             shadow.filled = EXTENT_BLOCKS;
         }
         // Once is enough, until something changes.
-        let is_new = self.left_some && s.held.insert(self.extent.0);
-        choice.later &= is_new;
+        let is_new = self.has_deferred_blocks && s.blocked_extents.insert(self.extent.0);
+        choice.needs_full_round &= is_new;
         choice
     }
 }
 
 /// Where an extent's blocks are to be written in place.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Target {
+pub(crate) struct WritebackTarget {
     pub location: u32,
     /// Its first byte on the disk.
     pub start: u64,
 }
 
-impl Target {
+impl WritebackTarget {
     fn new(location: u32, layout: &Layout) -> Self {
         Self { location, start: layout.extent_offset(location) }
     }
@@ -264,21 +267,21 @@ impl Target {
     }
 
     /// The record that points to what this block would be written over, unless it says the same.
-    fn record_in_the_way(&self, s: &Segment, i: u32, block: &OverlayBlock) -> Option<Lsn> {
+    fn pinning_record(&self, s: &Segment, i: u32, block: &OverlayBlock) -> Option<Lsn> {
         let is_written = !matches!(block.content, Content::Absent) && !self.has(i, block);
         s.block_pointed_to_by(self.location, i).filter(|lsn| is_written && *lsn != block.lsn)
     }
 
     /// Whether an extent that has a place can move here with what there is to write: the shadow has something of it, and no
     /// block that stays is left behind.
-    fn takes_over(
+    fn can_replace_location(
         &self,
         s: &Segment,
         page: &Page,
         whole: Option<Lsn>,
         blocks: &[(u32, OverlayBlock)],
     ) -> bool {
-        let can_come = |(i, b): &&(u32, OverlayBlock)| self.record_in_the_way(s, *i, b).is_none();
+        let can_come = |(i, b): &&(u32, OverlayBlock)| self.pinning_record(s, *i, b).is_none();
         let coming: BTreeSet<u32> = blocks.iter().filter(can_come).map(|(i, _)| *i).collect();
         let is_cleared = |i: u32| whole.is_some_and(|lsn| page.lsns[i as usize] < lsn);
         blocks.iter().any(|(i, b)| self.has(*i, b))

@@ -12,31 +12,31 @@ pub const SILENT_AFTER: Duration = Duration::from_millis(1500);
 
 /// What a device owes.
 #[derive(Debug, Default)]
-pub(crate) struct Silence {
-    reads: Owed,
-    writes: Owed,
+pub(crate) struct SilenceDetector {
+    reads: Outstanding,
+    writes: Outstanding,
     /// Since when it has been silent, if that was said.
     silent_since: Option<Time>,
     /// When to look. Not moved by every answer: whoever looks finds out whether there was one.
-    look_at: Option<Time>,
+    check_at: Option<Time>,
 }
 
 /// Answers of one kind that are owed.
 #[derive(Debug, Default)]
-struct Owed {
+struct Outstanding {
     orders: usize,
     /// Any answer starts it anew.
     since: Option<Time>,
 }
 
-impl Silence {
-    pub(crate) fn ordered(&mut self, is_read: bool) {
-        self.of(is_read).orders += 1;
+impl SilenceDetector {
+    pub(crate) fn submitted(&mut self, is_read: bool) {
+        self.outstanding_mut(is_read).orders += 1;
     }
 
     /// How long nothing of that kind had come back while some was owed.
-    pub(crate) fn answered(&mut self, now: Time, is_read: bool, out: &mut Vec<StoreOutput>) -> Duration {
-        let owed = self.of(is_read);
+    pub(crate) fn completed(&mut self, now: Time, is_read: bool, out: &mut Vec<StoreOutput>) -> Duration {
+        let owed = self.outstanding_mut(is_read);
         owed.orders -= 1;
         let waited = owed.since.take().map_or(Duration::ZERO, |since| now.since(since));
         if let Some(since) = self.silent_since.filter(|_| !self.is_overdue(now)) {
@@ -52,25 +52,25 @@ impl Silence {
             owed.since = (owed.orders > 0).then(|| owed.since.unwrap_or(now));
         }
         if self.silent_since.is_none() && self.since().is_some() {
-            self.look_at.get_or_insert(now + SILENT_AFTER);
+            self.check_at.get_or_insert(now + SILENT_AFTER);
         }
     }
 
     pub(crate) fn next_timer(&self) -> Option<Time> {
-        self.look_at.filter(|_| self.since().is_some())
+        self.check_at.filter(|_| self.since().is_some())
     }
 
     pub(crate) fn timer(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
-        if self.look_at.is_none_or(|at| at > now) {
+        if self.check_at.is_none_or(|at| at > now) {
             return;
         }
-        self.look_at = None;
+        self.check_at = None;
         match self.since() {
             Some(since) if self.is_overdue(now) => {
                 self.silent_since = Some(since);
                 out.push(StoreOutput::Event(StoreEvent::DiskSilent { since }));
             }
-            since => self.look_at = since.map(|since| since + SILENT_AFTER),
+            since => self.check_at = since.map(|since| since + SILENT_AFTER),
         }
     }
 
@@ -86,7 +86,7 @@ impl Silence {
         self.since().is_some_and(|since| now.since(since) >= SILENT_AFTER)
     }
 
-    fn of(&mut self, is_read: bool) -> &mut Owed {
+    fn outstanding_mut(&mut self, is_read: bool) -> &mut Outstanding {
         if is_read { &mut self.reads } else { &mut self.writes }
     }
 }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     /// What is said when the timer is called at its time, until then.
-    fn run(silence: &mut Silence, until: u64) -> Vec<StoreOutput> {
+    fn run(silence: &mut SilenceDetector, until: u64) -> Vec<StoreOutput> {
         let mut out = Vec::new();
         while let Some(at) = silence.next_timer().filter(|at| *at <= ms(until)) {
             silence.timer(at, &mut out);
@@ -112,38 +112,38 @@ mod tests {
         out
     }
 
-    fn said(event: StoreEvent) -> Vec<StoreOutput> {
+    fn only_event(event: StoreEvent) -> Vec<StoreOutput> {
         vec![StoreOutput::Event(event)]
     }
 
     #[test]
     fn a_device_that_hangs_is_silent_once_and_answers_again_once() {
-        let (mut silence, mut out) = (Silence::default(), Vec::new());
-        silence.ordered(WRITE);
+        let (mut silence, mut out) = (SilenceDetector::default(), Vec::new());
+        silence.submitted(WRITE);
         silence.burst_ended(ms(1));
         assert_eq!(run(&mut silence, 1500), vec![]);
-        assert_eq!(run(&mut silence, 20_000), said(StoreEvent::DiskSilent { since: ms(1) }));
-        silence.ordered(READ);
+        assert_eq!(run(&mut silence, 20_000), only_event(StoreEvent::DiskSilent { since: ms(1) }));
+        silence.submitted(READ);
         silence.burst_ended(ms(20_000));
         assert_eq!(run(&mut silence, 60_000), vec![]);
         assert!(silence.is_silent());
-        silence.answered(ms(60_000), WRITE, &mut out);
+        silence.completed(ms(60_000), WRITE, &mut out);
         assert!(out.is_empty() && silence.is_silent(), "what was to be read is still owed");
-        silence.answered(ms(60_001), READ, &mut out);
-        assert_eq!(out, said(StoreEvent::DiskAnswers { after: ms(60_001).since(ms(1)) }));
+        silence.completed(ms(60_001), READ, &mut out);
+        assert_eq!(out, only_event(StoreEvent::DiskAnswers { after: ms(60_001).since(ms(1)) }));
         silence.burst_ended(ms(60_001));
         assert_eq!((run(&mut silence, 90_000), silence.next_timer()), (vec![], None), "it owes nothing");
     }
 
     #[test]
     fn a_device_that_is_slow_is_not_silent() {
-        let (mut silence, mut out) = (Silence::default(), Vec::new());
+        let (mut silence, mut out) = (SilenceDetector::default(), Vec::new());
         for at in (0..20_000).step_by(1400) {
-            silence.ordered(WRITE);
-            silence.ordered(WRITE);
+            silence.submitted(WRITE);
+            silence.submitted(WRITE);
             silence.burst_ended(ms(at));
             out.extend(run(&mut silence, at + 1400));
-            silence.answered(ms(at + 1400), WRITE, &mut out);
+            silence.completed(ms(at + 1400), WRITE, &mut out);
             silence.burst_ended(ms(at + 1400));
         }
         assert_eq!(out, vec![]);
@@ -151,15 +151,15 @@ mod tests {
 
     #[test]
     fn reads_that_come_back_do_not_hide_a_flush_that_hangs() {
-        let (mut silence, mut out) = (Silence::default(), Vec::new());
-        silence.ordered(WRITE);
+        let (mut silence, mut out) = (SilenceDetector::default(), Vec::new());
+        silence.submitted(WRITE);
         for at in (0..3000).step_by(100) {
-            silence.ordered(READ);
+            silence.submitted(READ);
             silence.burst_ended(ms(at));
             out.extend(run(&mut silence, at + 50));
-            silence.answered(ms(at + 50), READ, &mut out);
+            silence.completed(ms(at + 50), READ, &mut out);
             silence.burst_ended(ms(at + 50));
         }
-        assert_eq!(out, said(StoreEvent::DiskSilent { since: ms(0) }));
+        assert_eq!(out, only_event(StoreEvent::DiskSilent { since: ms(0) }));
     }
 }

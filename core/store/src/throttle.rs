@@ -8,9 +8,9 @@ use crate::writeback::{Round, Stage};
 use holdfast_types::{Duration, Time};
 
 /// Without a record for so long nobody writes.
-const LULL: Duration = Duration::from_millis(5);
+const IDLE_AFTER: Duration = Duration::from_millis(5);
 /// What a round may have saved up, so that what it did not use for a while does not come at once.
-const SAVED_MOST: u64 = 1 << 20;
+const MAX_ALLOWANCE_BYTES: u64 = 1 << 20;
 
 /// See the module's text.
 #[derive(Debug, Default)]
@@ -19,26 +19,29 @@ pub(crate) enum Throttle {
     #[default]
     Open,
     /// So many bytes may be written in place until the next batch, or until nobody writes any more.
-    Held { allowed: u64, until: Time },
+    Limited { allowed: u64, until: Time },
 }
 
 impl Throttle {
     /// A batch with records, of so many bytes, is durable.
     pub(crate) fn batch_done(&mut self, now: Time, bytes: u64) {
-        let saved = if let Throttle::Held { allowed, .. } = self { *allowed } else { 0 };
-        *self = Throttle::Held { allowed: (saved + bytes + bytes / 4).min(SAVED_MOST), until: now + LULL };
+        let saved = if let Throttle::Limited { allowed, .. } = self { *allowed } else { 0 };
+        *self = Throttle::Limited {
+            allowed: (saved + bytes + bytes / 4).min(MAX_ALLOWANCE_BYTES),
+            until: now + IDLE_AFTER,
+        };
     }
 
     /// Opens when the time has come.
-    pub(crate) fn look(&mut self, now: Time) {
-        if matches!(self, Throttle::Held { until, .. } if *until <= now) {
+    pub(crate) fn open_if_idle(&mut self, now: Time) {
+        if matches!(self, Throttle::Limited { until, .. } if *until <= now) {
             *self = Throttle::Open;
         }
     }
 
     /// Whether so many bytes may be written now. The last of what is allowed may be less than they are.
     pub(crate) fn admits(&mut self, bytes: usize) -> bool {
-        let Throttle::Held { allowed, .. } = self else { return true };
+        let Throttle::Limited { allowed, .. } = self else { return true };
         let admits = *allowed > 0;
         *allowed = allowed.saturating_sub(bytes as u64);
         admits
@@ -47,8 +50,8 @@ impl Throttle {
 
 impl Disk {
     /// When a round goes on that is held now.
-    pub(crate) fn held_until(&self) -> Option<Time> {
-        let Throttle::Held { until, .. } = self.throttle else { return None };
+    pub(crate) fn throttled_until(&self) -> Option<Time> {
+        let Throttle::Limited { until, .. } = self.throttle else { return None };
         let waits = |round: &Round| round.stage == Stage::WritingData && !round.queued.is_empty();
         self.round.as_ref().filter(|round| !self.failed && waits(round)).map(|_| until)
     }
@@ -57,7 +60,7 @@ impl Disk {
     pub(crate) fn round_is_awaited(&self) -> bool {
         self.ring.used() > self.ring.capacity() / 2
             || self.journal.blocked
-            || self.places_wanted
+            || self.space_wanted
             || !self.checkpoint.is_empty()
             || !self.extent_waiters.is_empty()
             || self.round.as_ref().is_some_and(|round| !round.waiters.is_empty())
@@ -75,17 +78,17 @@ mod tests {
         throttle.batch_done(Time(0), 8192);
         assert!(throttle.admits(4096) && throttle.admits(4096) && throttle.admits(4096));
         assert!(!throttle.admits(4096));
-        throttle.look(Time(LULL.0 - 1));
+        throttle.open_if_idle(Time(IDLE_AFTER.0 - 1));
         assert!(!throttle.admits(4096));
-        throttle.look(Time(LULL.0));
+        throttle.open_if_idle(Time(IDLE_AFTER.0));
         assert!(throttle.admits(4096), "nobody writes any more");
     }
 
     #[test]
-    fn what_was_not_used_is_saved_up_to_a_bound() {
+    fn unused_allowance_accumulates_up_to_a_limit() {
         let mut throttle = Throttle::default();
         (0..1000).for_each(|_| throttle.batch_done(Time(0), 1 << 20));
         let blocks = (0..1000).take_while(|_| throttle.admits(4096)).count();
-        assert_eq!(blocks as u64, SAVED_MOST / 4096);
+        assert_eq!(blocks as u64, MAX_ALLOWANCE_BYTES / 4096);
     }
 }

@@ -9,46 +9,46 @@
 //!
 //! Disks that were formatted before superblocks of version 4 have pages in one slot only. There, what tells nothing was never written.
 
-use crate::format::page::{Page, Remains};
+use crate::format::page::{Page, PageSummary};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_types::{ExtentIndex, SECTOR_BYTES, SegmentKey};
 
 /// What a slot says.
 #[derive(Debug)]
-enum Said {
+enum SlotContent {
     Page(Box<Page>),
     /// It does not pass its checksum, but says whose it is.
-    Remains(Remains),
+    Damaged(PageSummary),
     /// It says that it is nobody's: its first sector, which has the names, is zeros.
     Blank,
-    Nothing,
+    Unidentifiable,
 }
 
-impl Said {
-    fn of(block: &[u8], nonce: u64) -> Self {
+impl SlotContent {
+    fn decode(block: &[u8], nonce: u64) -> Self {
         if let Some(page) = Page::decode(block, nonce) {
-            return Said::Page(page);
+            return SlotContent::Page(page);
         }
-        match Page::remains(block, nonce) {
-            Some(remains) => Said::Remains(remains),
-            None if block.iter().take(SECTOR_BYTES).all(|b| *b == 0) => Said::Blank,
-            None => Said::Nothing,
+        match Page::salvage(block, nonce) {
+            Some(remains) => SlotContent::Damaged(remains),
+            None if block.iter().take(SECTOR_BYTES).all(|b| *b == 0) => SlotContent::Blank,
+            None => SlotContent::Unidentifiable,
         }
     }
 
     /// Whose extent it is of, in which life, and its sequence.
-    fn name(&self) -> Option<((SegmentKey, u64, ExtentIndex), u64)> {
+    fn identity(&self) -> Option<((SegmentKey, u64, ExtentIndex), u64)> {
         match self {
-            Said::Page(p) => Some(((p.key, p.life, p.extent), p.sequence)),
-            Said::Remains(r) => Some(((r.key, r.life, r.extent), r.sequence)),
-            Said::Blank | Said::Nothing => None,
+            SlotContent::Page(p) => Some(((p.key, p.life, p.extent), p.sequence)),
+            SlotContent::Damaged(r) => Some(((r.key, r.life, r.extent), r.sequence)),
+            SlotContent::Blank | SlotContent::Unidentifiable => None,
         }
     }
 }
 
 /// What a slot is to be written over with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mend {
+pub(crate) enum SlotRepair {
     Erase,
     /// What the other slot has.
     Copy,
@@ -56,12 +56,12 @@ pub(crate) enum Mend {
 
 /// What became of a page.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Judged {
+pub(crate) struct PageVerdict {
     /// The page that counts, and its slot.
     pub found: Option<(bool, Box<Page>)>,
     /// Pages that were durable, or may have been, and are damaged.
-    pub lost: Vec<Remains>,
-    pub mends: Vec<(bool, Mend)>,
+    pub lost: Vec<PageSummary>,
+    pub repairs: Vec<(bool, SlotRepair)>,
     /// The highest sequence of either slot.
     pub newest: u64,
     /// A slot cannot be read, and nothing tells whether it was in use, and whose it was.
@@ -69,52 +69,57 @@ pub(crate) struct Judged {
 }
 
 /// Judges a page by its two slots, each with whether it cannot be read. Pages up to `durable` were durable.
-pub(crate) fn judge(slots: [(&[u8], bool); 2], nonce: u64, durable: u64, is_twin: bool) -> Judged {
-    let [a, b] = slots.map(|(block, _)| Said::of(block, nonce));
+pub(crate) fn evaluate_slots(
+    slots: [(&[u8], bool); 2],
+    nonce: u64,
+    durable: u64,
+    is_twin: bool,
+) -> PageVerdict {
+    let [a, b] = slots.map(|(block, _)| SlotContent::decode(block, nonce));
     let is_unreadable = slots.map(|(_, is_unreadable)| is_unreadable);
-    let mut judged = Judged::default();
-    let sequence = |said: &Said| if let Said::Page(page) = said { page.sequence } else { 0 };
+    let mut judged = PageVerdict::default();
+    let sequence = |said: &SlotContent| if let SlotContent::Page(page) = said { page.sequence } else { 0 };
     let counts = sequence(&a).max(sequence(&b));
-    judged.newest = [&a, &b].iter().filter_map(|said| said.name()).map(|(_, s)| s).max().unwrap_or(0);
-    let is_same = match (a.name(), b.name()) {
+    judged.newest = [&a, &b].iter().filter_map(|said| said.identity()).map(|(_, s)| s).max().unwrap_or(0);
+    let is_same = match (a.identity(), b.identity()) {
         (Some((a, _)), Some((b, _))) => a == b,
         _ => false,
     };
     for (slot, said, other) in [(false, &a, &b), (true, &b, &a)] {
-        let is_in_use = is_twin && matches!(other, Said::Nothing);
-        let is_torn = |r: &Remains| r.sequence > counts.max(durable);
+        let is_in_use = is_twin && matches!(other, SlotContent::Unidentifiable);
+        let is_torn = |r: &PageSummary| r.sequence > counts.max(durable);
         match said {
             // It is older than the page that counts, and was to be written over: it does not matter what it said.
-            Said::Remains(r) if r.sequence <= counts => {}
-            Said::Remains(r) if r.sequence <= durable => judged.lost.push(*r),
+            SlotContent::Damaged(r) if r.sequence <= counts => {}
+            SlotContent::Damaged(r) if r.sequence <= durable => judged.lost.push(*r),
             // Of the two that were there one is gone, and it may have been durable.
-            Said::Remains(r) if is_in_use => judged.lost.push(Remains { has_blocks: true, ..*r }),
-            Said::Remains(_) if is_same && matches!(other, Said::Page(_)) => {
-                judged.mends.push((slot, Mend::Copy));
+            SlotContent::Damaged(r) if is_in_use => judged.lost.push(PageSummary { has_blocks: true, ..*r }),
+            SlotContent::Damaged(_) if is_same && matches!(other, SlotContent::Page(_)) => {
+                judged.repairs.push((slot, SlotRepair::Copy));
             }
-            Said::Remains(_) => judged.mends.push((slot, Mend::Erase)),
+            SlotContent::Damaged(_) => judged.repairs.push((slot, SlotRepair::Erase)),
             // What was being written over the page that counts is torn: that is told of above.
-            Said::Page(_) if matches!(other, Said::Remains(r) if is_torn(r)) => {}
-            Said::Page(page) if is_twin && !is_same && page.sequence == counts => {
+            SlotContent::Page(_) if matches!(other, SlotContent::Damaged(r) if is_torn(r)) => {}
+            SlotContent::Page(page) if is_twin && !is_same && page.sequence == counts => {
                 if page.sequence > durable {
-                    judged.mends.push((!slot, Mend::Copy));
+                    judged.repairs.push((!slot, SlotRepair::Copy));
                 } else {
-                    let own = Remains::of(page);
-                    judged.lost.push(Remains { has_blocks: own.has_blocks || is_in_use, ..own });
+                    let own = PageSummary::from_page(page);
+                    judged.lost.push(PageSummary { has_blocks: own.has_blocks || is_in_use, ..own });
                 }
             }
-            Said::Nothing if is_unreadable[usize::from(slot)] => match other {
-                Said::Blank if is_twin => judged.mends.push((slot, Mend::Erase)),
-                _ => judged.is_in_doubt |= !is_twin || other.name().is_none(),
+            SlotContent::Unidentifiable if is_unreadable[usize::from(slot)] => match other {
+                SlotContent::Blank if is_twin => judged.repairs.push((slot, SlotRepair::Erase)),
+                _ => judged.is_in_doubt |= !is_twin || other.identity().is_none(),
             },
-            Said::Page(_) | Said::Blank | Said::Nothing => {}
+            SlotContent::Page(_) | SlotContent::Blank | SlotContent::Unidentifiable => {}
         }
     }
     if is_same {
         judged.lost.truncate(1);
     }
     let (slot, newest) = if sequence(&a) > sequence(&b) { (false, a) } else { (true, b) };
-    if let Said::Page(page) = newest {
+    if let SlotContent::Page(page) = newest {
         judged.found = Some((slot, page));
     }
     judged
@@ -154,15 +159,15 @@ mod tests {
     }
 
     /// The extent and sequence that count, those lost, what is mended: the same whichever slot is which.
-    type Outcome = (Option<(u32, u64)>, Vec<(u32, u64)>, Vec<(bool, Mend)>);
+    type Outcome = (Option<(u32, u64)>, Vec<(u32, u64)>, Vec<(bool, SlotRepair)>);
     fn outcome(a: &[u8], b: &[u8]) -> Outcome {
         let [one, other] = [(a, b, false), (b, a, true)].map(|(a, b, turned)| {
-            let judged = judge([(a, false), (b, false)], NONCE, DURABLE, true);
+            let judged = evaluate_slots([(a, false), (b, false)], NONCE, DURABLE, true);
             assert!(!judged.is_in_doubt);
-            let mut mends: Vec<(bool, Mend)> =
-                judged.mends.into_iter().map(|(slot, mend)| (slot ^ turned, mend)).collect();
+            let mut mends: Vec<(bool, SlotRepair)> =
+                judged.repairs.into_iter().map(|(slot, mend)| (slot ^ turned, mend)).collect();
             mends.sort_by_key(|m| m.0);
-            let named = |r: Remains| (r.extent.0, r.sequence);
+            let named = |r: PageSummary| (r.extent.0, r.sequence);
             (
                 judged.found.map(|(_, p)| (p.extent.0, p.sequence)),
                 judged.lost.into_iter().map(named).collect(),
@@ -174,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_page_counts_and_what_was_torn_is_mended() {
-        use Mend::{Copy, Erase};
+    fn the_newer_page_wins_and_torn_slots_are_repaired() {
+        use SlotRepair::{Copy, Erase};
         let cases: [(&str, Vec<u8>, Vec<u8>, Outcome); 12] = [
             ("in no use", blank(), blank(), (None, Vec::new(), Vec::new())),
             ("both sound", sound(1, 5), sound(1, 6), (Some((1, 6)), Vec::new(), Vec::new())),
@@ -231,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_durable_and_is_damaged_is_lost_wherever_the_damage_is() {
+    fn a_durable_page_is_lost_wherever_it_is_damaged() {
         for at in 0..BLOCK_BYTES {
             let (found, lost, mends) = outcome(&damaged(1, 6, at), &sound(1, 5));
             assert_eq!((found, mends), (Some((1, 5)), Vec::new()), "byte {at}");
@@ -246,34 +251,35 @@ mod tests {
 
     #[test]
     fn an_unreadable_slot_is_of_the_extent_that_the_other_one_names() {
-        let judged =
-            |other: &[u8], is_twin| judge([(&nothing(), true), (other, false)], NONCE, DURABLE, is_twin);
+        let judged = |other: &[u8], is_twin| {
+            evaluate_slots([(&nothing(), true), (other, false)], NONCE, DURABLE, is_twin)
+        };
         let lost: Vec<ExtentIndex> = judged(&sound(1, 5), true).lost.iter().map(|r| r.extent).collect();
         assert_eq!(lost, [ExtentIndex(1)]);
-        assert_eq!(judged(&sound(1, 11), true).mends, [(false, Mend::Copy)]);
+        assert_eq!(judged(&sound(1, 11), true).repairs, [(false, SlotRepair::Copy)]);
         let unused = judged(&blank(), true);
-        assert_eq!((unused.is_in_doubt, unused.mends), (false, Vec::from([(false, Mend::Erase)])));
+        assert_eq!((unused.is_in_doubt, unused.repairs), (false, Vec::from([(false, SlotRepair::Erase)])));
         assert!(judged(&nothing(), true).is_in_doubt);
         // In one slot only it may have been the only one that was written, or waste is in the other one.
         assert!(judged(&blank(), false).is_in_doubt && judged(&sound(1, 5), false).is_in_doubt);
     }
 
     #[test]
-    fn a_page_of_tombstones_that_was_being_erased_is_told_as_one() {
+    fn a_partly_erased_tombstone_page_is_reported_without_blocks() {
         let mut page = Page::empty(SegmentKey::default(), 1, ExtentIndex(1));
         page.sequence = 6;
         page.set(0, Lsn(3), None);
-        let judged = judge([(&blank(), false), (&page.encode(NONCE), false)], NONCE, DURABLE, true);
-        assert_eq!(judged.lost, [Remains::of(&page)]);
+        let judged = evaluate_slots([(&blank(), false), (&page.encode(NONCE), false)], NONCE, DURABLE, true);
+        assert_eq!(judged.lost, [PageSummary::from_page(&page)]);
         assert!(!judged.lost[0].has_blocks);
     }
 
     #[test]
-    fn of_an_earlier_formatting_pages_are_in_one_slot() {
+    fn older_formats_may_have_a_page_in_only_one_slot() {
         for other in [blank(), nothing(), sound(2, 3)] {
-            let judged = judge([(&sound(1, 6), false), (&other, false)], NONCE, DURABLE, false);
+            let judged = evaluate_slots([(&sound(1, 6), false), (&other, false)], NONCE, DURABLE, false);
             assert_eq!(
-                (judged.found, judged.lost, judged.mends),
+                (judged.found, judged.lost, judged.repairs),
                 (Some((false, page(1, 6))), Vec::new(), Vec::new())
             );
         }

@@ -14,7 +14,7 @@ use crate::disk::{Disk, Purpose};
 use crate::format::page::Page;
 use crate::overlay::{Content, OverlayBlock};
 use crate::segment::{ExtentEntry, Segment};
-use crate::shadow::{Choice, Target};
+use crate::shadow::{ExtentPlan, WritebackTarget};
 use crate::slot::ZEROS;
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec, vec::Vec};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ const PAGE_LIMIT_STEP: u32 = 1024;
 const IN_FLIGHT: usize = 1 << 20;
 const IN_FLIGHT_PRESSED: usize = 4 << 20;
 /// What an order counts at least: sixteen small ones are as much work as a megabyte.
-const ORDER_COST: usize = 64 << 10;
+const MIN_REQUEST_COST: usize = 64 << 10;
 /// The longest write of a round.
 const WRITE_BLOCKS: usize = 64;
 
@@ -63,7 +63,7 @@ pub(crate) struct RoundExtent {
     pub extent: ExtentIndex,
     /// As it was before.
     pub old: Option<ExtentEntry>,
-    pub whole: Option<Lsn>,
+    pub zeroed_at: Option<Lsn>,
     pub blocks: Vec<(u32, OverlayBlock)>,
     /// What was taken from the overlay, as LSNs by place, to be removed from it.
     pub taken: Vec<(u32, Lsn, bool)>,
@@ -78,7 +78,7 @@ pub(crate) struct RoundExtent {
     /// The place that its shadow took over from.
     pub replaced: Option<u32>,
     /// Blocks were left for a later round.
-    pub left_some: bool,
+    pub has_deferred_blocks: bool,
 }
 
 impl RoundExtent {
@@ -180,17 +180,17 @@ impl Disk {
             && (!is_held || self.throttle.admits(bytes_of(kind)))
             && let Some((kind, order)) = round.queued.pop_front()
         {
-            let cost = bytes_of(&kind).max(ORDER_COST);
+            let cost = bytes_of(&kind).max(MIN_REQUEST_COST);
             round.outstanding += cost;
             orders.push((kind, Purpose::Round { order, cost }));
         }
         for (kind, purpose) in orders {
-            self.begin(kind, purpose, out);
+            self.submit_io(kind, purpose, out);
         }
     }
 
     /// A segment's commit position is durable.
-    pub(crate) fn round_marked(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
+    pub(crate) fn round_mark_durable(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
         if let Some(round) = &mut self.round {
             round.marks.remove(&key);
         }
@@ -198,7 +198,7 @@ impl Disk {
     }
 
     /// A segment's state is durable.
-    pub(crate) fn round_stated(&mut self, key: SegmentKey, batch: u64, out: &mut Vec<StoreOutput>) {
+    pub(crate) fn round_state_durable(&mut self, key: SegmentKey, batch: u64, out: &mut Vec<StoreOutput>) {
         if let Some(round) = &mut self.round
             && round.states.get(&key).is_some_and(|first| *first <= batch)
         {
@@ -208,7 +208,7 @@ impl Disk {
     }
 
     /// An order of the round is done.
-    pub(crate) fn round_done(
+    pub(crate) fn round_io_done(
         &mut self,
         order: RoundOrder,
         cost: usize,
@@ -224,8 +224,8 @@ impl Disk {
             (Ok(data), _) => data,
             // No page either.
             (Err(_), RoundOrder::Page { .. }) => Bytes::new(),
-            (Err(fault), RoundOrder::Journal { index, first, count }) if self.is_of_a_block(fault) => {
-                return self.read_apart(*index, *first, *count, cost, out);
+            (Err(fault), RoundOrder::Journal { index, first, count }) if self.is_block_fault(fault) => {
+                return self.read_blockwise(*index, *first, *count, cost, out);
             }
             (Err(fault), _) => return self.fail(activity, Some(fault), out),
         };
@@ -257,7 +257,7 @@ impl Disk {
         }
         if let Some((index, key, life, extent)) = lost {
             let empty = self.page_lost(key, life, extent, out);
-            let first = self.unrecorded.iter().find(|of| (of.0, of.1) == (key, life)).map(|of| of.2);
+            let first = self.unrecorded_losses.iter().find(|of| (of.0, of.1) == (key, life)).map(|of| of.2);
             if let Some(round) = &mut self.round {
                 let e = &mut round.extents[index];
                 e.page = empty;
@@ -319,13 +319,14 @@ impl Disk {
                 b.lsn > page.lsns[*i as usize] || (b.heal && b.lsn == page.lsns[*i as usize])
             });
             let Some(s) = self.segments.get_mut(&e.key).filter(|s| s.life == e.life) else { continue };
-            let Choice { target, in_place, later } = e.choose(s, &self.superblock.layout);
+            let ExtentPlan { target, record_to_unpin: in_place, needs_full_round: later } =
+                e.choose(s, &self.superblock.layout);
             if let Some(lsn) = in_place {
                 let first = in_the_way.entry(e.key).or_insert(lsn);
                 *first = lsn.min(*first);
             }
             self.writeback_due |= later;
-            if e.left_some && e.taken.is_empty() && e.whole.is_none() {
+            if e.has_deferred_blocks && e.taken.is_empty() && e.zeroed_at.is_none() {
                 e.postpone();
                 continue;
             }
@@ -351,7 +352,7 @@ impl Disk {
             round.queued.push_back((kind, RoundOrder::Journal { index, first, count }));
         }
         self.round = Some(round);
-        in_the_way.into_iter().for_each(|(key, lsn)| self.clear_the_way(key, lsn, out));
+        in_the_way.into_iter().for_each(|(key, lsn)| self.unpin_records(key, lsn, out));
     }
 
     /// Changes the pages in memory and writes the blocks.
@@ -394,7 +395,7 @@ impl Disk {
                 (page.location, e.new_location) = (location, location);
                 round.allocated += 1;
             }
-            apply(page, e.whole, &e.blocks);
+            apply(page, e.zeroed_at, &e.blocks);
             if page.present_count() == 0 && claimed == Some(false) {
                 e.freed_location = page.location.take();
             }
@@ -406,7 +407,7 @@ impl Disk {
             if let Some(location) = page.location {
                 let start = self.superblock.layout.extent_offset(location);
                 let mut blocks = core::mem::take(&mut e.blocks);
-                let target = Target { location, start };
+                let target = WritebackTarget { location, start };
                 blocks.retain(|(i, b)| !target.has(*i, b));
                 in_place_writes(start, blocks, &mut writes);
             }
@@ -460,7 +461,7 @@ impl Disk {
         let mut progress = BTreeSet::new();
         for e in round.extents {
             keys.insert(e.key);
-            if e.page.is_some() && (e.whole.is_some() || !e.taken.is_empty()) {
+            if e.page.is_some() && (e.zeroed_at.is_some() || !e.taken.is_empty()) {
                 progress.insert(e.key);
             }
             self.keep_waiting(&e, &mut waiters);
@@ -468,13 +469,13 @@ impl Disk {
         }
         for key in keys {
             self.settle(key);
-            if self.segments.get(&key).is_none_or(|s| s.overlay.is_empty() && s.hollow.is_empty()) {
+            if self.segments.get(&key).is_none_or(|s| s.overlay.is_empty() && s.empty_extents.is_empty()) {
                 self.dirty.remove(&key);
             }
         }
-        progress.into_iter().for_each(|key| self.way_is_clear(key));
-        self.let_go();
-        self.journal.relief_due = true;
+        progress.into_iter().for_each(|key| self.retry_blocked_extents(key));
+        self.free_retired_locations();
+        self.journal.reclaim_due = true;
         for id in waiters.into_values().flatten() {
             self.extent_written(id, out);
         }
@@ -483,7 +484,7 @@ impl Disk {
     /// Who waits for an extent that was left out of the round waits on, as long as there is something to write.
     fn keep_waiting(&mut self, e: &RoundExtent, waiters: &mut BTreeMap<(SegmentKey, u32), Vec<u64>>) {
         let segment = self.segments.get(&e.key).filter(|s| s.life == e.life);
-        let is_left_out = (e.page.is_none() || e.left_some)
+        let is_left_out = (e.page.is_none() || e.has_deferred_blocks)
             && segment.is_some_and(|s| s.overlay.extent(e.extent).is_some());
         if is_left_out && let Some(jobs) = waiters.remove(&(e.key, e.extent.0)) {
             self.postponed.entry((e.key, e.extent.0)).or_default().extend(jobs);
@@ -502,7 +503,7 @@ impl Disk {
             return;
         };
         let extent = e.extent;
-        s.overlay.remove(extent, e.whole.unwrap_or_default(), |i, b| {
+        s.overlay.remove(extent, e.zeroed_at.unwrap_or_default(), |i, b| {
             e.taken.binary_search_by_key(&i, |t| t.0).is_ok_and(|n| {
                 let (_, lsn, heal) = e.taken[n];
                 b.lsn == lsn && (heal || !b.heal)
@@ -521,17 +522,17 @@ impl Disk {
         };
         s.extents.insert(extent.0, entry);
         if entry.present == 0 && entry.location.is_some() && !is_pending {
-            s.hollow.insert(extent.0);
+            s.empty_extents.insert(extent.0);
         } else {
-            s.hollow.remove(&extent.0);
+            s.empty_extents.remove(&extent.0);
         }
         self.cache.put(number, page);
         if e.new_location.is_some() && e.replaced.is_none() && is_pending {
             self.promised -= 1;
         }
-        self.leaving.extend(e.replaced.map(|location| (e.key, e.life, location)));
+        self.retired_locations.extend(e.replaced.map(|location| (e.key, e.life, location)));
         if let Some(location) = e.freed_location {
-            self.leaving.push((e.key, e.life, location));
+            self.retired_locations.push((e.key, e.life, location));
             self.promised += u64::from(is_pending);
         }
     }

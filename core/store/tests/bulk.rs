@@ -238,7 +238,7 @@ fn the_log_has_bulk_that_was_written_over_in_place() {
 
 /// A journal that is slow holds up what is to be written over, and nothing is lost by a power cut then.
 #[test]
-fn what_is_copied_to_the_journal_is_written_over_once_it_is_durable() {
+fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
     let mut rig = rig();
     let mut records: Vec<Record> = (1..=EXTENT_STEPS).map(step).collect();
     records.push(write(1, EXTENT_STEPS + 1, 5, 1));
@@ -291,7 +291,7 @@ fn bulk_that_is_damaged_and_in_the_way_leaves_the_log() {
 
 /// As many bytes of data as when all of it is in the journal, neither more nor less.
 #[test]
-fn the_log_tells_of_as_much_bulk_as_the_ring_would_hold() {
+fn the_log_retains_as_much_direct_data_as_the_ring_would_hold() {
     let mut rig = rig();
     for lsn in 1..=EXTENT_STEPS * 6 {
         put(&mut rig, step(lsn));
@@ -305,7 +305,7 @@ fn the_log_tells_of_as_much_bulk_as_the_ring_would_hold() {
 
 /// Two places that only records keep are given back when another needs the room.
 #[test]
-fn places_that_only_the_log_needs_are_no_full_disk() {
+fn extents_pinned_only_by_the_log_are_freed_on_demand() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), log_retain_bytes: 32 * MIB, ..small() };
     let mut rig = Rig::format(96 * MIB, config, 1);
     rig.call(|s, now, _| s.create_replica(now, key(0)));
@@ -346,7 +346,7 @@ fn places_that_only_the_log_needs_are_no_full_disk() {
 
 /// Bulk that may yet be cut off is not in the way of what is older.
 #[test]
-fn what_is_committed_goes_in_place_whatever_is_written_over_it_meanwhile() {
+fn committed_data_is_written_back_despite_uncommitted_overwrites() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 5, 1));
     assert!(matches!(rig.run(key(0), append(vec![write(1, 2, 0, STEP)])), StoreOutcome::Appended { .. }));

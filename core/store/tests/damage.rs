@@ -82,7 +82,7 @@ fn damage_in_the_journal_is_of_a_block_and_not_of_the_disk() {
 
 /// It may be the device and not the medium: what the journal has is worth more than what would be put in place.
 #[test]
-fn a_journal_of_which_much_cannot_be_read_is_the_end_of_its_disk() {
+fn many_unreadable_journal_blocks_fail_the_disk() {
     let mut rig = rig();
     (1..=20).for_each(|lsn| put(&mut rig, write(1, lsn, lsn as u32, 1)));
     rig.restart(Cut::LoseAll);
@@ -180,7 +180,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_an_extent_of_zeros_or_of_o
         let blocks: Vec<ImageBlock> = (1..rounds as u32).map(image).collect();
         rig.run(key(0), StoreOrder::InstallImage { blocks });
         assert_eq!(
-            rig.run(key(0), StoreOrder::Complete { repeats: Default::default() }),
+            rig.run(key(0), StoreOrder::Complete { dedup: Default::default() }),
             StoreOutcome::Completed
         );
         rig.idle();

@@ -203,9 +203,9 @@ impl Run {
                 // Room that no record uses, or one that is on its way already: every count has to stay right.
                 let extent = ExtentIndex((self.rng.below(BLOCKS) / u64::from(EXTENT_BLOCKS)) as u32);
                 let after = Lsn((self.models[n].log.len() as u64 + 3).saturating_sub(self.rng.below(6)));
-                let number = self.rig.order(k, StoreOrder::KeepRoom { extent, after });
+                let number = self.rig.order(k, StoreOrder::ReserveSpace { extent, after });
                 let outcome = self.rig.outcomes.remove(&number);
-                assert!(matches!(outcome, Some(StoreOutcome::RoomKept { .. })), "{outcome:?}");
+                assert!(matches!(outcome, Some(StoreOutcome::SpaceReserved { .. })), "{outcome:?}");
                 self.rig.now += Duration::from_secs(self.rng.below(5));
             }
             15 => {
@@ -331,7 +331,7 @@ impl Run {
 }
 
 #[test]
-fn what_was_answered_survives_power_cuts_at_any_moment() {
+fn acknowledged_data_survives_power_cuts_at_any_moment() {
     let (from, to) = match std::env::var("HOLDFAST_SEED").ok().and_then(|s| s.parse::<u64>().ok()) {
         Some(seed) => (seed, seed + 1),
         None => (0, 24),

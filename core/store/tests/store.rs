@@ -11,7 +11,7 @@ use holdfast_store::{
 use holdfast_types::*;
 
 #[test]
-fn what_was_committed_is_read_before_and_after_it_is_in_place() {
+fn committed_data_is_readable_before_and_after_writeback() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 250, 20));
     assert_eq!(
@@ -60,7 +60,7 @@ fn a_lone_block_costs_two_blocks_in_the_journal_and_one_flush() {
 }
 
 #[test]
-fn what_waits_together_shares_a_flush() {
+fn queued_appends_share_a_flush() {
     let mut rig = rig();
     rig.run(key(0), StoreOrder::Seal { epoch: Epoch(1) });
     let flushes = rig.disk.flushes;
@@ -220,7 +220,7 @@ fn a_dropped_copy_is_gone_for_good_and_its_space_is_free() {
 }
 
 #[test]
-fn a_log_that_begins_anew_tells_what_of_the_committed_records_is_not_in_place() {
+fn a_log_reset_reports_the_last_written_back_lsn() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 0, 1));
     rig.idle();
@@ -256,7 +256,7 @@ fn a_learner_merges_images_and_records_in_any_order() {
     assert_eq!((state.incomplete_since, state.last.lsn), (Some(Lsn(1)), Lsn(11)));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(11) });
     put(&mut rig, write(2, 12, 3, 1));
-    rig.run(key(0), StoreOrder::Complete { repeats: RepeatState::default() });
+    rig.run(key(0), StoreOrder::Complete { dedup: DedupState::default() });
     rig.restart(Cut::LoseAll);
     assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(12) });
@@ -406,7 +406,7 @@ fn a_shorter_device_is_refused_with_the_numbers() {
 }
 
 #[test]
-fn repeats_survive_the_trim_of_their_records() {
+fn dedup_state_survives_the_trim_of_its_records() {
     let mut rig = rig();
     let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(4) };
     for lsn in 1..=60 {
@@ -424,14 +424,14 @@ fn repeats_survive_the_trim_of_their_records() {
     rig.restart(Cut::LoseAll);
     let state = rig.store.replica_state(key(0)).expect("the copy is there");
     assert!(state.trim.lsn > Lsn(20), "trimmed up to {:?}", state.trim);
-    let of = &state.repeats.gateways[&gateway];
+    let of = &state.dedup.gateways[&gateway];
     let known: Vec<u64> = of.done.keys().copied().chain(state.tags.iter().map(|t| t.1.seq)).collect();
     assert!((20..=60).all(|s| known.contains(&s)));
     assert!(state.fences.len() + of.fenced_sessions.len() == 1);
 }
 
 #[test]
-fn of_a_gateways_runs_only_the_last_is_remembered() {
+fn only_the_last_incarnation_of_a_gateway_is_remembered() {
     let mut rig = rig();
     for lsn in 1..=90 {
         let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(lsn) };
@@ -443,7 +443,7 @@ fn of_a_gateways_runs_only_the_last_is_remembered() {
     rig.restart(Cut::LoseAll);
     let state = rig.store.replica_state(key(0)).expect("the copy is there");
     assert!(state.trim.lsn > Lsn(20), "trimmed up to {:?}", state.trim);
-    let runs: Vec<u64> = state.repeats.gateways.keys().map(|g| g.incarnation.0).collect();
+    let runs: Vec<u64> = state.dedup.gateways.keys().map(|g| g.incarnation.0).collect();
     assert_eq!(runs, [state.trim.lsn.0]);
 }
 

@@ -43,7 +43,7 @@ pub struct Exports {
 
 /// What a peer asks for that exports may only lack because they are older than the question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sought {
+pub enum ExportQuery {
     /// One volume, which they do not have. It is refused only when a current map has none either.
     Volume,
     /// All volumes. Where no current map can be had, these are the ones that are known.

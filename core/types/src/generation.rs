@@ -21,7 +21,7 @@ impl Generation {
     }
 
     /// The generation of such a fence; None: it is a gateway's.
-    pub fn of_fence(gateway: GatewayId) -> Option<Generation> {
+    pub fn from_fence(gateway: GatewayId) -> Option<Generation> {
         (gateway.node == NodeId(0)).then_some(Generation(gateway.incarnation.0))
     }
 }

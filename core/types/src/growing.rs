@@ -12,7 +12,7 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// So many zeros are read behind the end of what was written, and no more: a damaged length shall not be followed for ever.
-const ZEROS_MOST: usize = 64;
+const MAX_ZERO_PADDING: usize = 64;
 
 /// A record that can get more fields. A clone costs a reference count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,13 +47,13 @@ impl<T: Serialize> Serialize for Growing<T> {
 
 impl<'d, T: DeserializeOwned> Deserialize<'d> for Growing<T> {
     fn deserialize<D: Deserializer<'d>>(d: D) -> Result<Self, D::Error> {
-        d.deserialize_bytes(Written(PhantomData))
+        d.deserialize_bytes(GrowingVisitor(PhantomData))
     }
 }
 
-struct Written<T>(PhantomData<T>);
+struct GrowingVisitor<T>(PhantomData<T>);
 
-impl<T: DeserializeOwned> Visitor<'_> for Written<T> {
+impl<T: DeserializeOwned> Visitor<'_> for GrowingVisitor<T> {
     type Value = Growing<T>;
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a record with its length")
@@ -90,17 +90,17 @@ pub mod optional {
 
 /// A value from its bytes, which another build may have written.
 pub fn read_grown<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<T> {
-    let zeros_behind = ZerosBehind { left: bytes, zeros: ZEROS_MOST };
+    let zeros_behind = ZeroPadded { left: bytes, zeros: MAX_ZERO_PADDING };
     T::deserialize(&mut postcard::Deserializer::from_flavor(zeros_behind))
 }
 
 /// The bytes of a value, and behind them the zeros of fields that whoever wrote it did not know.
-struct ZerosBehind<'a> {
+struct ZeroPadded<'a> {
     left: &'a [u8],
     zeros: usize,
 }
 
-impl<'a> Flavor<'a> for ZerosBehind<'a> {
+impl<'a> Flavor<'a> for ZeroPadded<'a> {
     type Remainder = ();
     type Source = &'a [u8];
 
@@ -154,17 +154,17 @@ mod tests {
     #[test]
     fn an_optional_field_in_the_midst_of_a_record_grows() {
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-        struct Of<T: Clone + Serialize + DeserializeOwned> {
+        struct Outer<T: Clone + Serialize + DeserializeOwned> {
             #[serde(with = "optional", bound = "")]
             field: Option<T>,
             behind: u8,
         }
-        let earlier = Of { field: Some(7u8), behind: 9 };
+        let earlier = Outer { field: Some(7u8), behind: 9 };
         let bytes = postcard::to_allocvec(&earlier).expect("it can be written");
-        let later: Of<(u8, u64)> = postcard::from_bytes(&bytes).expect("what is missing has its default");
-        assert_eq!(later, Of { field: Some((7, 0)), behind: 9 });
+        let later: Outer<(u8, u64)> = postcard::from_bytes(&bytes).expect("what is missing has its default");
+        assert_eq!(later, Outer { field: Some((7, 0)), behind: 9 });
         let bytes = postcard::to_allocvec(&later).expect("it can be written");
         assert_eq!(postcard::from_bytes(&bytes), Ok(earlier));
-        assert_eq!(postcard::to_allocvec(&Of::<u8> { field: None, behind: 9 }), Ok(Vec::from([0, 9])));
+        assert_eq!(postcard::to_allocvec(&Outer::<u8> { field: None, behind: 9 }), Ok(Vec::from([0, 9])));
     }
 }

@@ -91,7 +91,7 @@ pub struct GatewayId {
 
 impl GatewayId {
     /// The runs of the same node before this one.
-    pub fn earlier_runs(self) -> core::ops::Range<Self> {
+    pub fn earlier_incarnations(self) -> core::ops::Range<Self> {
         Self { node: self.node, incarnation: ProcessIncarnation(0) }..self
     }
 }

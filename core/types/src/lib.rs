@@ -22,7 +22,7 @@ pub mod time;
 pub mod unit;
 
 pub use block::{BlockError, BlockReply, BlockRequest, BlockResult, StatusRange};
-pub use export::{ChapSecret, Export, Exports, NOT_JOINED, Sought};
+pub use export::{ChapSecret, Export, ExportQuery, Exports, NOT_JOINED};
 pub use generation::Generation;
 pub use growing::{Growing, read_grown};
 pub use id::*;

@@ -55,7 +55,7 @@ pub enum StoreOrder {
     /// Keep room free for records after `after` that put data into this extent. In memory only, and not for long:
     /// what is not used within seconds is given back. Outcome: `RoomKept`, or `Refused` as `Full` when there is no
     /// room, as `Later` when room is about to be given back.
-    KeepRoom {
+    ReserveSpace {
         /// Which extent.
         extent: ExtentIndex,
         /// The giver's last record: what the copy gets up to there does not use the room up.
@@ -122,7 +122,7 @@ pub enum StoreOrder {
     /// with it. Outcome: `Completed`.
     Complete {
         /// The state of repeats at the base.
-        repeats: RepeatState,
+        dedup: DedupState,
     },
 }
 
@@ -137,7 +137,7 @@ pub enum StoreOutcome {
         last: LogPosition,
     },
     /// The room is kept.
-    RoomKept {
+    SpaceReserved {
         /// How many extents are left for new data.
         spare: u64,
     },
@@ -265,14 +265,14 @@ impl BlockDigest {
 
 /// Repeats and fences as far as the log was trimmed (replication.md H12, R9).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RepeatState {
+pub struct DedupState {
     /// Per gateway run.
-    pub gateways: BTreeMap<GatewayId, GatewayRepeats>,
+    pub gateways: BTreeMap<GatewayId, GatewayDedupState>,
 }
 
 /// What one gateway run asked of a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GatewayRepeats {
+pub struct GatewayDedupState {
     /// Everything below was answered and is not repeated.
     pub low: u64,
     /// Numbers at or above `low` that are in the log, with the LSN of their record. All of them succeeded: a
@@ -300,7 +300,7 @@ pub struct ReplicaState {
     /// None: complete. Else an unfinished learner, and the LSN up to which it was complete.
     pub incomplete_since: Option<Lsn>,
     /// Repeats as of `trim`; the records after it carry their own.
-    pub repeats: RepeatState,
+    pub dedup: DedupState,
     /// The tags of records after `trim`, oldest first, so that the owner can rebuild the repeats.
     pub tags: Vec<(Lsn, crate::RequestTag)>,
     /// Fences after `trim`, oldest first.

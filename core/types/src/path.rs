@@ -22,7 +22,7 @@ pub struct Packets {
 
 impl Packets {
     /// These and those.
-    pub fn and(self, other: Packets) -> Packets {
+    pub fn plus(self, other: Packets) -> Packets {
         Packets { sent: self.sent.saturating_add(other.sent), lost: self.lost.saturating_add(other.lost) }
     }
 

@@ -25,13 +25,13 @@ pub enum SessionOutput {
     },
     /// The peer gave a request up, and may repeat it over another path: what of a write has not reached the volume must
     /// not any more. The result still comes, once the volume serves.
-    GiveUp {
+    Abandon {
         /// The request.
         tag: u64,
     },
     /// The peer asks for something [`crate::Sought`], and waits until the session is told that somebody looked for a map as new as
     /// the question.
-    LookForVolumes,
+    RefreshExports,
     /// The peer has logged in: an older session of the same nexus is to be closed. In iSCSI what tells the peer so
     /// comes after this, and may be held back.
     LoggedIn(SessionLogin),

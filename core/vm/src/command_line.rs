@@ -30,13 +30,13 @@ pub const VARIABLES: &str = "variables.fd";
 pub const AGENT: &str = "agent.sock";
 
 /// The folder, beside those of the processes, with the socket at which all of them have their disks.
-pub const DISKS_FOLDER: &str = "disks";
+pub const DISKS_DIR: &str = "disks";
 /// That socket, which speaks NBD.
 pub const DISKS: &str = "nbd.sock";
 
 /// How long QEMU waits for a disk that does not answer, at its start and later: for good. A guest is not told of an
 /// outage of its storage, it waits.
-const PATIENCE_SECONDS: u32 = 10 * 365 * 24 * 3600;
+const DISK_TIMEOUT_SECONDS: u32 = 10 * 365 * 24 * 3600;
 /// Places for disks that can be plugged in while the guest runs.
 const DISK_PORTS: u8 = 16;
 /// The same for network interfaces.
@@ -84,12 +84,12 @@ pub fn connection_node(disk: &LaunchDisk, name: &str) -> Value {
     json!({
         "driver": "nbd",
         "node-name": name,
-        "server": { "type": "unix", "path": format!("../{DISKS_FOLDER}/{DISKS}") },
+        "server": { "type": "unix", "path": format!("../{DISKS_DIR}/{DISKS}") },
         "export": disk.export,
         "read-only": disk.read_only || disk.cdrom,
         "discard": "unmap",
-        "open-timeout": PATIENCE_SECONDS,
-        "reconnect-delay": PATIENCE_SECONDS,
+        "open-timeout": DISK_TIMEOUT_SECONDS,
+        "reconnect-delay": DISK_TIMEOUT_SECONDS,
     })
 }
 
@@ -172,11 +172,11 @@ pub fn interface_device(interface: &LaunchInterface, boot_index: Option<usize>) 
 }
 
 /// Flat options in the old way of writing them, for those of QEMU's options that take no JSON.
-fn flat(kind: &str, options: &Value) -> String {
+fn key_value_options(kind: &str, options: &Value) -> String {
     let options = options.as_object().into_iter().flatten().filter(|(key, _)| *key != "type");
     let text = |given: &Value| match given {
         Value::Bool(is_on) => if *is_on { "on" } else { "off" }.to_owned(),
-        Value::String(text) => value(text),
+        Value::String(text) => escape_commas(text),
         other => other.to_string(),
     };
     options.fold(kind.to_owned(), |all, (key, given)| format!("{all},{key}={}", text(given)))
@@ -191,7 +191,7 @@ fn boot_index(launch: &Launch, device: Boot) -> Option<usize> {
 }
 
 /// A text as a value within one of QEMU's options, where a comma ends a value unless it stands twice.
-fn value(text: &str) -> String {
+fn escape_commas(text: &str) -> String {
     text.replace(',', ",,")
 }
 
@@ -213,7 +213,7 @@ impl Arguments {
 
     /// Processors, memory, firmware, and what the process may do on the host.
     fn board(&mut self, launch: &Launch) {
-        let name = value(&launch.name);
+        let name = escape_commas(&launch.name);
         self.add("-msg", "timestamp=on");
         self.add("-name", format!("guest={name},process=vm-{name},debug-threads=on"));
         self.add("-uuid", uuid_text(launch.uuid));
@@ -221,9 +221,9 @@ impl Arguments {
         self.flag("-no-user-config");
         self.add("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
         let machine = if launch.machine.is_empty() { "q35" } else { &launch.machine };
-        let mut machine = format!("{},vmport=off", value(machine));
+        let mut machine = format!("{},vmport=off", escape_commas(machine));
         if let Firmware::Uefi { code, .. } = &launch.firmware {
-            let code = value(code);
+            let code = escape_commas(code);
             self.add("-blockdev", format!("driver=file,node-name=firmware,read-only=on,filename={code}"));
             self.add("-blockdev", format!("driver=file,node-name=variables,filename={VARIABLES}"));
             machine.push_str(",pflash0=firmware,pflash1=variables");
@@ -303,7 +303,7 @@ impl Arguments {
 
     fn interface(&mut self, interface: &LaunchInterface, boot_index: Option<usize>) {
         let netdev = netdev(interface);
-        self.add("-netdev", flat(netdev["type"].as_str().unwrap_or_default(), &netdev));
+        self.add("-netdev", key_value_options(netdev["type"].as_str().unwrap_or_default(), &netdev));
         self.device(interface_device(interface, boot_index).to_string());
     }
 }

@@ -11,13 +11,13 @@ use alloc::{format, vec, vec::Vec};
 /// The size of everything.
 const BLOCK: usize = 4096;
 /// Blocks before the first cluster: the boot sector, two tables, the root folder.
-const HEAD: usize = 4;
+const HEADER_BLOCKS: usize = 4;
 /// The first cluster's number.
-const FIRST: usize = 2;
+const FIRST_CLUSTER: usize = 2;
 /// Clusters that a table of one block has entries for, of 12 bits each.
-const CLUSTERS_MAX: usize = BLOCK * 8 / 12 - FIRST;
+const CLUSTERS_MAX: usize = BLOCK * 8 / 12 - FIRST_CLUSTER;
 /// The last cluster of a file, as the table has it.
-const END: usize = 0xfff;
+const END_OF_CHAIN: usize = 0xfff;
 /// Where a part of a long name has its characters.
 const CHARACTERS_AT: [usize; 13] = [1, 3, 5, 7, 9, 14, 16, 18, 20, 22, 24, 28, 30];
 /// 1 January 1980, the first day there is.
@@ -29,23 +29,23 @@ pub(crate) fn disk(label: &[u8; 11], files: &[(&str, &[u8])]) -> Option<Vec<u8>>
     if clusters > CLUSTERS_MAX {
         return None;
     }
-    let mut disk = boot_sector(label, HEAD + clusters);
+    let mut disk = boot_sector(label, HEADER_BLOCKS + clusters);
     let mut table = vec![0; BLOCK];
     // The first two entries belong to no cluster.
     set(&mut table, 0, 0xff8);
-    set(&mut table, 1, END);
+    set(&mut table, 1, END_OF_CHAIN);
     let mut folder = entry(label, 0x08, 0, 0).to_vec();
     let mut data = Vec::new();
     for (number, (name, content)) in (1..).zip(files) {
-        let first = FIRST + data.len() / BLOCK;
+        let first = FIRST_CLUSTER + data.len() / BLOCK;
         let short = format!("{:.6}~{number}   ", name.to_ascii_uppercase());
         folder.extend(long_name(name, short.as_bytes()));
         folder.extend(entry(short.as_bytes(), 0, if content.is_empty() { 0 } else { first }, content.len()));
         data.extend_from_slice(content);
         data.resize(data.len().next_multiple_of(BLOCK), 0);
-        let last = FIRST + data.len() / BLOCK;
+        let last = FIRST_CLUSTER + data.len() / BLOCK;
         for cluster in first..last {
-            set(&mut table, cluster, if cluster + 1 == last { END } else { cluster + 1 });
+            set(&mut table, cluster, if cluster + 1 == last { END_OF_CHAIN } else { cluster + 1 });
         }
     }
     folder.resize(BLOCK, 0);

@@ -21,7 +21,7 @@ mod qmp;
 mod seed;
 
 pub use command_line::{
-    AGENT, CONSOLE, CONSOLE_LOG, DISKS, DISKS_FOLDER, HOST_MONITOR, MONITOR, SCREEN, VARIABLES, command_line,
+    AGENT, CONSOLE, CONSOLE_LOG, DISKS, DISKS_DIR, HOST_MONITOR, MONITOR, SCREEN, VARIABLES, command_line,
     connection_name, connection_node, disk_device, disk_id, disk_node, interface_device, interface_id,
     netdev, netdev_id, node_name,
 };
@@ -30,9 +30,9 @@ pub use event::Event;
 pub use launch::{
     Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, mac_text, tap_name, uuid_text,
 };
-pub use life::{Ending, Fact, Life, PausedWhy, RunState, asks_for_status};
-pub use migration::{MigrationEnd, Sending, capabilities, parameters};
-pub use qmp::{CommandId, Garbage, MAX_LINE_BYTES, Qmp, QmpOutput, Refused, Version};
+pub use life::{ExitReason, Lifecycle, PauseReason, ProcessInput, RunState, needs_status_query};
+pub use migration::{MemoryTransfer, MigrationSide, capabilities, parameters};
+pub use qmp::{CommandId, MAX_LINE_BYTES, Qmp, QmpOutput, QmpProtocolError, QmpRefusal, Version};
 pub use seed::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser};
 
 #[cfg(test)]

@@ -17,22 +17,22 @@ use serde::{Deserialize, Serialize};
 
 /// The state of one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum Lifecycle {
     /// It has not said anything: it waits for its disks, or has just begun.
     Starting,
     /// The guest runs. One that starts itself anew goes on running.
     Running,
     /// The guest stands still and can go on.
-    Paused(PausedWhy),
+    Paused(PauseReason),
     /// The guest will not go on: its process is to end, if it does not do so by itself.
-    Stopping(Ending),
+    Stopping(ExitReason),
     /// There is no process any more.
-    Ended(Ending),
+    Ended(ExitReason),
 }
 
 /// Why a guest stands still.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PausedWhy {
+pub enum PauseReason {
     /// Somebody said so.
     ByUs,
     /// A disk failed a request, which is tried again when the guest goes on.
@@ -49,7 +49,7 @@ pub enum PausedWhy {
 
 /// How a process ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
+pub enum ExitReason {
     /// The guest switched itself off.
     ShutDownByGuest,
     /// It was stopped by us.
@@ -92,7 +92,7 @@ pub enum RunState {
 
 impl RunState {
     /// The state in an answer to `query-status`.
-    pub fn of(status: &serde_json::Value) -> Self {
+    pub fn from_response(status: &serde_json::Value) -> Self {
         match status["status"].as_str().unwrap_or_default() {
             "prelaunch" => Self::Prelaunch,
             "running" => Self::Running,
@@ -111,7 +111,7 @@ impl RunState {
 
 /// Something that became known of a process.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Fact<'a> {
+pub enum ProcessInput<'a> {
     /// It said how its guest is.
     Status(RunState),
     /// It told of an event.
@@ -128,22 +128,22 @@ pub enum Fact<'a> {
 }
 
 /// Whether QEMU has to be asked how the guest is after an event, since the event alone does not say why.
-pub fn asks_for_status(event: &Event) -> bool {
+pub fn needs_status_query(event: &Event) -> bool {
     matches!(event, Event::Stop | Event::Resume | Event::Migration { .. })
 }
 
-impl Life {
+impl Lifecycle {
     /// What is known after a fact: the one table of transitions.
-    pub fn after(self, fact: &Fact<'_>) -> Self {
+    pub fn after(self, fact: &ProcessInput<'_>) -> Self {
         match (self, fact) {
             (Self::Ended(ending), _) => Self::Ended(ending),
-            (_, Fact::GoneWithHost) => Self::Ended(Ending::Stopped),
-            (Self::Stopping(ending), Fact::Gone { .. }) => Self::Ended(ending),
+            (_, ProcessInput::GoneWithHost) => Self::Ended(ExitReason::Stopped),
+            (Self::Stopping(ending), ProcessInput::Gone { .. }) => Self::Ended(ending),
             (Self::Stopping(ending), _) => Self::Stopping(ending),
-            (_, Fact::StopAsked) => Self::Stopping(Ending::Stopped),
-            (_, Fact::Gone { how }) => Self::Ended(Ending::Crashed { how: (*how).into() }),
-            (life, Fact::Status(state)) => life.after_status(*state),
-            (life, Fact::Event(event)) => life.after_event(event),
+            (_, ProcessInput::StopAsked) => Self::Stopping(ExitReason::Stopped),
+            (_, ProcessInput::Gone { how }) => Self::Ended(ExitReason::Crashed { how: (*how).into() }),
+            (life, ProcessInput::Status(state)) => life.after_status(*state),
+            (life, ProcessInput::Event(event)) => life.after_event(event),
         }
     }
 
@@ -151,32 +151,32 @@ impl Life {
         match state {
             RunState::Prelaunch => self,
             RunState::Running => Self::Running,
-            RunState::Paused => Self::Paused(PausedWhy::ByUs),
-            RunState::IoError => Self::Paused(PausedWhy::IoError),
-            RunState::Incoming => Self::Paused(PausedWhy::Incoming),
-            RunState::Outgoing => Self::Paused(PausedWhy::Outgoing),
-            RunState::Asleep => Self::Paused(PausedWhy::Asleep),
-            RunState::Other => Self::Paused(PausedWhy::Other),
-            RunState::Shutdown => Self::Stopping(Ending::ShutDownByGuest),
-            RunState::Panicked => Self::Stopping(Ending::GuestPanicked),
+            RunState::Paused => Self::Paused(PauseReason::ByUs),
+            RunState::IoError => Self::Paused(PauseReason::IoError),
+            RunState::Incoming => Self::Paused(PauseReason::Incoming),
+            RunState::Outgoing => Self::Paused(PauseReason::Outgoing),
+            RunState::Asleep => Self::Paused(PauseReason::Asleep),
+            RunState::Other => Self::Paused(PauseReason::Other),
+            RunState::Shutdown => Self::Stopping(ExitReason::ShutDownByGuest),
+            RunState::Panicked => Self::Stopping(ExitReason::GuestPanicked),
             RunState::Broken => {
                 let how = "the host's processor could not run the guest any further";
-                Self::Stopping(Ending::Crashed { how: how.into() })
+                Self::Stopping(ExitReason::Crashed { how: how.into() })
             }
         }
     }
 
     fn after_event(self, event: &Event) -> Self {
         match (self, event) {
-            (_, Event::GuestPanicked) => Self::Stopping(Ending::GuestPanicked),
-            (_, Event::Shutdown { guest: true, .. }) => Self::Stopping(Ending::ShutDownByGuest),
+            (_, Event::GuestPanicked) => Self::Stopping(ExitReason::GuestPanicked),
+            (_, Event::Shutdown { guest: true, .. }) => Self::Stopping(ExitReason::ShutDownByGuest),
             (_, Event::Shutdown { reason, .. }) if reason == "host-qmp-quit" => {
-                Self::Stopping(Ending::Stopped)
+                Self::Stopping(ExitReason::Stopped)
             }
             // Any other shutdown comes from the host, and the process ends by itself: its log says who it was.
             // The error comes before the stop that it is the reason of.
-            (_, Event::BlockIoError { stops: true, .. }) => Self::Paused(PausedWhy::IoError),
-            (Self::Running, Event::Stop) => Self::Paused(PausedWhy::ByUs),
+            (_, Event::BlockIoError { stops: true, .. }) => Self::Paused(PauseReason::IoError),
+            (Self::Running, Event::Stop) => Self::Paused(PauseReason::ByUs),
             (Self::Paused(_), Event::Resume) => Self::Running,
             (life, _) => life,
         }
@@ -188,7 +188,7 @@ impl Life {
     }
 
     /// How it ended, if it did.
-    pub fn ending(&self) -> Option<&Ending> {
+    pub fn exit_reason(&self) -> Option<&ExitReason> {
         match self {
             Self::Ended(ending) => Some(ending),
             _ => None,
@@ -196,7 +196,7 @@ impl Life {
     }
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for ExitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ShutDownByGuest => f.write_str("the guest switched itself off"),

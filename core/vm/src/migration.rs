@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 /// The end of a move that a process is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MigrationEnd {
+pub enum MigrationSide {
     /// It has the guest.
     Source,
     /// It gets the guest.
@@ -24,11 +24,11 @@ const DOWNTIME_MS: u64 = 100;
 const BANDWIDTH: u64 = 100 << 30;
 
 /// The arguments of `migrate-set-capabilities`.
-pub fn capabilities(end: MigrationEnd) -> Value {
+pub fn capabilities(end: MigrationSide) -> Value {
     let common = ["events", "return-path"];
     let own: &[&str] = match end {
-        MigrationEnd::Source => &["pause-before-switchover", "auto-converge"],
-        MigrationEnd::Target => &["late-block-activate"],
+        MigrationSide::Source => &["pause-before-switchover", "auto-converge"],
+        MigrationSide::Target => &["late-block-activate"],
     };
     let one = |name: &&str| json!({ "capability": name, "state": true });
     json!({ "capabilities": common.iter().chain(own).map(one).collect::<Vec<_>>() })
@@ -41,28 +41,28 @@ pub fn parameters() -> Value {
 
 /// How far the memory is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sending {
+pub enum MemoryTransfer {
     /// It goes over while the guest runs.
-    Runs {
+    Copying {
         /// Bytes that are there.
         done: u64,
         /// Of so many. What the guest writes meanwhile goes again.
         total: u64,
     },
     /// The guest stands still until the source is told to go on.
-    StandsStill,
+    PreSwitchover,
     /// The target has all of it.
     Done,
     /// It came to nothing: the guest goes on where it is.
     Failed(String),
 }
 
-impl Sending {
+impl MemoryTransfer {
     /// The state in an answer to `query-migrate`.
-    pub fn of(answer: &Value) -> Self {
+    pub fn from_response(answer: &Value) -> Self {
         let number = |field: &str| answer["ram"][field].as_u64().unwrap_or(0);
         match answer["status"].as_str().unwrap_or_default() {
-            "pre-switchover" => Self::StandsStill,
+            "pre-switchover" => Self::PreSwitchover,
             "completed" => Self::Done,
             "failed" | "cancelled" | "cancelling" => {
                 let why = answer["error-desc"].as_str().unwrap_or("QEMU gave it up");
@@ -70,7 +70,7 @@ impl Sending {
             }
             _ => {
                 let total = number("total");
-                Self::Runs { done: total.saturating_sub(number("remaining")), total }
+                Self::Copying { done: total.saturating_sub(number("remaining")), total }
             }
         }
     }

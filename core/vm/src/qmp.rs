@@ -39,7 +39,7 @@ impl fmt::Display for Version {
 /// Why QEMU did not do a command.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("QEMU refused: {description}")]
-pub struct Refused {
+pub struct QmpRefusal {
     /// Its kind of the error, mostly `GenericError`.
     pub class: String,
     /// What it says to people.
@@ -48,7 +48,7 @@ pub struct Refused {
 
 /// Why a connection cannot be used any longer: what came was not of QMP.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Garbage {
+pub enum QmpProtocolError {
     /// A line does not end.
     #[error("a line of the monitor is longer than {MAX_LINE_BYTES} bytes")]
     TooLong,
@@ -72,7 +72,7 @@ pub enum QmpOutput {
         /// The command.
         id: CommandId,
         /// What it gave.
-        result: Result<Value, Refused>,
+        result: Result<Value, QmpRefusal>,
     },
     /// Something happened.
     Event(Event),
@@ -92,9 +92,9 @@ pub struct Qmp {
 enum Phase {
     /// QEMU has not said what it is.
     #[default]
-    Silent,
+    AwaitingGreeting,
     /// It has not agreed on what both can do.
-    Agreeing(CommandId, Version),
+    Negotiating(CommandId, Version),
     Ready,
 }
 
@@ -111,15 +111,15 @@ impl Qmp {
 
     /// A command, as bytes to be sent. To be used from [`QmpOutput::Ready`] on.
     pub fn command(&mut self, name: &str, arguments: Value) -> (CommandId, Vec<u8>) {
-        self.number("execute", name, arguments)
+        self.encode("execute", name, arguments)
     }
 
     /// A command that QEMU takes also while another one keeps it busy: few can be given so, such as `yank`.
-    pub fn urgent(&mut self, name: &str, arguments: Value) -> (CommandId, Vec<u8>) {
-        self.number("exec-oob", name, arguments)
+    pub fn out_of_band_command(&mut self, name: &str, arguments: Value) -> (CommandId, Vec<u8>) {
+        self.encode("exec-oob", name, arguments)
     }
 
-    fn number(&mut self, how: &str, name: &str, arguments: Value) -> (CommandId, Vec<u8>) {
+    fn encode(&mut self, how: &str, name: &str, arguments: Value) -> (CommandId, Vec<u8>) {
         self.last += 1;
         let mut command = json!({ "id": self.last });
         command[how] = name.into();
@@ -132,51 +132,52 @@ impl Qmp {
     }
 
     /// Bytes came from QEMU. After an error the connection is of no use.
-    pub fn received(&mut self, mut bytes: &[u8], out: &mut Vec<QmpOutput>) -> Result<(), Garbage> {
+    pub fn received(&mut self, mut bytes: &[u8], out: &mut Vec<QmpOutput>) -> Result<(), QmpProtocolError> {
         while let Some(end) = bytes.iter().position(|b| *b == b'\n') {
-            self.keep(&bytes[..end])?;
+            self.buffer(&bytes[..end])?;
             bytes = &bytes[end + 1..];
             let line = core::mem::take(&mut self.line);
             if !line.trim_ascii().is_empty() {
                 self.read(&line, out)?;
             }
         }
-        self.keep(bytes)
+        self.buffer(bytes)
     }
 
-    fn keep(&mut self, bytes: &[u8]) -> Result<(), Garbage> {
+    fn buffer(&mut self, bytes: &[u8]) -> Result<(), QmpProtocolError> {
         if self.line.len() + bytes.len() > MAX_LINE_BYTES {
-            return Err(Garbage::TooLong);
+            return Err(QmpProtocolError::TooLong);
         }
         self.line.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn read(&mut self, line: &[u8], out: &mut Vec<QmpOutput>) -> Result<(), Garbage> {
-        let mut message: Value = serde_json::from_slice(line).map_err(|_| Garbage::NotJson(excerpt(line)))?;
+    fn read(&mut self, line: &[u8], out: &mut Vec<QmpOutput>) -> Result<(), QmpProtocolError> {
+        let mut message: Value =
+            serde_json::from_slice(line).map_err(|_| QmpProtocolError::NotJson(excerpt(line)))?;
         if let Some(name) = message["event"].as_str() {
             out.push(QmpOutput::Event(Event::new(name, message["data"].clone())));
             return Ok(());
         }
-        if let Phase::Silent = self.phase {
-            let version = version(&message).ok_or_else(|| Garbage::Unexpected(excerpt(line)))?;
-            self.agree(version, &message["QMP"]["capabilities"], out);
+        if let Phase::AwaitingGreeting = self.phase {
+            let version = version(&message).ok_or_else(|| QmpProtocolError::Unexpected(excerpt(line)))?;
+            self.negotiate(version, &message["QMP"]["capabilities"], out);
             return Ok(());
         }
         // An answer without a number is to a line that QEMU could not read.
         let id = message["id"].as_u64().filter(|id| (1..=self.last).contains(id));
-        let id = id.map(CommandId).ok_or_else(|| Garbage::Unexpected(excerpt(line)))?;
+        let id = id.map(CommandId).ok_or_else(|| QmpProtocolError::Unexpected(excerpt(line)))?;
         let result = if message.get("return").is_some() {
             Ok(message["return"].take())
         } else if let Some(error) = message.get("error") {
             let text = |field: &str| error[field].as_str().unwrap_or_default().to_owned();
-            Err(Refused { class: text("class"), description: text("desc") })
+            Err(QmpRefusal { class: text("class"), description: text("desc") })
         } else {
-            return Err(Garbage::Unexpected(excerpt(line)));
+            return Err(QmpProtocolError::Unexpected(excerpt(line)));
         };
         match self.phase {
-            Phase::Agreeing(agreement, version) if id == agreement => {
-                result.map_err(|refused| Garbage::Unexpected(refused.description))?;
+            Phase::Negotiating(agreement, version) if id == agreement => {
+                result.map_err(|refused| QmpProtocolError::Unexpected(refused.description))?;
                 self.phase = Phase::Ready;
                 out.push(QmpOutput::Ready(version));
             }
@@ -186,11 +187,11 @@ impl Qmp {
     }
 
     /// Takes what QEMU offers and is of use here.
-    fn agree(&mut self, version: Version, offered: &Value, out: &mut Vec<QmpOutput>) {
+    fn negotiate(&mut self, version: Version, offered: &Value, out: &mut Vec<QmpOutput>) {
         self.out_of_band = offered.as_array().is_some_and(|o| o.iter().any(|c| c == "oob"));
         let arguments = if self.out_of_band { json!({ "enable": ["oob"] }) } else { Value::Null };
         let (id, bytes) = self.command("qmp_capabilities", arguments);
-        self.phase = Phase::Agreeing(id, version);
+        self.phase = Phase::Negotiating(id, version);
         out.push(QmpOutput::Send(bytes));
     }
 }

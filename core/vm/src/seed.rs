@@ -133,12 +133,12 @@ impl Seed {
 
     fn meta_data(&self) -> Result<String, SeedError> {
         let Self { instance_id, hostname, .. } = self;
-        if !(1..=64).contains(&instance_id.len()) || !instance_id.bytes().all(is_of_a_label) {
+        if !(1..=64).contains(&instance_id.len()) || !instance_id.bytes().all(is_label_byte) {
             return Err(SeedError::InstanceId(instance_id.clone()));
         }
         let is_label = |label: &str| {
             (1..=63).contains(&label.len())
-                && label.bytes().all(is_of_a_label)
+                && label.bytes().all(is_label_byte)
                 && !label.starts_with('-')
                 && !label.ends_with('-')
         };
@@ -207,7 +207,7 @@ impl SeedInterface {
                 }
                 config["addresses"] = json!([format!("{address}/{prefix}")]);
                 if let Some(gateway) = gateway {
-                    if !is_reached(gateway, address, prefix) {
+                    if !is_on_link(gateway, address, prefix) {
                         return Err(SeedError::Gateway { address, prefix, gateway });
                     }
                     // Older guests do not know "default".
@@ -228,7 +228,7 @@ fn text(value: &Value) -> String {
     format!("{value:#}\n")
 }
 
-fn is_of_a_label(byte: u8) -> bool {
+fn is_label_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'-'
 }
 
@@ -262,7 +262,7 @@ fn bits(address: &IpAddr) -> u8 {
 }
 
 /// Whether a gateway is on the network of an address, or on every network.
-fn is_reached(gateway: IpAddr, address: IpAddr, prefix: u8) -> bool {
+fn is_on_link(gateway: IpAddr, address: IpAddr, prefix: u8) -> bool {
     let host_bits = u32::from(bits(&address) - prefix);
     match (gateway, address) {
         (IpAddr::V4(gateway), IpAddr::V4(address)) => {

@@ -84,7 +84,7 @@ fn a_disk_that_goes_moves_no_other() {
 }
 
 #[test]
-fn devices_come_and_go_one_after_the_other_until_they_are_as_they_are_to_be() {
+fn device_changes_converge_one_step_at_a_time() {
     let (mut has, mut wanted) = (large(), large());
     // Another disk at the place of one that goes.
     wanted.disks[1] = LaunchDisk { serial: "another".into(), ..disk(9, "another@web.7") };
@@ -111,14 +111,14 @@ fn a_launch_is_read_as_it_was_written() {
     assert_eq!(serde_json::from_str::<Launch>(&text).unwrap(), large());
 }
 
-fn lives() -> Vec<Life> {
+fn lives() -> Vec<Lifecycle> {
     vec![
-        Life::Starting,
-        Life::Running,
-        Life::Paused(PausedWhy::ByUs),
-        Life::Paused(PausedWhy::IoError),
-        Life::Stopping(Ending::ShutDownByGuest),
-        Life::Ended(Ending::Stopped),
+        Lifecycle::Starting,
+        Lifecycle::Running,
+        Lifecycle::Paused(PauseReason::ByUs),
+        Lifecycle::Paused(PauseReason::IoError),
+        Lifecycle::Stopping(ExitReason::ShutDownByGuest),
+        Lifecycle::Ended(ExitReason::Stopped),
     ]
 }
 
@@ -142,9 +142,13 @@ fn every_state_meets_every_fact() {
     ];
     let states =
         [Prelaunch, Running, Paused, IoError, Incoming, Outgoing, Asleep, Shutdown, Panicked, Broken, Other];
-    let mut facts: Vec<Fact<'_>> = states.into_iter().map(Fact::Status).collect();
-    facts.extend(events.iter().map(Fact::Event));
-    facts.extend([Fact::StopAsked, Fact::Gone { how: "signal 9" }, Fact::GoneWithHost]);
+    let mut facts: Vec<ProcessInput<'_>> = states.into_iter().map(ProcessInput::Status).collect();
+    facts.extend(events.iter().map(ProcessInput::Event));
+    facts.extend([
+        ProcessInput::StopAsked,
+        ProcessInput::Gone { how: "signal 9" },
+        ProcessInput::GoneWithHost,
+    ]);
     let mut table = String::new();
     for life in lives() {
         table += &format!("{life:?}\n");
@@ -177,7 +181,7 @@ fn answers_find_their_commands_in_any_order_and_in_any_pieces() {
     let mut qmp = ready();
     let (first, bytes) = qmp.command("query-status", Value::Null);
     assert_eq!(bytes, b"{\"execute\":\"query-status\",\"id\":2}\n");
-    let (second, _) = qmp.urgent("yank", json!({ "instances": [] }));
+    let (second, _) = qmp.out_of_band_command("yank", json!({ "instances": [] }));
     let mut out = Vec::new();
     let answers = b"{\"error\": {\"class\": \"GenericError\", \"desc\": \"no\"}, \"id\": 3}\r\n\
         {\"timestamp\": {}, \"event\": \"SHUTDOWN\", \"data\": {\"guest\": true, \"reason\": \"guest-shutdown\"}}\r\n\
@@ -185,7 +189,7 @@ fn answers_find_their_commands_in_any_order_and_in_any_pieces() {
     for byte in answers {
         qmp.received(&[*byte], &mut out).unwrap();
     }
-    let refused = Refused { class: "GenericError".into(), description: "no".into() };
+    let refused = QmpRefusal { class: "GenericError".into(), description: "no".into() };
     let shutdown = Event::Shutdown { guest: true, reason: "guest-shutdown".into() };
     let expected = [
         QmpOutput::Answer { id: second, result: Err(refused) },
@@ -196,17 +200,17 @@ fn answers_find_their_commands_in_any_order_and_in_any_pieces() {
 }
 
 #[test]
-fn what_is_not_of_the_protocol_is_an_error_that_shows_it() {
+fn invalid_qmp_input_is_an_error() {
     let lines: [&[u8]; 6] =
         [b"hello", b"[]", b"{\"return\": {}}", b"{\"return\": {}, \"id\": 99}", b"{\"id\": 1}", b"\xff\xfe"];
     for line in lines {
         let error = ready().received(&[line, b"\n"].concat(), &mut Vec::new()).unwrap_err();
-        assert!(matches!(error, Garbage::NotJson(_) | Garbage::Unexpected(_)), "{error}");
+        assert!(matches!(error, QmpProtocolError::NotJson(_) | QmpProtocolError::Unexpected(_)), "{error}");
     }
     let mut qmp = Qmp::new();
     let mut out = Vec::new();
     let endless = (0..=MAX_LINE_BYTES >> 16).find_map(|_| qmp.received(&[b' '; 1 << 16], &mut out).err());
-    assert_eq!(endless, Some(Garbage::TooLong));
+    assert_eq!(endless, Some(QmpProtocolError::TooLong));
     let deep = [vec![b'['; 100_000], vec![b'\n']].concat();
     assert!(Qmp::new().received(&deep, &mut out).is_err());
 }

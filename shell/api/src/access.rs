@@ -50,7 +50,7 @@ pub struct NewApiToken {
 
 const TOKENS: Endpoint<(), ListQuery, Empty, List<ApiToken>> =
     Endpoint::get("/v1/api-tokens", "Every token of the API, by name, without their secrets")
-        .only(Role::Admin);
+        .require_role(Role::Admin);
 const CREATE: Endpoint<(), Empty, CreateApiToken, NewApiToken> =
     Endpoint::post("/v1/api-tokens", Role::Admin, "Make a token of the API");
 const DELETE: Endpoint<String, Empty, Empty, Empty> =
@@ -81,7 +81,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Access::api_tokens`]; all pages.
     pub async fn api_tokens(&self) -> Result<Vec<ApiToken>, ApiError> {
-        self.all(&TOKENS).await
+        self.all_pages(&TOKENS).await
     }
     /// See [`Access::create_api_token`].
     pub async fn create_api_token(&self, request: &CreateApiToken) -> Result<NewApiToken, ApiError> {

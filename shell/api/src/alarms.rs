@@ -84,7 +84,7 @@ pub struct CreateMute {
 
 /// Somebody, or something, that is told of alarms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Target {
+pub struct AlarmTarget {
     /// Its name.
     pub name: String,
     /// `mail`, `webhook`, `chat` or `alertmanager`.
@@ -166,7 +166,7 @@ const MUTE: Endpoint<(), Empty, CreateMute, Empty> =
     Endpoint::post("/v1/mutes", Role::Operator, "Tell nobody of some alarms for a while");
 const UNMUTE: Endpoint<u64, Empty, Empty, Empty> =
     Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Tell of them again");
-const TARGETS: Endpoint<(), ListQuery, Empty, List<Target>> =
+const TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
     Endpoint::get("/v1/alarm-targets", "Who is told of alarms");
 const SET_TARGET: Endpoint<String, Empty, SetTarget, Empty> =
     Endpoint::put("/v1/alarm-targets/{target}", Role::Admin, "Tell somebody, or in another way");
@@ -193,7 +193,7 @@ pub trait Alarms {
     /// Tells of them again.
     fn unmute(&self, id: u64) -> Answer<'_, ()>;
     /// Who is told.
-    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<Target>>;
+    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<AlarmTarget>>;
     /// Tells somebody, or in another way.
     fn set_alarm_target(&self, name: String, request: SetTarget) -> Answer<'_, ()>;
     /// Tells somebody no more.
@@ -219,7 +219,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Alarms::alarms`]; all pages.
     pub async fn alarms(&self) -> Result<Vec<Alarm>, ApiError> {
-        self.all(&ALARMS).await
+        self.all_pages(&ALARMS).await
     }
     /// See [`Alarms::alarm`].
     pub async fn alarm(&self, id: u64) -> Result<Alarm, ApiError> {
@@ -231,7 +231,7 @@ impl Client {
     }
     /// See [`Alarms::mutes`]; all pages.
     pub async fn mutes(&self) -> Result<Vec<Mute>, ApiError> {
-        self.all(&MUTES).await
+        self.all_pages(&MUTES).await
     }
     /// See [`Alarms::mute`].
     pub async fn mute(&self, request: &CreateMute) -> Result<Empty, ApiError> {
@@ -242,8 +242,8 @@ impl Client {
         self.ask(&UNMUTE, id).await
     }
     /// See [`Alarms::alarm_targets`]; all pages.
-    pub async fn alarm_targets(&self) -> Result<Vec<Target>, ApiError> {
-        self.all(&TARGETS).await
+    pub async fn alarm_targets(&self) -> Result<Vec<AlarmTarget>, ApiError> {
+        self.all_pages(&TARGETS).await
     }
     /// See [`Alarms::set_alarm_target`].
     pub async fn set_alarm_target(&self, name: &str, request: &SetTarget) -> Result<Empty, ApiError> {

@@ -10,6 +10,7 @@ use crate::endpoint::Caller;
 use crate::error::ApiError;
 use crate::events::{Event, EventsOfNodes};
 use crate::ha::HighAvailability;
+use crate::idempotency::IdempotencyStore;
 use crate::images::Images;
 use crate::joining::Joining;
 use crate::login::WebLogins;
@@ -17,8 +18,7 @@ use crate::maintenance::Maintenances;
 use crate::networks::Networks;
 use crate::nodes::Nodes;
 use crate::pools::Pools;
-use crate::repeats::Repeats;
-use crate::stats::StatsOf;
+use crate::stats::Statistics;
 use crate::tasks::Tasks;
 use crate::vm_devices::VmDevices;
 use crate::vms::Vms;
@@ -51,17 +51,17 @@ pub trait Backend:
     + HighAvailability
     + Watch
     + Why
-    + StatsOf
+    + Statistics
     + Alarms
     + Access
     + Joining
     + Logins
     + WebLogins
-    + Repeats
+    + IdempotencyStore
     + Send
     + Sync
     + 'static
 {
     /// The same node, asked by this one.
-    fn asked_by(&self, caller: Caller) -> Arc<dyn Backend>;
+    fn with_caller(&self, caller: Caller) -> Arc<dyn Backend>;
 }

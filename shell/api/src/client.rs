@@ -2,7 +2,7 @@
 //! knows by the hash of the cluster's authority. One connection per request; answers are bounded.
 
 use crate::console::Console;
-use crate::endpoint::{Empty, Endpoint, Names, Verb};
+use crate::endpoint::{Empty, Endpoint, PathParams, Verb};
 use crate::error::{ApiError, ErrorKind};
 use crate::list::{self, List, ListQuery};
 use crate::token::AdminToken;
@@ -74,7 +74,7 @@ impl Client {
     }
 
     /// Asks an endpoint that needs no more than its path.
-    pub(crate) async fn ask<P: Names, A: DeserializeOwned>(
+    pub(crate) async fn ask<P: PathParams, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Empty, Empty, A>,
         path: P,
@@ -82,7 +82,7 @@ impl Client {
         self.call(endpoint, path, &Empty {}, &Empty {}).await
     }
     /// Asks one that takes a body.
-    pub(crate) async fn send<P: Names, B: Serialize, A: DeserializeOwned>(
+    pub(crate) async fn send<P: PathParams, B: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Empty, B, A>,
         path: P,
@@ -91,7 +91,7 @@ impl Client {
         self.call(endpoint, path, &Empty {}, body).await
     }
     /// Asks one that takes a query.
-    pub(crate) async fn query<P: Names, Q: Serialize, A: DeserializeOwned>(
+    pub(crate) async fn query<P: PathParams, Q: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Q, Empty, A>,
         path: P,
@@ -100,14 +100,14 @@ impl Client {
         self.call(endpoint, path, query, &Empty {}).await
     }
     /// All pages of a list.
-    pub(crate) async fn all<A: DeserializeOwned>(
+    pub(crate) async fn all_pages<A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<(), ListQuery, Empty, List<A>>,
     ) -> Result<Vec<A>, ApiError> {
         list::all(|query| async move { self.query(endpoint, (), &query).await }).await
     }
 
-    async fn call<P: Names, Q: Serialize, B: Serialize, A: DeserializeOwned>(
+    async fn call<P: PathParams, Q: Serialize, B: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Q, B, A>,
         path: P,
@@ -126,7 +126,7 @@ impl Client {
     }
 
     /// The lines of a stream.
-    pub(crate) async fn lines<P: Names, Q: Serialize, A: DeserializeOwned + Send + 'static>(
+    pub(crate) async fn lines<P: PathParams, Q: Serialize, A: DeserializeOwned + Send + 'static>(
         &self,
         endpoint: &Endpoint<P, Q, Empty, A>,
         path: P,
@@ -149,7 +149,7 @@ impl Client {
     }
 
     /// Sends a request and returns the answer's head, or the error that the answer is.
-    async fn request<P: Names, Q: Serialize, B: Serialize, A>(
+    async fn request<P: PathParams, Q: Serialize, B: Serialize, A>(
         &self,
         endpoint: &Endpoint<P, Q, B, A>,
         path: P,
@@ -323,7 +323,7 @@ fn not_understood(error: &serde_json::Error) -> ApiError {
 }
 
 /// The path of an endpoint with its names in place.
-pub(crate) fn path_text(path: &str, names: &impl Names) -> String {
+pub(crate) fn path_text(path: &str, names: &impl PathParams) -> String {
     let mut names = names.parts().into_iter();
     let part = |part: &str| match part.starts_with('{') {
         true => escape(&names.next().unwrap_or_default()),

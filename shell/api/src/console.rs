@@ -2,7 +2,7 @@
 //! says nothing.
 
 use crate::client::{Client, path_text};
-use crate::endpoint::{Empty, Endpoint, Names};
+use crate::endpoint::{Empty, Endpoint, PathParams};
 use crate::error::{ApiError, ErrorKind};
 use axum::extract::ws::{Message, WebSocket};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::{self, client::IntoClientRequest};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
 /// So much is read at a time, and may wait between two parts.
-const PIECE_BYTES: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// What a console is on either end.
 pub type Console = Box<dyn Bytestream>;
@@ -22,11 +22,11 @@ pub trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for S {}
 
 /// Carries a console over the server's end of a WebSocket, until one of both ends.
-pub(crate) async fn carry(socket: WebSocket, console: Console) {
+pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut output, mut input) = tokio::io::split(console);
     let sending = async {
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut piece = vec![0; CHUNK_BYTES];
         while let Ok(count @ 1..) = output.read(&mut piece).await {
             let message = Message::Binary(Bytes::copy_from_slice(&piece[..count]));
             if to_client.send(message).await.is_err() {
@@ -57,7 +57,7 @@ pub(crate) async fn carry(socket: WebSocket, console: Console) {
 
 impl Client {
     /// Opens an endpoint that goes on as a WebSocket.
-    pub(crate) async fn socket<P: Names>(
+    pub(crate) async fn socket<P: PathParams>(
         &self,
         endpoint: &Endpoint<P, Empty, Empty, Empty>,
         path: P,
@@ -81,18 +81,18 @@ impl Client {
             .map_err(failed)?;
         request.headers_mut().extend(self.authorization());
         let (socket, _) = client_async(request, stream).await.map_err(failed)?;
-        let (near, far) = tokio::io::duplex(PIECE_BYTES);
-        tokio::spawn(carry_back(socket, far));
+        let (near, far) = tokio::io::duplex(CHUNK_BYTES);
+        tokio::spawn(relay_client_end(socket, far));
         Ok(Box::new(near))
     }
 }
 
 /// Carries the client's end of a WebSocket to a stream of bytes.
-async fn carry_back<S: AsyncRead + AsyncWrite + Unpin>(socket: WebSocketStream<S>, user: DuplexStream) {
+async fn relay_client_end<S: AsyncRead + AsyncWrite + Unpin>(socket: WebSocketStream<S>, user: DuplexStream) {
     let (mut to_node, mut from_node) = socket.split();
     let (mut typed, mut shown) = tokio::io::split(user);
     let sending = async {
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut piece = vec![0; CHUNK_BYTES];
         while let Ok(count @ 1..) = typed.read(&mut piece).await {
             let message = tungstenite::Message::Binary(Bytes::copy_from_slice(&piece[..count]));
             if to_node.send(message).await.is_err() {

@@ -117,7 +117,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Disks::disks`]; all pages.
     pub async fn disks(&self) -> Result<Vec<Disk>, ApiError> {
-        self.all(&DISKS).await
+        self.all_pages(&DISKS).await
     }
     /// See [`Disks::disk`].
     pub async fn disk(&self, disk: &str) -> Result<Disk, ApiError> {

@@ -24,30 +24,30 @@ pub(crate) enum Verb {
 }
 
 /// What an endpoint's path names: nothing, a name, a number, or two names.
-pub(crate) trait Names: DeserializeOwned + Send + 'static {
+pub(crate) trait PathParams: DeserializeOwned + Send + 'static {
     /// In the order of the path.
     fn parts(&self) -> Vec<String>;
     /// Whether they are numbers.
     const IS_NUMBER: bool = false;
 }
 
-impl Names for () {
+impl PathParams for () {
     fn parts(&self) -> Vec<String> {
         Vec::new()
     }
 }
-impl Names for String {
+impl PathParams for String {
     fn parts(&self) -> Vec<String> {
         vec![self.clone()]
     }
 }
-impl Names for u64 {
+impl PathParams for u64 {
     fn parts(&self) -> Vec<String> {
         vec![self.to_string()]
     }
     const IS_NUMBER: bool = true;
 }
-impl Names for (String, String) {
+impl PathParams for (String, String) {
     fn parts(&self) -> Vec<String> {
         vec![self.0.clone(), self.1.clone()]
     }
@@ -58,7 +58,7 @@ pub(crate) struct Endpoint<P, Q, B, A> {
     pub(crate) verb: Verb,
     pub(crate) path: &'static str,
     /// What it does, for people.
-    pub(crate) what: &'static str,
+    pub(crate) summary: &'static str,
     /// Who may ask it. None: anybody, as the request has a secret of its own.
     pub(crate) role: Option<Role>,
     /// With `?dry_run=true` it says what it would do, and does nothing.
@@ -73,7 +73,7 @@ pub(crate) struct Endpoint<P, Q, B, A> {
 impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     const fn new(verb: Verb, path: &'static str, role: Role, what: &'static str) -> Self {
         let (has_dry_run, has_if_match, location, types) = (false, false, None, PhantomData);
-        Self { verb, path, what, role: Some(role), has_dry_run, has_if_match, location, types }
+        Self { verb, path, summary: what, role: Some(role), has_dry_run, has_if_match, location, types }
     }
     /// One that only looks.
     pub(crate) const fn get(path: &'static str, what: &'static str) -> Self {
@@ -96,12 +96,12 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
         Self::new(Verb::Delete, path, role, what)
     }
     /// The same for others than viewers.
-    pub(crate) const fn only(mut self, role: Role) -> Self {
+    pub(crate) const fn require_role(mut self, role: Role) -> Self {
         self.role = Some(role);
         self
     }
     /// The same for who has no token: the request has a secret of its own.
-    pub(crate) const fn for_anybody(mut self) -> Self {
+    pub(crate) const fn without_token(mut self) -> Self {
         self.role = None;
         self
     }
@@ -119,7 +119,7 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
 
 impl<P, Q, B> Endpoint<P, Q, B, Task> {
     /// The same, which answers with a task that it has begun.
-    pub(crate) const fn begins(mut self) -> Self {
+    pub(crate) const fn starts_task(mut self) -> Self {
         self.location = Some(|task| format!("/v1/tasks/{}", task.id));
         self
     }

@@ -190,8 +190,8 @@ impl ApiError {
     /// A volume, node, disk or pool that does not exist.
     pub fn not_found(what: &str, name: &str) -> Self {
         Self::new(ErrorKind::NotFound, format!("{what} {name:?} does not exist"))
-            .hint(crate::refusal::lists(what))
-            .see(crate::refusal::path_of(what))
+            .hint(crate::refusal::list_hint(what))
+            .see(crate::refusal::list_path(what))
     }
 }
 

@@ -28,7 +28,7 @@ const RECENT: usize = 1024;
 /// The longest text in an event; more is cut.
 const MAX_TEXT: usize = 2048;
 /// Events that one query answers at most.
-pub const MAX_ANSWER: usize = 10_000;
+pub const MAX_QUERY_EVENTS: usize = 10_000;
 
 /// Why the log could not be opened or written.
 #[derive(Debug, Error)]
@@ -75,7 +75,7 @@ struct Shared {
     inner: Mutex<Inner>,
     last: watch::Sender<u64>,
     /// What was written before.
-    written: files::Written,
+    written: files::LogReader,
     damaged: u64,
 }
 
@@ -87,10 +87,10 @@ struct Inner {
 
 impl Inner {
     /// What is not in the files yet is kept for longer than the newest are.
-    fn forget(&mut self) {
+    fn trim_recent(&mut self) {
         let written = self.writer.written_to();
         while let Some(oldest) = self.recent.front().filter(|_| self.recent.len() > RECENT) {
-            if oldest.seq > written && self.recent.len() <= RECENT + writer::WAITING_MOST {
+            if oldest.seq > written && self.recent.len() <= RECENT + writer::MAX_QUEUED {
                 return;
             }
             self.recent.pop_front();
@@ -125,16 +125,16 @@ impl EventLog {
             time_ms,
             node: self.0.node,
             level: event.level,
-            who: cut(event.who),
+            who: truncate_text(event.who),
             kind: event.kind.to_owned(),
-            what: cut(event.what),
-            why: cut(event.why),
+            what: truncate_text(event.what),
+            why: truncate_text(event.why),
             about: event.about,
         };
         // In the order of their numbers: nobody else has one meanwhile.
         inner.writer.write(event.clone());
         inner.recent.push_back(event);
-        inner.forget();
+        inner.trim_recent();
         drop(inner);
         // Two that append at once may arrive here in the other order; the number only rises.
         self.0.last.send_if_modified(|last| {
@@ -148,13 +148,13 @@ impl EventLog {
     /// Waits, for a while, until what was appended is on stable storage. False: it is not, and may never be.
     pub fn flush(&self) -> bool {
         let flushed = self.lock().writer.flush();
-        flushed.recv_timeout(writer::FLUSHED_WITHIN).is_ok()
+        flushed.recv_timeout(writer::FLUSH_TIMEOUT).is_ok()
     }
 
     /// Events that the query asks for, oldest first.
     pub fn tail(&self, query: LogQuery) -> Result<Vec<Event>, EventLogError> {
         let since = query.since.unwrap_or(0);
-        let last = query.last.unwrap_or(MAX_ANSWER).min(MAX_ANSWER);
+        let last = query.last.unwrap_or(MAX_QUERY_EVENTS).min(MAX_QUERY_EVENTS);
         let inner = self.lock();
         let oldest = inner.recent.front().map_or(inner.next_seq, |e| e.seq);
         let enough = since + 1 >= oldest || inner.recent.len() >= last;
@@ -190,7 +190,7 @@ impl EventLog {
     }
 
     /// The number of the last event, as it changes.
-    pub fn news(&self) -> watch::Receiver<u64> {
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.last.subscribe()
     }
 
@@ -205,7 +205,7 @@ impl EventLog {
     }
 }
 
-fn cut(mut text: String) -> String {
+fn truncate_text(mut text: String) -> String {
     if text.len() > MAX_TEXT {
         let end = (0..=MAX_TEXT).rev().find(|i| text.is_char_boundary(*i)).unwrap_or(0);
         text.truncate(end);

@@ -80,9 +80,9 @@ pub struct Events {
 
 /// How far the events of each node were read: by node, the number of the last one. As text `1.512,3.40`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReadTo(pub BTreeMap<u16, u64>);
+pub struct EventCursor(pub BTreeMap<u16, u64>);
 
-impl ReadTo {
+impl EventCursor {
     /// From its text. None: that is none.
     pub fn parse(text: &str) -> Option<Self> {
         let one = |part: &str| {
@@ -92,13 +92,13 @@ impl ReadTo {
         text.split(',').filter(|part| !part.is_empty()).map(one).collect::<Option<_>>().map(Self)
     }
     /// Takes note of an event.
-    pub fn read(&mut self, event: &Event) {
+    pub fn advance(&mut self, event: &Event) {
         let seq = self.0.entry(event.node).or_default();
         *seq = event.seq.max(*seq);
     }
 }
 
-impl fmt::Display for ReadTo {
+impl fmt::Display for EventCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts: Vec<String> = self.0.iter().map(|(node, seq)| format!("{node}.{seq}")).collect();
         f.write_str(&parts.join(","))
@@ -143,12 +143,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn how_far_was_read_is_a_text_that_reads_back() {
-        let mut read_to = ReadTo::parse("1.512,3.40").unwrap();
-        read_to.read(&Event { node: 3, seq: 39, ..Event::default() });
-        read_to.read(&Event { node: 2, seq: 7, ..Event::default() });
+    fn the_event_cursor_round_trips_through_text() {
+        let mut read_to = EventCursor::parse("1.512,3.40").unwrap();
+        read_to.advance(&Event { node: 3, seq: 39, ..Event::default() });
+        read_to.advance(&Event { node: 2, seq: 7, ..Event::default() });
         assert_eq!(read_to.to_string(), "1.512,2.7,3.40");
-        assert_eq!(ReadTo::parse(""), Some(ReadTo::default()));
-        assert_eq!(ReadTo::parse("12"), None);
+        assert_eq!(EventCursor::parse(""), Some(EventCursor::default()));
+        assert_eq!(EventCursor::parse("12"), None);
     }
 }

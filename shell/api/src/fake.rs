@@ -15,13 +15,13 @@ use crate::disks::{AddDisk, Disk, Disks};
 use crate::endpoint::{Caller, Role};
 use crate::error::{ApiError, ErrorKind};
 use crate::event_log::{EventLog, LogQuery};
-use crate::events::{EventQuery, Events, EventsOfNodes, ReadTo};
+use crate::events::{EventCursor, EventQuery, Events, EventsOfNodes};
+use crate::idempotency::{IdempotencyLookup, IdempotencyStore};
 use crate::joining::{JoinAnswer, JoinRequest, Joining, Peer, Token};
 use crate::list::{List, ListQuery};
-use crate::login::{CreateLoginLink, Guest, Links, LoginLink, WebLogins};
+use crate::login::{ConsoleUser, CreateLoginLink, Links, LoginLink, WebLogins};
 use crate::nodes::{Lose, Node, NodeDetail, NodeState, Nodes};
 use crate::pools::{Pool, Pools};
-use crate::repeats::{Repeat, Repeats};
 use crate::tasks::Task;
 use crate::token::{AdminToken, JoinToken, Secret, from_hex};
 use crate::volumes::{
@@ -30,7 +30,7 @@ use crate::volumes::{
 };
 use futures::future::{FutureExt, ready};
 use holdfast_cluster::{ClusterMap, CommandError, OVERCOMMIT};
-use holdfast_health::{Facts, problems};
+use holdfast_health::{HealthFacts, problems};
 use holdfast_net::{Authority, CaPin};
 use holdfast_types::{ClusterId, KeyHash, NodeId, ProcessIncarnation};
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ const CHECK: u64 = 8;
 /// What the fake pool has.
 const POOL_BYTES: u64 = 10 << 30;
 /// A moment that is the same in every run: 2026-01-02 03:04:05 UTC.
-const MADE_MS: u64 = 1_767_323_045_000;
+const FIXED_TIME_MS: u64 = 1_767_323_045_000;
 
 /// The made-up cluster.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ pub struct Fake {
 }
 
 /// The status and body of an answer, once there is one.
-type Told = Option<(u16, Vec<u8>)>;
+type StoredResponse = Option<(u16, Vec<u8>)>;
 
 #[derive(Default)]
 struct State {
@@ -74,7 +74,7 @@ struct State {
     /// The last check of a volume.
     checked: Task,
     /// By their keys, the answers to requests that may be repeated.
-    requests: BTreeMap<[u8; 32], (u64, Told)>,
+    requests: BTreeMap<[u8; 32], (u64, StoredResponse)>,
 }
 
 impl Fake {
@@ -82,7 +82,8 @@ impl Fake {
     pub fn new(events: EventLog, api: SocketAddr) -> Self {
         // The kernel's random bytes and the library's defaults do not fail.
         let authority = Authority::create(ClusterId(0xfa4e)).expect("an authority can be made");
-        let admin_token = AdminToken { pin: CaPin::of(authority.certificate()), secret: Secret::generate() };
+        let admin_token =
+            AdminToken { pin: CaPin::from_certificate(authority.certificate()), secret: Secret::generate() };
         let authority = Arc::new(authority);
         let (state, links, caller) = Default::default();
         Self { authority, admin_token, events, api, state, links, caller }
@@ -150,7 +151,7 @@ impl Fake {
         self.state().volumes.get(name).cloned().ok_or_else(|| ApiError::not_found("volume", name))
     }
 
-    fn room(size: u64) -> Result<(), ApiError> {
+    fn check_capacity(size: u64) -> Result<(), ApiError> {
         let limit = OVERCOMMIT * POOL_BYTES;
         if size <= limit {
             return Ok(());
@@ -161,7 +162,7 @@ impl Fake {
     }
 
     fn create(&self, request: CreateVolume) -> Result<Volume, ApiError> {
-        Self::room(request.size)?;
+        Self::check_capacity(request.size)?;
         let mut state = self.state();
         if state.volumes.contains_key(&request.name) {
             return Err(CommandError::NameTaken { what: "volume".into(), name: request.name }.into());
@@ -174,7 +175,7 @@ impl Fake {
             pool: request.pool.unwrap_or_else(|| "default".into()),
             copies: request.copies.unwrap_or(2),
             health: Health::Degraded,
-            created_ms: MADE_MS,
+            created_ms: FIXED_TIME_MS,
             revision: "1f".into(),
         };
         state.volumes.insert(request.name, volume.clone());
@@ -242,7 +243,7 @@ impl Fake {
         Token {
             command: format!("holdfast join {token} --addr ADDRESS --disk PATH"),
             token,
-            expires_ms: MADE_MS,
+            expires_ms: FIXED_TIME_MS,
         }
     }
 }
@@ -252,7 +253,7 @@ fn answer<T: Send + 'static>(result: Result<T, ApiError>) -> Answer<'static, T> 
 }
 
 impl Backend for Fake {
-    fn asked_by(&self, caller: Caller) -> Arc<dyn Backend> {
+    fn with_caller(&self, caller: Caller) -> Arc<dyn Backend> {
         self.state().callers.push(caller.clone());
         Arc::new(Self { caller, ..self.clone() })
     }
@@ -268,12 +269,12 @@ impl Clusters for Fake {
             incarnation: ProcessIncarnation(3),
             state: holdfast_cluster::NodeState::Down,
             boot_nonce: 1,
-            runs: 3,
+            highest_incarnation: 3,
             key: KeyHash([7; 32]),
         };
         map.nodes.insert(down.id, down);
-        let mut problems = problems(&Facts::of(&map, NodeId(1)));
-        problems.iter_mut().for_each(|problem| problem.since_ms = Some(MADE_MS));
+        let mut problems = problems(&HealthFacts::from_map(&map, NodeId(1)));
+        problems.iter_mut().for_each(|problem| problem.since_ms = Some(FIXED_TIME_MS));
         answer(Ok(Status {
             whole: Cluster {
                 cluster: self.authority.cluster().to_string(),
@@ -378,7 +379,7 @@ impl Volumes for Fake {
         answer(self.create(request))
     }
     fn resize_volume(&self, name: String, request: ResizeVolume) -> Answer<'_, Volume> {
-        answer(Self::room(request.size).and_then(|()| self.a_volume(&name)).map(|mut volume| {
+        answer(Self::check_capacity(request.size).and_then(|()| self.a_volume(&name)).map(|mut volume| {
             volume.size = request.size;
             self.state().volumes.insert(name, volume.clone());
             volume
@@ -419,11 +420,11 @@ impl Volumes for Fake {
 
 impl EventsOfNodes for Fake {
     fn events(&self, query: EventQuery) -> Answer<'_, Events> {
-        let mut read_to = ReadTo::parse(query.after.as_deref().unwrap_or_default()).unwrap_or_default();
+        let mut read_to = EventCursor::parse(query.after.as_deref().unwrap_or_default()).unwrap_or_default();
         let tail = LogQuery { since: read_to.0.get(&1).copied(), last: query.last };
         let items = self.events.tail(tail).map_err(|e| ApiError::new(ErrorKind::Internal, e.to_string()));
         answer(items.map(|items| {
-            items.iter().for_each(|event| read_to.read(event));
+            items.iter().for_each(|event| read_to.advance(event));
             Events { items, next: read_to.to_string(), silent: vec![2] }
         }))
     }
@@ -451,9 +452,9 @@ impl Logins for Fake {
 
 impl WebLogins for Fake {
     fn create_login_link(&self, request: CreateLoginLink) -> Answer<'_, LoginLink> {
-        answer(self.links.make(&self.caller, request, self.api))
+        answer(self.links.create(&self.caller, request, self.api))
     }
-    fn open_login_link(&self, code: String) -> Answer<'_, Guest> {
+    fn open_login_link(&self, code: String) -> Answer<'_, ConsoleUser> {
         answer(self.links.open(&code))
     }
 }
@@ -463,23 +464,23 @@ impl Access for Fake {
         let token = |name: &str, role, used_ms| ApiToken {
             name: name.into(),
             role,
-            created_ms: MADE_MS,
-            expires_ms: Some(MADE_MS + 90 * 86_400_000),
+            created_ms: FIXED_TIME_MS,
+            expires_ms: Some(FIXED_TIME_MS + 90 * 86_400_000),
             used_ms,
         };
         let all = vec![
-            token("graphs", Role::Viewer, Some(MADE_MS + 3_600_000)),
+            token("graphs", Role::Viewer, Some(FIXED_TIME_MS + 3_600_000)),
             token("night", Role::Operator, None),
         ];
         answer(query.page(all, 12, |token| token.name.clone()))
     }
     fn create_api_token(&self, request: CreateApiToken) -> Answer<'_, NewApiToken> {
         let token = AdminToken { pin: self.admin_token.pin, secret: Secret::generate() }.to_string();
-        let expires_ms = request.days.map(|days| MADE_MS + u64::from(days) * 86_400_000);
+        let expires_ms = request.days.map(|days| FIXED_TIME_MS + u64::from(days) * 86_400_000);
         let CreateApiToken { name, role, .. } = request;
         answer(Ok(NewApiToken {
             token,
-            about: ApiToken { name, role, created_ms: MADE_MS, expires_ms, used_ms: None },
+            about: ApiToken { name, role, created_ms: FIXED_TIME_MS, expires_ms, used_ms: None },
         }))
     }
     fn delete_api_token(&self, name: String) -> Answer<'_, ()> {
@@ -491,17 +492,17 @@ impl Access for Fake {
     }
 }
 
-impl Repeats for Fake {
-    fn begin_request(&self, key: [u8; 32], asked: u64) -> Answer<'_, Repeat> {
+impl IdempotencyStore for Fake {
+    fn begin_request(&self, key: [u8; 32], asked: u64) -> Answer<'_, IdempotencyLookup> {
         let mut state = self.state();
         answer(match state.requests.get(&key) {
             Some((was, Some((status, body)))) if *was == asked => {
-                Ok(Repeat::Answered { status: *status, body: body.clone() })
+                Ok(IdempotencyLookup::Answered { status: *status, body: body.clone() })
             }
             Some(_) => Err(CommandError::RequestKnown.into()),
             None => {
                 state.requests.insert(key, (asked, None));
-                Ok(Repeat::New { attempt: 1 })
+                Ok(IdempotencyLookup::New { attempt: 1 })
             }
         })
     }

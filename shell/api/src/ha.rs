@@ -4,7 +4,7 @@ use crate::backend::Answer;
 use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
-use crate::maintenance::Leaving;
+use crate::maintenance::VmRelocation;
 use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub struct HostLoss {
     /// The node.
     pub node: u16,
     /// Its virtual machines, and where they would start.
-    pub vms: Vec<Leaving>,
+    pub vms: Vec<VmRelocation>,
 }
 
 /// A request to disarm high availability, or to arm it again.

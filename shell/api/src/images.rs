@@ -57,7 +57,7 @@ pub fn is_url(source: &str) -> bool {
 const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
     Endpoint::get("/v1/images", "Every image, by name");
 const ADD: Endpoint<(), Empty, AddImage, Task> =
-    Endpoint::post("/v1/images", Role::Admin, "Make an image of a file or URL").begins();
+    Endpoint::post("/v1/images", Role::Admin, "Make an image of a file or URL").starts_task();
 const DELETE: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/images/{image}", Role::Admin, "Delete an image; the machines made from it stay")
         .dry_run();
@@ -82,7 +82,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Images::images`]; all pages.
     pub async fn images(&self) -> Result<Vec<Image>, ApiError> {
-        self.all(&IMAGES).await
+        self.all_pages(&IMAGES).await
     }
     /// See [`Images::add_image`].
     pub async fn add_image(&self, request: &AddImage) -> Result<Task, ApiError> {

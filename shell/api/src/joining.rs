@@ -106,7 +106,7 @@ const CREATE: Endpoint<(), Empty, Empty, Token> = Endpoint::post(
     "Make a token that lets one host join, once, within a day",
 );
 const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
-    Endpoint::post("/v1/join", Role::Admin, "Join, by the secret of a join token").for_anybody();
+    Endpoint::post("/v1/join", Role::Admin, "Join, by the secret of a join token").without_token();
 
 /// What a node can be asked about hosts that join.
 pub trait Joining {

@@ -24,6 +24,7 @@ pub mod events;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
 pub mod ha;
+pub mod idempotency;
 pub mod images;
 pub mod joining;
 pub mod list;
@@ -37,7 +38,6 @@ mod pages;
 pub mod pools;
 pub mod recovery;
 mod refusal;
-pub mod repeats;
 mod routes;
 pub mod server;
 pub mod session;

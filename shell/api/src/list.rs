@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The most items of a page.
-pub const LIMIT_MOST: usize = 1000;
+pub const MAX_LIMIT: usize = 1000;
 
 /// A page of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -48,9 +48,8 @@ pub struct ListQuery {
 /// A number that stands in a query, where all values are texts.
 fn number<'d, D: serde::Deserializer<'d>>(d: D) -> Result<Option<usize>, D::Error> {
     let text = String::deserialize(d)?;
-    let wrong =
-        || serde::de::Error::custom(format!("limit is a number from 1 to {LIMIT_MOST}, not {text:?}"));
-    text.parse().ok().filter(|n| (1..=LIMIT_MOST).contains(n)).map(Some).ok_or_else(wrong)
+    let wrong = || serde::de::Error::custom(format!("limit is a number from 1 to {MAX_LIMIT}, not {text:?}"));
+    text.parse().ok().filter(|n| (1..=MAX_LIMIT).contains(n)).map(Some).ok_or_else(wrong)
 }
 
 /// An item, and what decides its place.
@@ -97,7 +96,7 @@ impl ListQuery {
             let (sort, key) = read_cursor(after, by.is_some())?;
             entries.retain(|entry| place((&entry.sort, &entry.key), (&sort, &key)) == Ordering::Greater);
         }
-        let limit = self.limit.unwrap_or(LIMIT_MOST);
+        let limit = self.limit.unwrap_or(MAX_LIMIT);
         let has_more = entries.len() > limit;
         entries.truncate(limit);
         let next = entries.last().filter(|_| has_more).map(|last| match by {

@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard};
 /// A link can be opened for so long.
 pub const LINK_SECONDS: u64 = 300;
 /// So many may wait to be opened; the oldest makes room.
-const LINKS_MOST: usize = 64;
+const MAX_LINKS: usize = 64;
 
 /// A request for a link to the web console.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -51,7 +51,7 @@ pub struct Me {
 
 /// Whom a link lets in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Guest {
+pub struct ConsoleUser {
     /// Who made the link.
     pub who: String,
     /// The name of that one's token, if it has one of its own.
@@ -62,17 +62,17 @@ pub struct Guest {
 
 /// Links that nobody has opened yet. Only the node that made one knows it.
 #[derive(Default)]
-pub struct Links(Mutex<VecDeque<Waiting>>);
+pub struct Links(Mutex<VecDeque<PendingLink>>);
 
-struct Waiting {
+struct PendingLink {
     hash: [u8; 32],
     expires: u64,
-    guest: Guest,
+    guest: ConsoleUser,
 }
 
 impl Links {
     /// Makes one for `caller`. `api` is where the node listens.
-    pub fn make(
+    pub fn create(
         &self,
         caller: &Caller,
         asked: CreateLoginLink,
@@ -91,22 +91,22 @@ impl Links {
             return Err(ApiError::new(ErrorKind::Forbidden, what).hint("ask for a lower one").field("role"));
         }
         let (secret, expires) = (Secret::generate(), now_seconds() + LINK_SECONDS);
-        let guest = Guest { who: caller.who.clone(), token: caller.token.clone(), role };
+        let guest = ConsoleUser { who: caller.who.clone(), token: caller.token.clone(), role };
         let mut waiting = self.waiting();
-        if waiting.len() >= LINKS_MOST {
+        if waiting.len() >= MAX_LINKS {
             waiting.pop_front();
         }
-        waiting.push_back(Waiting { hash: secret.hash(), expires, guest });
+        waiting.push_back(PendingLink { hash: secret.hash(), expires, guest });
         let url = format!("https://{api}/login?code={}", secret.to_hex());
         Ok(LoginLink { url, role, expires_ms: expires * 1000 })
     }
 
     /// Whom the link with that code lets in. It lets in nobody after that.
-    pub fn open(&self, code: &str) -> Result<Guest, ApiError> {
+    pub fn open(&self, code: &str) -> Result<ConsoleUser, ApiError> {
         self.open_at(code, now_seconds())
     }
 
-    fn open_at(&self, code: &str, now: u64) -> Result<Guest, ApiError> {
+    fn open_at(&self, code: &str, now: u64) -> Result<ConsoleUser, ApiError> {
         let hash = Secret::from_hex(code).map(Secret::hash);
         let mut waiting = self.waiting();
         waiting.retain(|link| link.expires > now);
@@ -120,7 +120,7 @@ impl Links {
         })
     }
 
-    fn waiting(&self) -> MutexGuard<'_, VecDeque<Waiting>> {
+    fn waiting(&self) -> MutexGuard<'_, VecDeque<PendingLink>> {
         // Nothing panics while holding it.
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
@@ -138,7 +138,7 @@ pub trait WebLogins {
     /// Makes a link for who asks.
     fn create_login_link(&self, request: CreateLoginLink) -> Answer<'_, LoginLink>;
     /// Opens a link by its code. It opens once.
-    fn open_login_link(&self, code: String) -> Answer<'_, Guest>;
+    fn open_login_link(&self, code: String) -> Answer<'_, ConsoleUser>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn a_link_lets_in_once_and_not_after_its_time() {
         let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
-        let make = |role| links.make(&Caller::at_socket(), CreateLoginLink { role }, api).unwrap();
+        let make = |role| links.create(&Caller::at_socket(), CreateLoginLink { role }, api).unwrap();
         let link = make(Some(Role::Viewer));
         assert!(link.url.starts_with("https://192.0.2.1:7402/login?code="));
         let guest = links.open(code(&link)).unwrap();
@@ -186,16 +186,16 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gives_more_than_he_has_and_no_session_prolongs_itself() {
+    fn a_link_cannot_raise_the_role_or_extend_a_session() {
         let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
         let viewer = Caller { who: "graphs".into(), ..Caller::default() };
         let asked = CreateLoginLink { role: Some(Role::Operator) };
-        assert_eq!(links.make(&viewer, asked, api).err().map(|e| e.kind), Some(ErrorKind::Forbidden));
+        assert_eq!(links.create(&viewer, asked, api).err().map(|e| e.kind), Some(ErrorKind::Forbidden));
         assert_eq!(
-            links.make(&viewer, CreateLoginLink::default(), api).ok().map(|l| l.role),
+            links.create(&viewer, CreateLoginLink::default(), api).ok().map(|l| l.role),
             Some(Role::Viewer)
         );
         let session = Caller { session_until: Some(1), ..Caller::at_socket() };
-        assert!(links.make(&session, CreateLoginLink::default(), api).is_err());
+        assert!(links.create(&session, CreateLoginLink::default(), api).is_err());
     }
 }

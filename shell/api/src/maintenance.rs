@@ -16,14 +16,14 @@ pub struct Maintenance {
     /// Since when it is in maintenance.
     pub since_ms: Option<u64>,
     /// The virtual machines that it still has.
-    pub vms: Vec<Leaving>,
+    pub vms: Vec<VmRelocation>,
     /// Volumes could not be written if the node stopped now: too few of their other copies are up to date.
     pub is_needed: bool,
 }
 
 /// A virtual machine on such a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Leaving {
+pub struct VmRelocation {
     /// Its name.
     pub vm: String,
     /// The node that it goes to.

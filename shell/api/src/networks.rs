@@ -91,7 +91,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Networks::networks`]; all pages.
     pub async fn networks(&self) -> Result<Vec<Network>, ApiError> {
-        self.all(&NETWORKS).await
+        self.all_pages(&NETWORKS).await
     }
     /// See [`Networks::network`].
     pub async fn network(&self, name: &str) -> Result<Network, ApiError> {

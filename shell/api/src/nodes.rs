@@ -124,7 +124,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Nodes::nodes`]; all pages.
     pub async fn nodes(&self) -> Result<Vec<Node>, ApiError> {
-        self.all(&NODES).await
+        self.all_pages(&NODES).await
     }
     /// See [`Nodes::node`].
     pub async fn node(&self, node: &str) -> Result<NodeDetail, ApiError> {

@@ -1,6 +1,6 @@
 //! The OpenAPI 3.1 document of the API, made of its endpoints and their types.
 
-use crate::endpoint::{Endpoint, Names, Role, Verb};
+use crate::endpoint::{Endpoint, PathParams, Role, Verb};
 use crate::error::ApiError;
 use crate::routes::Routes;
 use schemars::generate::SchemaSettings;
@@ -11,38 +11,38 @@ use serde_json::{Map, Value, json};
 pub(crate) struct Operation {
     verb: Verb,
     path: &'static str,
-    what: &'static str,
+    summary: &'static str,
     role: Option<Role>,
     has_dry_run: bool,
     has_if_match: bool,
     begins_task: bool,
-    names_number: bool,
-    kind: Kind,
+    has_numeric_params: bool,
+    kind: ResponseKind,
     /// The schemas of its query, body and answer.
     schemas: fn(&mut SchemaGenerator) -> [Value; 3],
 }
 
 #[derive(PartialEq)]
-enum Kind {
+enum ResponseKind {
     Answer,
     Stream,
     WebSocket,
 }
 
 impl Operation {
-    pub(crate) fn of<P: Names, Q: JsonSchema, B: JsonSchema, A: JsonSchema>(
+    pub(crate) fn from_endpoint<P: PathParams, Q: JsonSchema, B: JsonSchema, A: JsonSchema>(
         endpoint: &Endpoint<P, Q, B, A>,
     ) -> Self {
         Self {
             verb: endpoint.verb,
             path: endpoint.path,
-            what: endpoint.what,
+            summary: endpoint.summary,
             role: endpoint.role,
             has_dry_run: endpoint.has_dry_run,
             has_if_match: endpoint.has_if_match,
             begins_task: endpoint.location.is_some(),
-            names_number: P::IS_NUMBER,
-            kind: Kind::Answer,
+            has_numeric_params: P::IS_NUMBER,
+            kind: ResponseKind::Answer,
             schemas: |generator| {
                 // A query's fields stand alone; what else there is has a name, once for all.
                 let query = Q::json_schema(generator).to_value();
@@ -51,15 +51,15 @@ impl Operation {
         }
     }
     pub(crate) fn streams(mut self) -> Self {
-        self.kind = Kind::Stream;
+        self.kind = ResponseKind::Stream;
         self
     }
     pub(crate) fn upgrades(mut self) -> Self {
-        self.kind = Kind::WebSocket;
+        self.kind = ResponseKind::WebSocket;
         self
     }
 
-    fn word(&self) -> &'static str {
+    fn method_name(&self) -> &'static str {
         match self.verb {
             Verb::Get => "get",
             Verb::Post => "post",
@@ -76,12 +76,12 @@ impl Operation {
             let mut chars = word.chars();
             chars.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(chars).collect::<String>()
         };
-        format!("{}{}", self.word(), words.map(capital).collect::<String>())
+        format!("{}{}", self.method_name(), words.map(capital).collect::<String>())
     }
 
     fn parameters(&self, query: &Value) -> Vec<Value> {
         let names = self.path.split('{').skip(1).filter_map(|part| part.split('}').next());
-        let kind = if self.names_number {
+        let kind = if self.has_numeric_params {
             json!({"type": "integer", "minimum": 0})
         } else {
             json!({"type": "string"})
@@ -127,22 +127,24 @@ impl Operation {
             None => "For anybody: the request has a secret of its own.".to_owned(),
         };
         let (status, content) = match self.kind {
-            Kind::Answer if self.begins_task => ("202", json!({"application/json": {"schema": answer}})),
-            Kind::Answer => ("200", json!({"application/json": {"schema": answer}})),
-            Kind::Stream => (
+            ResponseKind::Answer if self.begins_task => {
+                ("202", json!({"application/json": {"schema": answer}}))
+            }
+            ResponseKind::Answer => ("200", json!({"application/json": {"schema": answer}})),
+            ResponseKind::Stream => (
                 "200",
                 json!({"application/x-ndjson": {"schema": answer}, "text/event-stream": {"schema": answer}}),
             ),
-            Kind::WebSocket => ("101", json!({})),
+            ResponseKind::WebSocket => ("101", json!({})),
         };
         let what = match self.kind {
-            Kind::Answer => "Done",
-            Kind::Stream => "A line for each",
-            Kind::WebSocket => "It goes on as a WebSocket, with binary messages",
+            ResponseKind::Answer => "Done",
+            ResponseKind::Stream => "A line for each",
+            ResponseKind::WebSocket => "It goes on as a WebSocket, with binary messages",
         };
         let mut operation = json!({
             "operationId": self.id(),
-            "summary": self.what,
+            "summary": self.summary,
             "description": role,
             "parameters": self.parameters(&query),
             "responses": {
@@ -172,7 +174,7 @@ pub fn document(version: &str) -> Value {
     let mut paths = Map::new();
     for operation in &operations {
         let path = paths.entry(operation.path).or_insert_with(|| json!({}));
-        path[operation.word()] = operation.describe(&mut generator);
+        path[operation.method_name()] = operation.describe(&mut generator);
     }
     let error = generator.subschema_for::<ApiError>().to_value();
     json!({

@@ -41,6 +41,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Pools::pools`]; all pages.
     pub async fn pools(&self) -> Result<Vec<Pool>, ApiError> {
-        self.all(&POOLS).await
+        self.all_pages(&POOLS).await
     }
 }

@@ -7,7 +7,7 @@ use holdfast_cluster::CommandError;
 
 impl From<CommandError> for ApiError {
     fn from(error: CommandError) -> Self {
-        let (kind, next) = answer(&error);
+        let (kind, next) = kind_and_hint(&error);
         let said = ApiError::new(kind, error.to_string()).hint(next);
         match field(&error) {
             Some(field) => said.field(field),
@@ -33,7 +33,7 @@ fn field(error: &CommandError) -> Option<&'static str> {
 }
 
 /// So many initiators of a volume in use are named.
-const NAMED_MOST: usize = 5;
+const MAX_LISTED_INITIATORS: usize = 5;
 
 impl ApiError {
     /// A volume that is not deleted under those who use it.
@@ -42,8 +42,8 @@ impl ApiError {
             "" => format!("a client over {} through node {}", s.protocol, s.node),
             name => format!("{name} through node {}", s.node),
         };
-        let mut who: Vec<String> = sessions.iter().take(NAMED_MOST).map(one).collect();
-        if let more @ 1.. = sessions.len().saturating_sub(NAMED_MOST) {
+        let mut who: Vec<String> = sessions.iter().take(MAX_LISTED_INITIATORS).map(one).collect();
+        if let more @ 1.. = sessions.len().saturating_sub(MAX_LISTED_INITIATORS) {
             who.push(format!("{more} more"));
         }
         Self::new(ErrorKind::Conflict, format!("volume {volume:?} is in use: {}", who.join(", ")))
@@ -51,7 +51,7 @@ impl ApiError {
     }
 }
 
-fn answer(error: &CommandError) -> (ErrorKind, String) {
+fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     use CommandError as E;
     use ErrorKind::{Conflict, Invalid, NotFound, Refused, TokenExpired, TokenUsed, Unauthorized};
     let another_token = "make another one with `holdfast token create` on a node of the cluster";
@@ -65,10 +65,10 @@ fn answer(error: &CommandError) -> (ErrorKind, String) {
         }
         E::NameTaken { .. } => (Conflict, "choose another name"),
         E::DiskTaken { .. } => (Conflict, "use another disk"),
-        E::NoSuchName { what, .. } => return (NotFound, lists(what)),
-        E::NoSuchNode(_) => return (NotFound, lists("node")),
-        E::NoSuchDisk(_) => return (NotFound, lists("disk")),
-        E::NoSuchVolume(_) => return (NotFound, lists("volume")),
+        E::NoSuchName { what, .. } => return (NotFound, list_hint(what)),
+        E::NoSuchNode(_) => return (NotFound, list_hint("node")),
+        E::NoSuchDisk(_) => return (NotFound, list_hint("disk")),
+        E::NoSuchVolume(_) => return (NotFound, list_hint("volume")),
         E::NotEnoughDisks { have, need, .. } if have < need => {
             (Refused, "ask for fewer copies, or add a disk on another node (`holdfast disk add` there)")
         }
@@ -102,8 +102,8 @@ fn answer(error: &CommandError) -> (ErrorKind, String) {
         E::TokenExpired => (TokenExpired, another_token),
         E::NotBootstrapped => (Refused, "its first node is about to do that: try again in a moment"),
         E::BadVm { .. } => (Invalid, "choose another number"),
-        E::NoSuchVm(_) => return (NotFound, lists("virtual machine")),
-        E::NoSuchTask(_) => return (NotFound, lists("task")),
+        E::NoSuchVm(_) => return (NotFound, list_hint("virtual machine")),
+        E::NoSuchTask(_) => return (NotFound, list_hint("task")),
         E::VmRuns { name } => {
             return (Conflict, format!("stop it first, with `holdfast vm stop {name}`, or add --force"));
         }
@@ -139,7 +139,7 @@ fn answer(error: &CommandError) -> (ErrorKind, String) {
 }
 
 /// Where to find what there is of a kind.
-pub(crate) fn lists(what: &str) -> String {
+pub(crate) fn list_hint(what: &str) -> String {
     match what {
         "mute" => "`holdfast alarm mutes` lists what there is".to_owned(),
         "target of alarms" => "`holdfast alarm target ls` lists what there is".to_owned(),
@@ -148,7 +148,7 @@ pub(crate) fn lists(what: &str) -> String {
 }
 
 /// The same, in the API.
-pub(crate) fn path_of(what: &str) -> String {
+pub(crate) fn list_path(what: &str) -> String {
     format!("/v1/{}s", noun(what))
 }
 

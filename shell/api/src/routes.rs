@@ -2,10 +2,10 @@
 
 use crate::backend::Backend;
 use crate::console::{self, Console};
-use crate::endpoint::{Caller, Empty, Endpoint, Names, Verb};
+use crate::endpoint::{Caller, Empty, Endpoint, PathParams, Verb};
 use crate::error::{ApiError, ErrorKind};
+use crate::idempotency::{self, IdempotencyLookup};
 use crate::openapi::Operation;
-use crate::repeats::{self, Repeat};
 use crate::session;
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequest, Path, Request, State, WebSocketUpgrade};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 const DRY_RUN: &str = "dry_run";
 
 /// A request as an endpoint gets it.
-pub(crate) struct Ask<P, Q, B> {
+pub(crate) struct ApiRequest<P, Q, B> {
     /// Who asks.
     pub(crate) caller: Caller,
     /// Who answers.
@@ -49,10 +49,10 @@ impl Routes {
     pub(crate) fn on<P, Q, B, A, F>(
         mut self,
         endpoint: &'static Endpoint<P, Q, B, A>,
-        handle: impl Fn(Ask<P, Q, B>) -> F + Clone + Send + Sync + 'static,
+        handle: impl Fn(ApiRequest<P, Q, B>) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
-        P: Names,
+        P: PathParams,
         Q: DeserializeOwned + JsonSchema + Send + 'static,
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + Send + 'static,
@@ -61,15 +61,15 @@ impl Routes {
         let serve = move |State(node): State<Arc<dyn Backend>>, request: Request| {
             let handle = handle.clone();
             async move {
-                let asked = Asked::read(endpoint, node, request).await?;
-                let Some(key) = asked.repeat_key(endpoint.verb)? else {
+                let asked = ParsedRequest::read(endpoint, node, request).await?;
+                let Some(key) = asked.idempotency_key(endpoint.verb)? else {
                     return reply(endpoint, handle(asked.ask).await, asked.caller.dry_run);
                 };
-                once(endpoint, asked, key, handle).await
+                execute_once(endpoint, asked, key, handle).await
             }
         };
         self.router = self.router.route(endpoint.path, on(filter(endpoint.verb), serve));
-        self.operations.push(Operation::of(endpoint));
+        self.operations.push(Operation::from_endpoint(endpoint));
         self
     }
 
@@ -77,10 +77,10 @@ impl Routes {
     pub(crate) fn stream<P, Q, A, F>(
         mut self,
         endpoint: &'static Endpoint<P, Q, Empty, A>,
-        handle: impl Fn(Ask<P, Q, Empty>) -> F + Clone + Send + Sync + 'static,
+        handle: impl Fn(ApiRequest<P, Q, Empty>) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
-        P: Names,
+        P: PathParams,
         Q: DeserializeOwned + JsonSchema + Send + 'static,
         A: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<BoxStream<'static, A>, ApiError>> + Send,
@@ -91,7 +91,7 @@ impl Routes {
                 let ended = session::ended(request.extensions_mut().remove().flatten());
                 let accepts = request.headers().get(header::ACCEPT).and_then(|v| v.to_str().ok());
                 let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
-                let asked = Asked::read(endpoint, node, request).await?;
+                let asked = ParsedRequest::read(endpoint, node, request).await?;
                 Ok::<_, ApiError>(lines(
                     handle(asked.ask).await?.take_until(Box::pin(ended)).boxed(),
                     for_browser,
@@ -99,7 +99,7 @@ impl Routes {
             }
         };
         self.router = self.router.route(endpoint.path, on(filter(endpoint.verb), serve));
-        self.operations.push(Operation::of(endpoint).streams());
+        self.operations.push(Operation::from_endpoint(endpoint).streams());
         self
     }
 
@@ -107,10 +107,10 @@ impl Routes {
     pub(crate) fn socket<P, F>(
         mut self,
         endpoint: &'static Endpoint<P, Empty, Empty, Empty>,
-        handle: impl Fn(Ask<P, Empty, Empty>) -> F + Clone + Send + Sync + 'static,
+        handle: impl Fn(ApiRequest<P, Empty, Empty>) -> F + Clone + Send + Sync + 'static,
     ) -> Self
     where
-        P: Names,
+        P: PathParams,
         F: Future<Output = Result<Console, ApiError>> + Send,
     {
         let serve = move |State(node): State<Arc<dyn Backend>>, mut request: Request| {
@@ -118,7 +118,7 @@ impl Routes {
             async move {
                 let ended = session::ended(request.extensions_mut().remove().flatten());
                 let upgrade = request.extract_parts::<WebSocketUpgrade>().await;
-                let asked = Asked::read(endpoint, node, request).await?;
+                let asked = ParsedRequest::read(endpoint, node, request).await?;
                 let upgrade = upgrade.map_err(|_| {
                     ApiError::new(ErrorKind::Invalid, "this is only there as a WebSocket")
                         .hint("ask for an upgrade (RFC 6455)")
@@ -126,14 +126,14 @@ impl Routes {
                 let console = handle(asked.ask).await?;
                 Ok::<_, ApiError>(upgrade.on_upgrade(|socket| async {
                     tokio::select! {
-                        () = console::carry(socket, console) => {}
+                        () = console::relay_server_end(socket, console) => {}
                         () = ended => {}
                     }
                 }))
             }
         };
         self.router = self.router.route(endpoint.path, on(filter(endpoint.verb), serve));
-        self.operations.push(Operation::of(endpoint).upgrades());
+        self.operations.push(Operation::from_endpoint(endpoint).upgrades());
         self
     }
 }
@@ -149,14 +149,14 @@ const fn filter(verb: Verb) -> MethodFilter {
 }
 
 /// A request that was read, and what is needed to tell it from another one.
-struct Asked<P, Q, B> {
-    ask: Ask<P, Q, B>,
+struct ParsedRequest<P, Q, B> {
+    ask: ApiRequest<P, Q, B>,
     caller: Caller,
     headers: HeaderMap,
     hash: u64,
 }
 
-impl<P: Names, Q: DeserializeOwned, B: DeserializeOwned> Asked<P, Q, B> {
+impl<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned> ParsedRequest<P, Q, B> {
     async fn read<A>(
         endpoint: &Endpoint<P, Q, B, A>,
         node: Arc<dyn Backend>,
@@ -166,7 +166,7 @@ impl<P: Names, Q: DeserializeOwned, B: DeserializeOwned> Asked<P, Q, B> {
         let mut caller = match (endpoint.role, identified) {
             (None, identified) => identified.and_then(Result::ok).unwrap_or_default(),
             (Some(_), None) => return Err(ApiError::new(ErrorKind::Unauthorized, "nobody asks")),
-            (Some(role), Some(identified)) => allowed(identified?, role)?,
+            (Some(role), Some(identified)) => check_role(identified?, role)?,
         };
         let headers = request.headers().clone();
         let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
@@ -184,21 +184,21 @@ impl<P: Names, Q: DeserializeOwned, B: DeserializeOwned> Asked<P, Q, B> {
         let path_and_query = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
         let body = Bytes::from_request(request, &()).await;
         let body = body.map_err(|_| invalid("the body of the request is too long, or was cut off".into()))?;
-        let hash = repeats::asked(&path_and_query, &body);
-        let node = node.asked_by(caller.clone());
-        let ask = Ask { caller: caller.clone(), node, path, query, body: parse(&body)? };
+        let hash = idempotency::request_hash(&path_and_query, &body);
+        let node = node.with_caller(caller.clone());
+        let ask = ApiRequest { caller: caller.clone(), node, path, query, body: parse(&body)? };
         Ok(Self { ask, caller, headers, hash })
     }
 
-    fn repeat_key(&self, verb: Verb) -> Result<Option<[u8; 32]>, ApiError> {
+    fn idempotency_key(&self, verb: Verb) -> Result<Option<[u8; 32]>, ApiError> {
         match verb == Verb::Post && !self.caller.dry_run {
-            true => repeats::key(&self.headers, &self.caller.who),
+            true => idempotency::key(&self.headers, &self.caller.who),
             false => Ok(None),
         }
     }
 }
 
-fn allowed(caller: Caller, needed: crate::endpoint::Role) -> Result<Caller, ApiError> {
+fn check_role(caller: Caller, needed: crate::endpoint::Role) -> Result<Caller, ApiError> {
     if caller.role >= needed {
         return Ok(caller);
     }
@@ -262,11 +262,11 @@ fn reply<P, Q, B, A: Serialize>(
 }
 
 /// Carries a request out that has a key, unless that was done before: then the answer is the same.
-async fn once<P, Q, B, A, F>(
+async fn execute_once<P, Q, B, A, F>(
     endpoint: &Endpoint<P, Q, B, A>,
-    asked: Asked<P, Q, B>,
+    asked: ParsedRequest<P, Q, B>,
     key: [u8; 32],
-    handle: impl Fn(Ask<P, Q, B>) -> F,
+    handle: impl Fn(ApiRequest<P, Q, B>) -> F,
 ) -> Result<Response, ApiError>
 where
     A: Serialize,
@@ -274,8 +274,10 @@ where
 {
     let node = asked.ask.node.clone();
     let attempt = match node.begin_request(key, asked.hash).await? {
-        Repeat::Answered { status, body } => return Ok(repeats::again(status, body)),
-        Repeat::New { attempt } => attempt,
+        IdempotencyLookup::Answered { status, body } => {
+            return Ok(idempotency::replay_response(status, body));
+        }
+        IdempotencyLookup::New { attempt } => attempt,
     };
     let answer = handle(asked.ask).await;
     let told = match &answer {
@@ -283,7 +285,7 @@ where
             let status = if endpoint.location.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK };
             Some((status.as_u16(), serde_json::to_vec(answer).unwrap_or_default()))
         }
-        Err(error) if repeats::may_be_tried_anew(error.kind) => None,
+        Err(error) if idempotency::is_retryable(error.kind) => None,
         Err(error) => Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default())),
     };
     // What was done is done: who repeats it, and is not known, is told that it exists already.

@@ -10,7 +10,7 @@ use crate::endpoint::Caller;
 use crate::error::{ApiError, CONTENT_TYPE as PROBLEM, ErrorKind};
 use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::routes::Routes;
-use crate::token::Accepted;
+use crate::token::AcceptedTokens;
 use crate::{
     access, alarms, chap, cluster, disks, events, ha, images, joining, login, maintenance, networks, nodes,
     openapi, pages, pools, session, stats, tasks, vm_devices, vms, volumes, watch, web, why,
@@ -56,7 +56,7 @@ pub enum Access {
     /// Whoever can open the socket.
     Socket,
     /// Whoever has the token.
-    Token(Accepted),
+    Token(AcceptedTokens),
 }
 
 /// Every endpoint.
@@ -128,22 +128,22 @@ fn no_such_method() -> ApiError {
 
 /// The address that a connection comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct From(pub(crate) IpAddr);
+pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
 /// Finds out who asks: by a token, or, in a browser, by the cookie of a session. What that one may do is judged by the endpoint.
 async fn identify(State(access): State<Access>, mut request: Request, next: Next) -> Response {
-    let from = request.extensions().get::<From>().map(|from| from.0);
+    let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
     let mut opened = None;
     let caller = match access {
         Access::Socket => Ok(Caller::at_socket()),
         Access::Token(accepted) => {
             let given = request.headers().get(header::AUTHORIZATION).and_then(|v| v.to_str().ok());
             let caller = match (given, session::cookie(request.headers())) {
-                (None, Some(cookie)) => session::visitor(&accepted, cookie, &request, from),
-                _ => accepted.holder(given.and_then(|v| v.strip_prefix("Bearer ")).unwrap_or_default()),
+                (None, Some(cookie)) => session::authenticate_cookie(&accepted, cookie, &request, from),
+                _ => accepted.authenticate(given.and_then(|v| v.strip_prefix("Bearer ")).unwrap_or_default()),
             };
             let until = caller.as_ref().ok().and_then(|caller| caller.session_until);
-            opened = until.map(|until| session::Opened::new(&accepted, until));
+            opened = until.map(|until| session::SessionLifetime::new(&accepted, until));
             caller.map(|caller| Caller { from, ..caller })
         }
     };
@@ -198,16 +198,20 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Ro
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let acceptor = acceptor.clone();
-                connections.start(&router, Some(From(peer.ip().to_canonical())), |router| async move {
-                    // A socket that refuses its options fails at the next step, too.
-                    let _ = holdfast_net::stream::configure(&stream);
-                    if let Ok(Ok(stream)) = timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await {
-                        match stream.get_ref().1.alpn_protocol() == Some(b"h2") {
-                            true => serve_http2(stream, router).await,
-                            false => serve_http1(stream, router).await,
+                connections.start(
+                    &router,
+                    Some(ClientAddress(peer.ip().to_canonical())),
+                    |router| async move {
+                        // A socket that refuses its options fails at the next step, too.
+                        let _ = holdfast_net::stream::configure(&stream);
+                        if let Ok(Ok(stream)) = timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await {
+                            match stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+                                true => serve_http2(stream, router).await,
+                                false => serve_http1(stream, router).await,
+                            }
                         }
-                    }
-                });
+                    },
+                );
             }
             Err(error) => pause(error).await,
         }
@@ -232,19 +236,19 @@ struct Connections(VecDeque<Connection>);
 struct Connection {
     task: AbortHandle,
     /// Whether a request has come over it.
-    spoke: Arc<AtomicBool>,
+    has_request: Arc<AtomicBool>,
 }
 
 impl Connections {
     /// Serves one more. When there are too many, the oldest that has said nothing makes room, so that silent
     /// ones keep nobody out; when all are in use, the new one is dropped.
-    fn start<F>(&mut self, router: &Router, from: Option<From>, serve: impl FnOnce(Router) -> F)
+    fn start<F>(&mut self, router: &Router, from: Option<ClientAddress>, serve: impl FnOnce(Router) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         self.0.retain(|c| !c.task.is_finished());
         if self.0.len() >= MAX_CONNECTIONS {
-            let silent = self.0.iter().position(|c| !c.spoke.load(Ordering::Relaxed));
+            let silent = self.0.iter().position(|c| !c.has_request.load(Ordering::Relaxed));
             match silent.and_then(|index| self.0.remove(index)) {
                 Some(oldest) => oldest.task.abort(),
                 None => return,
@@ -260,7 +264,7 @@ impl Connections {
             next.run(request)
         }));
         let task = tokio::spawn(serve(router)).abort_handle();
-        self.0.push_back(Connection { task, spoke });
+        self.0.push_back(Connection { task, has_request: spoke });
     }
 }
 

@@ -8,9 +8,9 @@
 use crate::backend::Backend;
 use crate::endpoint::{Caller, Role};
 use crate::error::{ApiError, ErrorKind};
-use crate::login::Guest;
-use crate::server::From;
-use crate::token::{Accepted, now_seconds};
+use crate::login::ConsoleUser;
+use crate::server::ClientAddress;
+use crate::token::{AcceptedTokens, now_seconds};
 use crate::web;
 use axum::Router;
 use axum::extract::{Query, Request, State};
@@ -32,24 +32,24 @@ const COOKIE: &str = "__Host-holdfast";
 
 /// Somebody who was not let in, and whom an operator should hear of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stranger {
+pub enum SessionRejection {
     /// A cookie was signed by somebody else, or before the admin token was replaced.
     ForgedSession,
     /// A page of another server had a browser ask, which has a session here.
-    ForeignPage,
+    CrossOrigin,
 }
 
 /// A session, as its cookie has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
-    guest: Guest,
+    guest: ConsoleUser,
     /// In seconds since 1970.
     until: u64,
 }
 
 impl Session {
     fn to_text(&self) -> String {
-        let Guest { who, token, role } = &self.guest;
+        let ConsoleUser { who, token, role } = &self.guest;
         let kind = if token.is_some() { "token" } else { "host" };
         format!("{role}.{}.{kind}.{who}", self.until)
     }
@@ -60,7 +60,7 @@ impl Session {
         let role = [Role::Viewer, Role::Operator, Role::Admin].into_iter().find(|r| r.to_string() == role)?;
         let (until, kind, who) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?.to_owned());
         let token = (kind == "token").then(|| who.clone());
-        Some(Self { guest: Guest { who, token, role }, until })
+        Some(Self { guest: ConsoleUser { who, token, role }, until })
     }
 
     fn signed(&self, key: &str) -> String {
@@ -84,8 +84,8 @@ pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Who asks by that cookie.
-pub(crate) fn visitor(
-    accepted: &Accepted,
+pub(crate) fn authenticate_cookie(
+    accepted: &AcceptedTokens,
     cookie: &str,
     request: &Request,
     from: Option<IpAddr>,
@@ -95,20 +95,20 @@ pub(crate) fn visitor(
             .hint("`holdfast console` on a host prints a link to log in again"))
     };
     let Some(Session { guest, until }) = Session::verified(cookie, &accepted.session_key()) else {
-        accepted.refused(Stranger::ForgedSession, from);
+        accepted.record_rejection(SessionRejection::ForgedSession, from);
         return over("this login is none of this cluster's, or of before its admin token was replaced");
     };
     if until <= now_seconds() {
         return over("this login has ended");
     }
-    let Guest { who, token, role } = guest;
+    let ConsoleUser { who, token, role } = guest;
     if token.as_ref().is_some_and(|name| accepted.role_of(name).is_none_or(|now| now < role)) {
         return over("the token by which this login was made is taken no more");
     }
     let is_socket = request.headers().contains_key(header::UPGRADE);
     let only_looks = matches!(*request.method(), Method::GET | Method::HEAD) && !is_socket;
-    if !only_looks && !is_of_this_server(request.headers(), request.uri(), is_socket) {
-        accepted.refused(Stranger::ForeignPage, from);
+    if !only_looks && !is_same_origin(request.headers(), request.uri(), is_socket) {
+        accepted.record_rejection(SessionRejection::CrossOrigin, from);
         let what = "a page of another server asked for this: nothing was done";
         return Err(ApiError::new(ErrorKind::Forbidden, what).hint("scripts ask with a token, and no cookie"));
     }
@@ -123,28 +123,28 @@ pub(crate) fn visitor(
 
 /// What a session has opened, and what goes on, ends with it.
 #[derive(Clone, Debug)]
-pub(crate) struct Opened {
+pub(crate) struct SessionLifetime {
     until: u64,
     tokens: watch::Receiver<()>,
 }
 
-impl Opened {
+impl SessionLifetime {
     /// By a session that goes on until then.
-    pub(crate) fn new(accepted: &Accepted, until: u64) -> Self {
+    pub(crate) fn new(accepted: &AcceptedTokens, until: u64) -> Self {
         Self { until, tokens: accepted.changes() }
     }
 }
 
 /// Returns when what was opened has to end. Once any token changed, too: who is let in still opens it again. Without a session it goes on.
-pub(crate) async fn ended(opened: Option<Opened>) {
-    let Some(Opened { until, mut tokens }) = opened else { return std::future::pending().await };
+pub(crate) async fn ended(opened: Option<SessionLifetime>) {
+    let Some(SessionLifetime { until, mut tokens }) = opened else { return std::future::pending().await };
     let left = Duration::from_secs(until.saturating_sub(now_seconds()));
     // Either way it is over.
     let _ = timeout(left, tokens.changed()).await;
 }
 
 /// Whether a page of this server had the browser ask. For WebSockets only the origin is said by every browser.
-fn is_of_this_server(headers: &HeaderMap, uri: &Uri, is_socket: bool) -> bool {
+fn is_same_origin(headers: &HeaderMap, uri: &Uri, is_socket: bool) -> bool {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     if let (Some(site), false) = (text("sec-fetch-site"), is_socket) {
         return site == "same-origin";
@@ -157,31 +157,32 @@ fn is_of_this_server(headers: &HeaderMap, uri: &Uri, is_socket: bool) -> bool {
 
 /// What the link has.
 #[derive(Deserialize)]
-struct Code {
+struct LoginQuery {
     #[serde(default)]
     code: String,
 }
 
 /// Lets a browser in, and out.
-pub(crate) fn routes(accepted: &Accepted) -> Router<Arc<dyn Backend>> {
+pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Arc<dyn Backend>> {
     let accepted = accepted.clone();
-    let login =
-        move |State(node): State<Arc<dyn Backend>>, Query(Code { code }): Query<Code>, request: Request| {
-            let accepted = accepted.clone();
-            async move {
-                let from = request.extensions().get::<From>().map(|from| from.0);
-                let node = node.asked_by(Caller { from, ..Caller::default() });
-                let guest = match node.open_login_link(code).await {
-                    Ok(guest) => guest,
-                    Err(error) => return web::plain(StatusCode::UNAUTHORIZED, "Not logged in", &error),
-                };
-                let session = Session { guest, until: now_seconds() + SESSION_HOURS * 3600 };
-                into_console(&session.signed(&accepted.session_key()), SESSION_HOURS * 3600)
-            }
-        };
+    let login = move |State(node): State<Arc<dyn Backend>>,
+                      Query(LoginQuery { code }): Query<LoginQuery>,
+                      request: Request| {
+        let accepted = accepted.clone();
+        async move {
+            let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
+            let node = node.with_caller(Caller { from, ..Caller::default() });
+            let guest = match node.open_login_link(code).await {
+                Ok(guest) => guest,
+                Err(error) => return web::error_page(StatusCode::UNAUTHORIZED, "Not logged in", &error),
+            };
+            let session = Session { guest, until: now_seconds() + SESSION_HOURS * 3600 };
+            redirect_to_console(&session.signed(&accepted.session_key()), SESSION_HOURS * 3600)
+        }
+    };
     let logout = |request: Request| async move {
-        match is_of_this_server(request.headers(), request.uri(), false) {
-            true => into_console("", 0),
+        match is_same_origin(request.headers(), request.uri(), false) {
+            true => redirect_to_console("", 0),
             false => {
                 ApiError::new(ErrorKind::Forbidden, "a page of another server asked for this").into_response()
             }
@@ -191,7 +192,7 @@ pub(crate) fn routes(accepted: &Accepted) -> Router<Arc<dyn Backend>> {
 }
 
 /// Sends the browser to the console, with that cookie.
-fn into_console(cookie: &str, seconds: u64) -> Response {
+fn redirect_to_console(cookie: &str, seconds: u64) -> Response {
     let cookie = format!("{COOKIE}={cookie}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict");
     let headers = [
         (header::LOCATION, "/".into()),
@@ -208,13 +209,14 @@ mod tests {
     use axum::body::Body;
     use holdfast_net::CaPin;
 
-    fn accepted(sessions: u8) -> Accepted {
+    fn accepted(sessions: u8) -> AcceptedTokens {
         let secret = Secret::from_hex(&"07".repeat(16)).unwrap();
-        Accepted::of(AdminToken { pin: CaPin([1; 32]), secret }).with_sessions(sessions.to_string())
+        AcceptedTokens::new(AdminToken { pin: CaPin([1; 32]), secret }).with_sessions(sessions.to_string())
     }
 
     fn session(who: &str, has_token: bool, until: u64) -> Session {
-        let guest = Guest { who: who.into(), token: has_token.then(|| who.into()), role: Role::Operator };
+        let guest =
+            ConsoleUser { who: who.into(), token: has_token.then(|| who.into()), role: Role::Operator };
         Session { guest, until }
     }
 
@@ -231,29 +233,32 @@ mod tests {
         let (one, other) = (accepted(1), accepted(1));
         let cookie = session("operator", false, now_seconds() + 60).signed(&one.session_key());
         let look = request(Method::GET, &[]);
-        let caller = visitor(&other, &cookie, &look, None).unwrap();
+        let caller = authenticate_cookie(&other, &cookie, &look, None).unwrap();
         assert_eq!((caller.who.as_str(), caller.role), ("console (operator)", Role::Operator));
         let ended = session("operator", false, now_seconds()).signed(&one.session_key());
-        assert_eq!(visitor(&one, &ended, &look, None).unwrap_err().message, "this login has ended");
-        assert!(other.take_strangers().is_empty());
-        other.replace([9; 32]);
-        assert!(visitor(&other, &cookie, &look, None).is_err());
-        assert!(visitor(&accepted(2), &cookie, &look, None).is_err());
+        assert_eq!(
+            authenticate_cookie(&one, &ended, &look, None).unwrap_err().message,
+            "this login has ended"
+        );
+        assert!(other.take_rejections().is_empty());
+        other.set_admin_hash([9; 32]);
+        assert!(authenticate_cookie(&other, &cookie, &look, None).is_err());
+        assert!(authenticate_cookie(&accepted(2), &cookie, &look, None).is_err());
         let forged = cookie.replacen("operator", "admin", 1);
-        assert!(visitor(&one, &forged, &look, None).is_err());
-        assert_eq!(one.take_strangers().into_keys().collect::<Vec<_>>(), [Stranger::ForgedSession]);
+        assert!(authenticate_cookie(&one, &forged, &look, None).is_err());
+        assert_eq!(one.take_rejections().into_keys().collect::<Vec<_>>(), [SessionRejection::ForgedSession]);
     }
 
     #[test]
     fn a_session_ends_with_the_token_that_it_comes_from() {
         let accepted = accepted(1);
         let cookie = session("night", true, now_seconds() + 60).signed(&accepted.session_key());
-        let is_taken = || visitor(&accepted, &cookie, &request(Method::GET, &[]), None).is_ok();
+        let is_taken = || authenticate_cookie(&accepted, &cookie, &request(Method::GET, &[]), None).is_ok();
         let token = |role| NamedToken { name: "night".into(), hash: [1; 32], role, expires: None };
         assert!(!is_taken());
-        accepted.name(vec![token(Role::Operator)]);
+        accepted.set_named_tokens(vec![token(Role::Operator)]);
         assert!(is_taken());
-        accepted.name(vec![token(Role::Viewer)]);
+        accepted.set_named_tokens(vec![token(Role::Viewer)]);
         assert!(!is_taken());
     }
 
@@ -262,7 +267,7 @@ mod tests {
         let accepted = accepted(1);
         let cookie = session("operator", false, now_seconds() + 60).signed(&accepted.session_key());
         let is_let = |method, headers: &[(&str, &str)]| {
-            visitor(&accepted, &cookie, &request(method, headers), None).is_ok()
+            authenticate_cookie(&accepted, &cookie, &request(method, headers), None).is_ok()
         };
         let (own, foreign) = (("origin", "https://192.0.2.1:7402"), ("origin", "https://192.0.2.1:9090"));
         let socket = ("upgrade", "websocket");
@@ -272,7 +277,7 @@ mod tests {
         assert!(!is_let(Method::POST, &[]) && !is_let(Method::POST, &[foreign]));
         assert!(!is_let(Method::DELETE, &[("sec-fetch-site", "same-site"), own]));
         assert!(!is_let(Method::GET, &[socket, foreign]) && !is_let(Method::GET, &[socket]));
-        assert_eq!(accepted.take_strangers()[&Stranger::ForeignPage].0, 5);
+        assert_eq!(accepted.take_rejections()[&SessionRejection::CrossOrigin].0, 5);
     }
 
     #[test]

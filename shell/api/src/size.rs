@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_says_what_is_allowed() {
+    fn invalid_sizes_are_rejected_with_the_reason() {
         assert_eq!(parse("4GB"), Err(SizeError::Unit("GB".into())));
         assert_eq!(parse("4X"), Err(SizeError::Unit("X".into())));
         assert_eq!(parse("1.5G"), Err(SizeError::NotANumber("1.5G".into())));

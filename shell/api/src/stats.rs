@@ -67,15 +67,15 @@ pub struct Line {
     pub points: Vec<Option<f64>>,
 }
 
-const OF_CLUSTER: Endpoint<(), StatsQuery, Empty, Stats> =
+const CLUSTER_STATS: Endpoint<(), StatsQuery, Empty, Stats> =
     Endpoint::get("/v1/stats", "What initiators had the cluster do in the last hours");
-const OF_OBJECT: Endpoint<String, StatsQuery, Empty, Stats> = Endpoint::get(
+const OBJECT_STATS: Endpoint<String, StatsQuery, Empty, Stats> = Endpoint::get(
     "/v1/stats/{object}",
     "What a virtual machine, a node or a volume did in the last hours; `volume:web` is the volume",
 );
 
 /// What a node can be asked about the last hours.
-pub trait StatsOf {
+pub trait Statistics {
     /// Charts of a virtual machine, a node or a volume, which are looked for in this order. `volume:web` is the volume. None: of
     /// the cluster.
     fn stats(&self, object: Option<String>, query: StatsQuery) -> Answer<'_, Stats>;
@@ -83,16 +83,16 @@ pub trait StatsOf {
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&OF_CLUSTER, |ask| async move { ask.node.stats(None, ask.query).await })
-        .on(&OF_OBJECT, |ask| async move { ask.node.stats(Some(ask.path), ask.query).await })
+        .on(&CLUSTER_STATS, |ask| async move { ask.node.stats(None, ask.query).await })
+        .on(&OBJECT_STATS, |ask| async move { ask.node.stats(Some(ask.path), ask.query).await })
 }
 
 impl Client {
     /// See [`StatsOf::stats`].
     pub async fn stats(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
         match object {
-            Some(object) => self.query(&OF_OBJECT, object.into(), &query).await,
-            None => self.query(&OF_CLUSTER, (), &query).await,
+            Some(object) => self.query(&OBJECT_STATS, object.into(), &query).await,
+            None => self.query(&CLUSTER_STATS, (), &query).await,
         }
     }
 }

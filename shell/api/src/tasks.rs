@@ -94,7 +94,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Tasks::tasks`]; all pages.
     pub async fn tasks(&self) -> Result<Vec<Task>, ApiError> {
-        self.all(&TASKS).await
+        self.all_pages(&TASKS).await
     }
     /// See [`Tasks::task`].
     pub async fn task(&self, id: u64, wait: Wait) -> Result<Task, ApiError> {

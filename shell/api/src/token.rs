@@ -4,7 +4,7 @@
 
 use crate::endpoint::{Caller, Role};
 use crate::error::{ApiError, ErrorKind};
-use crate::session::Stranger;
+use crate::session::SessionRejection;
 use holdfast_net::pin::{CaPin, hmac_sha256, random, same_secret, sha256};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -146,19 +146,19 @@ impl FromStr for AdminToken {
 
 /// The tokens that a server takes, by the hashes of their secrets. They may be replaced while it runs. Cheap to clone; the clones are one.
 #[derive(Clone, Debug)]
-pub struct Accepted(Arc<RwLock<Holders>>);
+pub struct AcceptedTokens(Arc<RwLock<TokenState>>);
 
 /// Who holds a token.
 #[derive(Debug)]
-struct Holders {
+struct TokenState {
     admin: [u8; 32],
     named: Vec<NamedToken>,
     /// When each was used since that was asked for.
     used: BTreeMap<String, u64>,
     /// What the keys of the web console's sessions are made of.
-    sessions: String,
+    session_secret: String,
     /// How often each kind of stranger came since that was asked for, and from where the last one did.
-    strangers: BTreeMap<Stranger, (u64, Option<IpAddr>)>,
+    rejections: BTreeMap<SessionRejection, (u64, Option<IpAddr>)>,
     /// Tells when another token is taken, or one is not any more.
     changes: watch::Sender<()>,
 }
@@ -176,23 +176,30 @@ pub struct NamedToken {
     pub expires: Option<u64>,
 }
 
-impl Accepted {
+impl AcceptedTokens {
     /// That admin token, and no other.
-    pub fn of(token: AdminToken) -> Self {
+    pub fn new(token: AdminToken) -> Self {
         let sessions = Secret::generate().to_hex();
         let (admin, named) = (token.secret.hash(), Vec::new());
         let (used, strangers, changes) = (BTreeMap::new(), BTreeMap::new(), watch::Sender::new(()));
-        Self(Arc::new(RwLock::new(Holders { admin, named, used, sessions, strangers, changes })))
+        Self(Arc::new(RwLock::new(TokenState {
+            admin,
+            named,
+            used,
+            session_secret: sessions,
+            rejections: strangers,
+            changes,
+        })))
     }
     /// The same, which takes the sessions of the web console that any server with this secret began.
     pub fn with_sessions(self, secret: String) -> Self {
-        self.write().sessions = secret;
+        self.write().session_secret = secret;
         self
     }
     /// What sessions are signed with: something else once the admin token was replaced.
     pub(crate) fn session_key(&self) -> String {
         let holders = self.write();
-        hmac_sha256(holders.sessions.as_bytes(), &holders.admin)
+        hmac_sha256(holders.session_secret.as_bytes(), &holders.admin)
     }
     /// Hears when another token is taken, or one is not any more.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
@@ -206,24 +213,24 @@ impl Accepted {
         token.filter(|token| token.expires.is_none_or(|expires| expires > now)).map(|token| token.role)
     }
     /// Takes note of somebody who was not let in.
-    pub(crate) fn refused(&self, stranger: Stranger, from: Option<IpAddr>) {
+    pub(crate) fn record_rejection(&self, stranger: SessionRejection, from: Option<IpAddr>) {
         let mut holders = self.write();
-        let (count, last) = holders.strangers.entry(stranger).or_default();
+        let (count, last) = holders.rejections.entry(stranger).or_default();
         (*count, *last) = (*count + 1, from);
     }
     /// Who was not let in since this was asked last: how often, and from where the last one came.
-    pub fn take_strangers(&self) -> BTreeMap<Stranger, (u64, Option<IpAddr>)> {
-        std::mem::take(&mut self.write().strangers)
+    pub fn take_rejections(&self) -> BTreeMap<SessionRejection, (u64, Option<IpAddr>)> {
+        std::mem::take(&mut self.write().rejections)
     }
     /// Takes the admin token whose secret has that hash from now on, and the one before no more.
-    pub fn replace(&self, hash: [u8; 32]) {
+    pub fn set_admin_hash(&self, hash: [u8; 32]) {
         let mut holders = self.write();
         if std::mem::replace(&mut holders.admin, hash) != hash {
             holders.changes.send_replace(());
         }
     }
     /// Takes these tokens with a name, and no others.
-    pub fn name(&self, tokens: Vec<NamedToken>) {
+    pub fn set_named_tokens(&self, tokens: Vec<NamedToken>) {
         let mut holders = self.write();
         if holders.named != tokens {
             holders.named = tokens;
@@ -235,7 +242,7 @@ impl Accepted {
         std::mem::take(&mut self.write().used)
     }
     /// Who holds that token, or why it is not taken.
-    pub fn holder(&self, text: &str) -> Result<Caller, ApiError> {
+    pub fn authenticate(&self, text: &str) -> Result<Caller, ApiError> {
         let refused = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Unauthorized, what).hint(hint));
         let help = "it is in the file admin.token in the data folder of each node; `holdfast api-token create` makes others";
         if text.is_empty() {
@@ -259,7 +266,7 @@ impl Accepted {
         holders.used.insert(token.name.clone(), now);
         Ok(Caller { who: token.name.clone(), role: token.role, token: Some(token.name), ..Caller::default() })
     }
-    fn write(&self) -> RwLockWriteGuard<'_, Holders> {
+    fn write(&self) -> RwLockWriteGuard<'_, TokenState> {
         // Nothing panics while holding it, and it is whole at any moment.
         self.0.write().unwrap_or_else(|e| e.into_inner())
     }
@@ -315,11 +322,11 @@ mod tests {
         assert_eq!(token.to_string().parse(), Ok(token));
         assert!(!format!("{token:?}").contains("abab"));
         assert_eq!("x.y".parse::<AdminToken>(), Err(TokenError::NotAdmin));
-        let accepted = Accepted::of(token);
+        let accepted = AcceptedTokens::new(token);
         let other = AdminToken { secret: Secret([0xac; 16]), ..token };
-        let takes = |text: &str| accepted.holder(text).is_ok();
+        let takes = |text: &str| accepted.authenticate(text).is_ok();
         assert!(takes(&token.to_string()) && !takes(&other.to_string()));
-        accepted.clone().replace(other.secret.hash());
+        accepted.clone().set_admin_hash(other.secret.hash());
         assert!(takes(&other.to_string()) && !takes(&token.to_string()));
         assert!(!takes("") && !takes(&other.secret.to_hex()));
     }
@@ -327,17 +334,17 @@ mod tests {
     #[test]
     fn a_token_with_a_name_has_its_role_until_it_ends() {
         let token = |byte| AdminToken { pin: CaPin([1; 32]), secret: Secret([byte; 16]) };
-        let accepted = Accepted::of(token(0));
+        let accepted = AcceptedTokens::new(token(0));
         let named = |name: &str, byte, expires| NamedToken {
             name: name.into(),
             hash: token(byte).secret.hash(),
             role: Role::Viewer,
             expires,
         };
-        accepted.name(vec![named("graphs", 1, None), named("old", 2, Some(1000))]);
-        let holder = accepted.holder(&token(1).to_string()).unwrap();
+        accepted.set_named_tokens(vec![named("graphs", 1, None), named("old", 2, Some(1000))]);
+        let holder = accepted.authenticate(&token(1).to_string()).unwrap();
         assert_eq!((holder.who.as_str(), holder.role), ("graphs", Role::Viewer));
-        let refused = accepted.holder(&token(2).to_string()).unwrap_err();
+        let refused = accepted.authenticate(&token(2).to_string()).unwrap_err();
         assert_eq!(refused.message, "the token old has expired");
         assert_eq!(accepted.take_used().into_keys().collect::<Vec<_>>(), ["graphs"]);
         assert!(accepted.take_used().is_empty());

@@ -328,7 +328,7 @@ impl VmAction {
     pub const ALL: [VmAction; 4] = [VmAction::Start, VmAction::Shutdown, VmAction::Stop, VmAction::Reset];
 
     /// Its word, with which its path ends.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             VmAction::Start => "start",
             VmAction::Shutdown => "shutdown",
@@ -342,7 +342,7 @@ const VMS: Endpoint<(), ListQuery, Empty, List<Vm>> =
     Endpoint::get("/v1/vms", "Every virtual machine, by name");
 const VM: Endpoint<String, Empty, Empty, Vm> = Endpoint::get("/v1/vms/{vm}", "One virtual machine");
 const CREATE: Endpoint<(), Empty, CreateVm, Task> =
-    Endpoint::post("/v1/vms", Role::Admin, "Make a virtual machine").dry_run().begins();
+    Endpoint::post("/v1/vms", Role::Admin, "Make a virtual machine").dry_run().starts_task();
 const DELETE: Endpoint<String, DeleteVm, Empty, Empty> =
     Endpoint::delete("/v1/vms/{vm}", Role::Admin, "Delete a virtual machine and its disks").if_match();
 const START: Endpoint<String, Empty, Empty, Vm> =
@@ -356,7 +356,7 @@ const RESET: Endpoint<String, Empty, Empty, Vm> =
 const MIGRATE: Endpoint<String, Empty, MigrateVm, Task> =
     Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Have it go on on another node, with its memory")
         .dry_run()
-        .begins();
+        .starts_task();
 const FREEZE: Endpoint<String, Empty, FreezeVm, Frozen> = Endpoint::post(
     "/v1/vms/{vm}/freeze",
     Role::Operator,
@@ -365,10 +365,10 @@ const FREEZE: Endpoint<String, Empty, FreezeVm, Frozen> = Endpoint::post(
 const THAW: Endpoint<String, Empty, Empty, Frozen> =
     Endpoint::post("/v1/vms/{vm}/thaw", Role::Operator, "Let the file systems of its guest go on");
 const CONSOLE: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::get("/v1/vms/{vm}/console", "Its serial console").only(Role::Operator);
+    Endpoint::get("/v1/vms/{vm}/console", "Its serial console").require_role(Role::Operator);
 const SCREEN: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::get("/v1/vms/{vm}/screen", "Its screen, keyboard and mouse, as VNC (RFC 6143)")
-        .only(Role::Operator);
+        .require_role(Role::Operator);
 
 /// What a node can be asked about virtual machines.
 pub trait Vms {
@@ -394,7 +394,7 @@ pub trait Vms {
     fn vm_screen(&self, name: String) -> Answer<'_, Console>;
 }
 
-const fn path(action: VmAction) -> &'static Endpoint<String, Empty, Empty, Vm> {
+const fn action_endpoint(action: VmAction) -> &'static Endpoint<String, Empty, Empty, Vm> {
     match action {
         VmAction::Start => &START,
         VmAction::Shutdown => &SHUTDOWN,
@@ -405,7 +405,8 @@ const fn path(action: VmAction) -> &'static Endpoint<String, Empty, Empty, Vm> {
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     let act = |routes: Routes, action| {
-        routes.on(path(action), move |ask| async move { ask.node.act_on_vm(ask.path, action).await })
+        routes
+            .on(action_endpoint(action), move |ask| async move { ask.node.act_on_vm(ask.path, action).await })
     };
     VmAction::ALL
         .into_iter()
@@ -424,7 +425,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Vms::vms`]; all pages.
     pub async fn vms(&self) -> Result<Vec<Vm>, ApiError> {
-        self.all(&VMS).await
+        self.all_pages(&VMS).await
     }
     /// See [`Vms::vm`].
     pub async fn vm(&self, name: &str) -> Result<Vm, ApiError> {
@@ -440,7 +441,7 @@ impl Client {
     }
     /// See [`Vms::act_on_vm`].
     pub async fn act_on_vm(&self, name: &str, action: VmAction) -> Result<Vm, ApiError> {
-        self.ask(path(action), name.into()).await
+        self.ask(action_endpoint(action), name.into()).await
     }
     /// See [`Vms::migrate_vm`].
     pub async fn migrate_vm(&self, name: &str, request: &MigrateVm) -> Result<Task, ApiError> {

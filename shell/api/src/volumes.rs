@@ -185,7 +185,7 @@ const CHECK: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     Role::Operator,
     "Compare all copies of a volume; the result of the task is a CheckReport",
 )
-.begins();
+.starts_task();
 
 /// What a node can be asked about volumes.
 pub trait Volumes {
@@ -219,7 +219,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 impl Client {
     /// See [`Volumes::volumes`]; all pages.
     pub async fn volumes(&self) -> Result<Vec<Volume>, ApiError> {
-        self.all(&VOLUMES).await
+        self.all_pages(&VOLUMES).await
     }
     /// See [`Volumes::volume`].
     pub async fn volume(&self, name: &str) -> Result<VolumeDetail, ApiError> {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// A line of the stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Change {
+pub enum WatchEvent {
     /// An object is so now.
     Set {
         /// What it is.
@@ -40,28 +40,31 @@ pub enum Change {
 }
 
 /// Changes as they happen.
-pub type ChangeStream = BoxStream<'static, Change>;
+pub type WatchEventStream = BoxStream<'static, WatchEvent>;
 
 /// Everything that is watched, by what it is and its name.
 pub type Objects = BTreeMap<(Noun, String), serde_json::Value>;
 
 /// What leads from one state to the next.
-pub fn changes(before: &Objects, now: &Objects) -> Vec<Change> {
+pub fn changes(before: &Objects, now: &Objects) -> Vec<WatchEvent> {
     let gone = before.keys().filter(|key| !now.contains_key(*key));
-    let gone = gone.map(|(noun, id)| Change::Gone { noun: *noun, id: id.clone() });
+    let gone = gone.map(|(noun, id)| WatchEvent::Gone { noun: *noun, id: id.clone() });
     let set = now.iter().filter(|(key, object)| before.get(*key) != Some(*object));
-    let set =
-        set.map(|((noun, id), object)| Change::Set { noun: *noun, id: id.clone(), object: object.clone() });
+    let set = set.map(|((noun, id), object)| WatchEvent::Set {
+        noun: *noun,
+        id: id.clone(),
+        object: object.clone(),
+    });
     gone.chain(set).collect()
 }
 
-const WATCH: Endpoint<(), Empty, Empty, Change> =
+const WATCH: Endpoint<(), Empty, Empty, WatchEvent> =
     Endpoint::get("/v1/watch", "All there is, then every change");
 
 /// What a node can be asked to tell from now on.
 pub trait Watch {
     /// All there is, then what changes, until the stream is dropped.
-    fn watch(&self) -> Answer<'_, ChangeStream>;
+    fn watch(&self) -> Answer<'_, WatchEventStream>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -70,7 +73,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 impl Client {
     /// See [`Watch::watch`].
-    pub async fn watch(&self) -> Result<BoxStream<'static, Result<Change, ApiError>>, ApiError> {
+    pub async fn watch(&self) -> Result<BoxStream<'static, Result<WatchEvent, ApiError>>, ApiError> {
         self.lines(&WATCH, (), &Empty {}).await
     }
 }
@@ -80,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_leads_from_one_state_to_the_next_and_nothing_is_told_twice() {
+    fn changes_cover_exactly_the_differences_between_two_states() {
         let objects = |all: &[(&str, u8)]| -> Objects {
             all.iter().map(|(id, state)| ((Noun::Vm, (*id).to_owned()), (*state).into())).collect()
         };

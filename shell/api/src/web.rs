@@ -24,11 +24,11 @@ struct File {
 include!(concat!(env!("OUT_DIR"), "/console.rs"));
 
 /// What the paths of the console's pages begin with. Which page it is, the browser finds out.
-const PLACES: [&str; 7] = ["hosts", "vms", "volumes", "alarms", "tasks", "events", "settings"];
+const PAGE_PREFIXES: [&str; 7] = ["hosts", "vms", "volumes", "alarms", "tasks", "events", "settings"];
 
 pub(crate) fn routes() -> Router<Arc<dyn Backend>> {
     let router = Router::new().route("/", get(page)).route("/ui/{build}/{*path}", get(file));
-    PLACES.into_iter().fold(router, |router, place| {
+    PAGE_PREFIXES.into_iter().fold(router, |router, place| {
         router.route(&format!("/{place}"), get(page)).route(&format!("/{place}/{{*rest}}"), get(page))
     })
 }
@@ -40,7 +40,7 @@ async fn page() -> Response {
 }
 
 /// A page that needs no script.
-pub(crate) fn plain(status: StatusCode, title: &str, error: &ApiError) -> Response {
+pub(crate) fn error_page(status: StatusCode, title: &str, error: &ApiError) -> Response {
     let hint = error.hint.as_deref().unwrap_or_default();
     // What stands in backticks is for a shell.
     let part =
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     /// What a browser loads before it shows anything: all but what only the windows of machines need.
-    fn is_first(path: &str) -> bool {
+    fn is_loaded_initially(path: &str) -> bool {
         !["dist/machine/", "vendor/novnc/", "vendor/xterm/"].iter().any(|begin| path.starts_with(begin))
     }
 
@@ -97,7 +97,7 @@ mod tests {
         let size = |wanted: &dyn Fn(&str) -> bool| -> usize {
             FILES.iter().filter(|file| wanted(file.path)).map(|file| file.packed.len()).sum()
         };
-        let (all, first) = (size(&|_| true) + PAGE.len(), size(&is_first) + PAGE.len());
+        let (all, first) = (size(&|_| true) + PAGE.len(), size(&is_loaded_initially) + PAGE.len());
         assert!(all < 600_000, "{all} bytes in the daemon");
         assert!(first < 100_000, "{first} bytes before the first view");
     }

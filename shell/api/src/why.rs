@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint};
 use crate::error::ApiError;
 use crate::routes::Routes;
-pub use holdfast_account::{Account, Claim, Evidence, Missing, Source, Verdict, clock};
+pub use holdfast_account::{Account, Claim, Evidence, Missing, Source, Verdict, format_utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

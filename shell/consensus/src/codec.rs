@@ -6,7 +6,7 @@
 //! Version 4 is what every build reads. Version 5 is a message between nodes of a group that was recovered: its generation, then the
 //! same. From 16 on it is 16 and the format that the nodes agreed on: only builds that know that format can read the value.
 
-use crate::recover::Generation;
+use crate::recover::GroupGeneration;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::Format;
 use holdfast_types::read_grown;
@@ -59,10 +59,13 @@ pub(crate) fn encode_around<T: Serialize>(encoded: &[u8], value: &T) -> Result<V
 }
 
 /// A message within the group of that generation.
-pub(crate) fn encode_message<T: Serialize>(generation: Generation, value: &T) -> Result<Vec<u8>, CodecError> {
+pub(crate) fn encode_message<T: Serialize>(
+    generation: GroupGeneration,
+    value: &T,
+) -> Result<Vec<u8>, CodecError> {
     match generation {
-        Generation(0) => encode(value),
-        Generation(later) => encode_as(WITH_GENERATION, &(later, value)),
+        GroupGeneration(0) => encode(value),
+        GroupGeneration(later) => encode_as(WITH_GENERATION, &(later, value)),
     }
 }
 
@@ -84,12 +87,12 @@ fn is_known(version: u8) -> bool {
 }
 
 /// A message, and of which group it is.
-pub(crate) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Generation, T), CodecError> {
+pub(crate) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<(GroupGeneration, T), CodecError> {
     if bytes.first() == Some(&WITH_GENERATION) {
         let (generation, message) = decode_as(|version| version == WITH_GENERATION, bytes)?;
-        return Ok((Generation(generation), message));
+        return Ok((GroupGeneration(generation), message));
     }
-    Ok((Generation::default(), decode(bytes)?))
+    Ok((GroupGeneration::default(), decode(bytes)?))
 }
 
 fn decode_as<T: DeserializeOwned>(is_wanted: impl Fn(u8) -> bool, bytes: &[u8]) -> Result<T, CodecError> {
@@ -127,8 +130,8 @@ mod tests {
     }
 
     #[test]
-    fn a_message_says_of_which_group_it_is_and_one_of_the_first_group_is_as_it_always_was() {
-        let later = Generation(1 << 32 | 7);
+    fn only_messages_of_a_recovered_group_carry_a_generation() {
+        let later = GroupGeneration(1 << 32 | 7);
         let bytes = encode_message(later, &7u8).expect("it can be written");
         assert_eq!(decode_message::<u8>(&bytes), Ok((later, 7)));
         assert_eq!(
@@ -136,9 +139,9 @@ mod tests {
             Err(CodecError::Version { found: WITH_GENERATION }),
             "nothing on the disk is one"
         );
-        let first = encode_message(Generation::default(), &7u8).expect("it can be written");
+        let first = encode_message(GroupGeneration::default(), &7u8).expect("it can be written");
         assert_eq!(Ok(&first), encode(&7u8).as_ref());
-        assert_eq!(decode_message::<u8>(&first), Ok((Generation::default(), 7)));
+        assert_eq!(decode_message::<u8>(&first), Ok((GroupGeneration::default(), 7)));
         assert!(decode_message::<u8>(&bytes[..4]).is_err() && decode_message::<u8>(&[]).is_err());
     }
 
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_a_later_format_is_refused_by_name_where_that_is_not_known() {
+    fn a_value_in_an_unknown_format_is_rejected_with_its_version() {
         let first = encode_in(Format::FIRST, &7u8).expect("it can be written");
         assert_eq!(Ok(&first), encode(&7u8).as_ref());
         let known = encode_in(Format::KNOWN, &7u8).expect("it can be written");

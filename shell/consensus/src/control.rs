@@ -1,19 +1,19 @@
 //! A node's part in control: start, stop, serve, propose, membership.
 
 use crate::codec;
-use crate::machine::Machine;
+use crate::group::Group;
 use crate::network::{Peers, Transport};
 use crate::raft_types::{Raft, node_id, raft_id};
-use crate::recover::Generation;
-use crate::standing::Group;
-use crate::store::{Damage, Loaded, LogStore, StoreError, Writer, Writing, put_both_aside};
+use crate::recover::GroupGeneration;
+use crate::state_machine::StateMachine;
+use crate::store::{DatabaseDamage, Loaded, LogStore, StoreError, WriteMonitor, Writer, put_both_aside};
 use crate::wire::{
     Fault, MAX_APPEND_ENTRIES, MAX_COMMAND_BYTES, MAX_MESSAGE_BYTES, Request, Response, SNAPSHOT_CHUNK_BYTES,
 };
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult};
-use holdfast_director::Search;
+use holdfast_director::LeaderSearch;
 use holdfast_types::NodeId;
 use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
@@ -70,9 +70,9 @@ impl Default for Timings {
 /// The most voters. More make a majority slower and no safer; further nodes only follow.
 pub const MAX_VOTERS: usize = 7;
 /// What takes longer to write than this is said not to be written.
-const UNWRITTEN_AFTER: Duration = Duration::from_secs(2);
+const REPORT_STALL_AFTER: Duration = Duration::from_secs(2);
 /// How long to wait before asking again who leads.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A request that finds no leader asks the voters for one after this many attempts.
 const SEARCH_AFTER_ATTEMPTS: usize = 10;
 
@@ -144,10 +144,10 @@ pub struct Control {
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
     timings: Timings,
-    damage: Option<Damage>,
-    pub(crate) writing: Writing,
+    damage: Option<DatabaseDamage>,
+    pub(crate) writing: WriteMonitor,
     /// What `peers.map` shows.
-    pub(crate) shown: watch::Sender<Arc<ClusterMap>>,
+    pub(crate) map_sender: watch::Sender<Arc<ClusterMap>>,
 }
 
 impl Control {
@@ -166,30 +166,30 @@ impl Control {
                 vote.committed = false;
             }
             let snapshot = loaded.snapshot.take();
-            let (machine, shown) = Machine::new(writer.clone(), snapshot)
+            let (machine, shown) = StateMachine::new(writer.clone(), snapshot)
                 .map_err(|e| StoreError::Corrupt { path: dir, what: format!("snapshot: {e}") })?;
             let map = shown.subscribe();
             let group = Group::new(loaded.generation, forgot, writer.clone());
             let peers = Peers { transport, map, group };
-            let writing = writer.writing();
+            let writing = writer.monitor();
             let log = LogStore::new(writer, loaded);
             let raft_config = Arc::new(raft_config(&timings).validate()?);
             let raft = Raft::new(raft_id(node), raft_config, peers.clone(), log, machine).await?;
-            Ok(Self { node, raft, peers, timings, damage, writing, shown })
+            Ok(Self { node, raft, peers, timings, damage, writing, map_sender: shown })
         }
         .boxed()
     }
 
     /// What was found damaged when this run began: the database, or one file of it, which was mended from the other one
     /// unless this node has forgotten.
-    pub fn damage(&self) -> Option<&Damage> {
+    pub fn damage(&self) -> Option<&DatabaseDamage> {
         self.damage.as_ref()
     }
 
     /// Why this node's part in control stands still, if its database has not been written for a while. It goes on when it
     /// is; to the others this node is slow until then.
-    pub fn unwritten(&self) -> Option<String> {
-        self.writing.trouble(UNWRITTEN_AFTER)
+    pub fn write_stall_reason(&self) -> Option<String> {
+        self.writing.stall_reason(REPORT_STALL_AFTER)
     }
 
     /// Whether it takes this node long to write what control decides: another one should lead.
@@ -198,8 +198,8 @@ impl Control {
     }
 
     /// Whether this node has forgotten what it promised, and waits to be let in anew.
-    pub fn has_forgotten(&self) -> bool {
-        self.peers.group.forgot().is_some()
+    pub fn has_lost_state(&self) -> bool {
+        self.peers.group.lost_state_nonce().is_some()
     }
 
     /// Makes this node a cluster of one and proposes `command`. Safe to repeat.
@@ -302,7 +302,7 @@ impl Control {
             if bytes > MAX_COMMAND_BYTES {
                 return Err(ProposeError::TooLong { bytes, max: MAX_COMMAND_BYTES });
             }
-            let repeatable = command.is_repeatable();
+            let repeatable = command.is_idempotent();
             let mut maybe_done = false;
             let answer =
                 self.with_leader(
@@ -310,14 +310,14 @@ impl Control {
                     Request::Propose(command),
                     |response| match response {
                         Some(Response::Proposed(result)) => {
-                            Verdict::Answer(result.map_err(ProposeError::Rejected))
+                            ResponseAction::Return(result.map_err(ProposeError::Rejected))
                         }
-                        Some(Response::NotLeader | Response::Fault(_)) => Verdict::Again,
+                        Some(Response::NotLeader | Response::Fault(_)) => ResponseAction::Retry,
                         _ if repeatable => {
                             maybe_done = true;
-                            Verdict::Again
+                            ResponseAction::Retry
                         }
-                        _ => Verdict::Answer(Err(ProposeError::Unknown)),
+                        _ => ResponseAction::Return(Err(ProposeError::Unknown)),
                     },
                 );
             let answer = answer.await;
@@ -332,8 +332,8 @@ impl Control {
         async move {
             let wait = self.timings.propose;
             let index = self.with_leader(wait, Request::ReadIndex, |response| match response {
-                Some(Response::ReadIndex(index)) => Verdict::Answer(index),
-                _ => Verdict::Again,
+                Some(Response::ReadIndex(index)) => ResponseAction::Return(index),
+                _ => ResponseAction::Retry,
             });
             let index = index.await?;
             if let Some(index) = index {
@@ -351,17 +351,17 @@ impl Control {
         &self,
         wait: Duration,
         request: Request,
-        mut judge: impl FnMut(Option<Response>) -> Verdict<T>,
+        mut judge: impl FnMut(Option<Response>) -> ResponseAction<T>,
     ) -> Option<T> {
         let deadline = Instant::now() + wait;
         let mut request = request;
         let mut found = None;
         for turn in 0.. {
-            if let Some(leader) = found.take().or_else(|| self.whom_to_ask(turn)) {
+            if let Some(leader) = found.take().or_else(|| self.presumed_leader(turn)) {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let response = if leader == self.node {
                     let copy = copy_of(&request);
-                    let served = timeout_at(deadline, self.lead(request)).await;
+                    let served = timeout_at(deadline, self.serve_as_leader(request)).await;
                     request = copy;
                     served.ok()
                 } else {
@@ -373,14 +373,14 @@ impl Control {
                         Err(_) => None,
                     }
                 };
-                if let Verdict::Answer(answer) = judge(response) {
+                if let ResponseAction::Return(answer) = judge(response) {
                     return Some(answer);
                 }
             }
             self.leader_change(deadline).await?;
             // The leader may be unable to announce itself, for example because this node has a new address.
             if (turn + 1) % SEARCH_AFTER_ATTEMPTS == 0
-                && let Search::Found(leader) = timeout_at(deadline, self.search_leader()).await.ok()?
+                && let LeaderSearch::Found(leader) = timeout_at(deadline, self.search_leader()).await.ok()?
             {
                 found = Some(leader);
             }
@@ -398,7 +398,7 @@ impl Control {
         let before = metrics.borrow().current_leader;
         let other = metrics.wait_for(|m| m.current_leader != before && m.current_leader.is_some());
         // A leader that is back under the same number is not a change: ask again soon in any case.
-        let _ = timeout(ASK_AGAIN.min(deadline - now), other).await;
+        let _ = timeout(LEADER_RETRY_DELAY.min(deadline - now), other).await;
         Some(())
     }
 
@@ -423,17 +423,18 @@ impl Control {
         .boxed()
     }
 
-    pub(crate) async fn answer(&self, from: NodeId, group: Generation, request: Request) -> Response {
+    pub(crate) async fn answer(&self, from: NodeId, group: GroupGeneration, request: Request) -> Response {
         if self.peers.map.borrow().was_removed(from) {
             return Response::Fault(Fault::Removed);
         }
-        if let Some(nonce) = self.peers.group.forgot().filter(|_| self.peers.group.may_enter(group)) {
-            return self.answer_without_memory(from, group, nonce, request).await;
+        if let Some(nonce) = self.peers.group.lost_state_nonce().filter(|_| self.peers.group.may_enter(group))
+        {
+            return self.serve_with_lost_state(from, group, nonce, request).await;
         }
         match self.peers.group.admits(group).await {
             Ok(true) => {}
             Ok(false) => {
-                self.peers.group.refused(from, Fault::OtherGroup { generation: group.0 });
+                self.peers.group.record_fault(from, Fault::OtherGroup { generation: group.0 });
                 let generation = self.peers.group.generation().0;
                 return Response::Fault(Fault::OtherGroup { generation });
             }
@@ -462,23 +463,23 @@ impl Control {
                 self.elect().await;
                 Response::Electing
             }
-            for_leader => self.lead(for_leader).await,
+            for_leader => self.serve_as_leader(for_leader).await,
         }
     }
 
     /// Does what only the leader can.
-    async fn lead(&self, request: Request) -> Response {
-        if !self.is_leader() || self.stands_still() {
+    async fn serve_as_leader(&self, request: Request) -> Response {
+        if !self.is_leader() || self.is_stalled() {
             return Response::NotLeader;
         }
         tokio::select! {
-            response = self.lead_on(request) => response,
+            response = self.dispatch_leader_request(request) => response,
             // Another node will lead, and may find what this one began.
-            () = self.until_still() => Response::Unknown,
+            () = self.until_stalled() => Response::Unknown,
         }
     }
 
-    async fn lead_on(&self, request: Request) -> Response {
+    async fn dispatch_leader_request(&self, request: Request) -> Response {
         match request {
             Request::Propose(command) => match self.raft.client_write(command).await {
                 Ok(written) => Response::Proposed(written.data),
@@ -506,21 +507,21 @@ fn open(
     dir: &Path,
     node: NodeId,
     is_returning: bool,
-) -> Result<(Writer, Loaded, Option<Damage>), StoreError> {
+) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
     match Writer::open(dir, node) {
         Err(StoreError::Corrupt { what, .. }) if is_returning => {
             let kept = put_both_aside(dir)?;
             let (writer, loaded, _) = Writer::open(dir, node)?;
-            Ok((writer, loaded, Some(Damage { what, kept })))
+            Ok((writer, loaded, Some(DatabaseDamage { what, kept })))
         }
         other => other,
     }
 }
 
 /// What `with_leader` does with an answer.
-pub(crate) enum Verdict<T> {
-    Answer(T),
-    Again,
+pub(crate) enum ResponseAction<T> {
+    Return(T),
+    Retry,
 }
 
 pub(crate) fn stopped() -> Response {

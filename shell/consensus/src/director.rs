@@ -3,15 +3,17 @@
 
 use crate::codec;
 use crate::control::{Control, ProposeError};
-use crate::heartbeat::{Beat, HeartbeatFact, HeartbeatNetwork, Said, filler};
+use crate::heartbeat::{Beat, HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus, filler};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, Detector, DetectorConfig, Format, Liveness, PathChange, PathConfig,
-    PathNews, Paths, Replacement, UnixSeconds, Unplaced, Verdict, Waiting,
+    BlockedSegment, ClusterMap, Command, CommandResult, Detector, DetectorConfig, Format, Liveness,
+    LivenessChange, PathChange, PathConfig, PathEvent, Paths, Replacement, UnixSeconds, Unplaced,
 };
-use holdfast_director::vms::Start;
-use holdfast_director::{Decision, Hearing, Leader, Outcome, Search, Seen, Terms};
+use holdfast_director::vms::PlannedStart;
+use holdfast_director::{
+    DeafnessTracker, Decision, DecisionOutcome, Leader, LeaderSearch, LeaderTimeouts, NodeObservation,
+};
 use holdfast_types::{NodeId, PeerPath, ProcessIncarnation, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,9 +31,9 @@ pub struct DirectorConfig {
     /// This run of the daemon, sent with each beat.
     pub incarnation: ProcessIncarnation,
     /// The latest format that this build knows, sent with each beat as well.
-    pub knows: Format,
+    pub max_format: Format,
     /// How long the leader waits.
-    pub terms: Terms,
+    pub terms: LeaderTimeouts,
     /// The clock: a boot clock, as the engine's.
     pub now: fn() -> Time,
 }
@@ -47,7 +49,7 @@ pub enum DirectorEvent {
         liveness: Liveness,
     },
     /// Something about the way to a node.
-    Path(PathNews),
+    Path(PathEvent),
     /// Control recorded, by this leader's proposal, that nodes are down or up and that grants were made.
     Directed {
         /// Down.
@@ -62,7 +64,7 @@ pub enum DirectorEvent {
     /// A proposal of this leader's brought nothing.
     Failed(ProposeError),
     /// Segments with too few copies in reach; said when their number changes.
-    Waiting(Vec<Waiting>),
+    Waiting(Vec<BlockedSegment>),
     /// This node takes long to write what is decided, and passed the lead on.
     PassedLeadSlow,
     /// This node receives no heartbeats from a majority that it can reach, and passed the lead on.
@@ -74,17 +76,17 @@ pub enum DirectorEvent {
     /// Every node knows this format, and the cluster has it from now on.
     Raised(Format),
     /// Control recorded, by this leader's proposal, that virtual machines start.
-    Started(Vec<Start>),
+    Started(Vec<PlannedStart>),
 }
 
 /// After a failed proposal.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 /// Between attempts to pass the lead on.
-const PASS_AGAIN: Duration = Duration::from_secs(10);
+const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// After a look at the map that brought nothing, so many times as long as it took.
 const REST_FACTOR: u32 = 4;
 /// The map is looked at anew at least so often, for grants that are stuck.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REPLAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A proposal under way.
 type Proposal = BoxFuture<'static, (Decision, Duration, Result<CommandResult, ProposeError>)>;
@@ -101,31 +103,31 @@ pub struct Director {
     /// Beats that were sent to everybody.
     beats: u64,
     /// The run that each node's last beat named, and the latest format that it knows.
-    heard: BTreeMap<NodeId, (ProcessIncarnation, Format)>,
+    last_heartbeats: BTreeMap<NodeId, (ProcessIncarnation, Format)>,
     /// Other nodes that take long to write what control decides, or cannot, as they say.
     slow: BTreeSet<NodeId>,
-    hearing: Hearing,
+    hearing: DeafnessTracker,
     /// A deaf node's search for a leader, while it is under way.
-    search: Option<BoxFuture<'static, Search>>,
+    search: Option<BoxFuture<'static, LeaderSearch>>,
     /// The earliest time for another attempt to pass the lead on.
-    pass_again: Instant,
+    next_transfer_at: Instant,
     /// The event to log when such an attempt has succeeded.
-    passes_lead: Option<DirectorEvent>,
+    transfer_event: Option<DirectorEvent>,
     leader: Leader,
     started: Instant,
     /// When beats were sent last.
     ticked: Instant,
-    waiting: Vec<Waiting>,
+    waiting: Vec<BlockedSegment>,
     unplaced: Vec<Unplaced>,
     proposal: Option<Proposal>,
     /// Not before this moment, after a failure.
-    pause: Instant,
+    retry_at: Instant,
     /// Nor before this one, after a look at the map that brought nothing, unless a node came or went. A look takes longer the more
     /// segments there are, and the map changes at every step of each when a host fails or comes back.
-    rest: Instant,
-    look_again: Instant,
+    idle_until: Instant,
+    next_replan_at: Instant,
     dirty: bool,
-    led: bool,
+    was_leader: bool,
 }
 
 impl Director {
@@ -150,23 +152,23 @@ impl Director {
             detector,
             paths,
             beats: 0,
-            heard: BTreeMap::new(),
+            last_heartbeats: BTreeMap::new(),
             slow: BTreeSet::new(),
-            hearing: Hearing::default(),
+            hearing: DeafnessTracker::default(),
             search: None,
-            pass_again: now,
-            passes_lead: None,
+            next_transfer_at: now,
+            transfer_event: None,
             leader,
             started: now,
             ticked: now,
             waiting: Vec::new(),
             unplaced: Vec::new(),
             proposal: None,
-            pause: now,
-            rest: now,
-            look_again: now,
+            retry_at: now,
+            idle_until: now,
+            next_replan_at: now,
             dirty: true,
-            led: false,
+            was_leader: false,
         }
     }
 
@@ -182,8 +184,8 @@ impl Director {
                 tokio::select! {
                     _ = ticks.tick() => self.tick().await,
                     fact = network.receive() => {
-                        let is_beat = matches!(fact, HeartbeatFact::Beat { .. });
-                        self.fact(fact);
+                        let is_beat = matches!(fact, HeartbeatEvent::Beat { .. });
+                        self.on_heartbeat_event(fact);
                         // Beats that are sent by turns wake every node for each; together, for all of them.
                         if is_beat && self.ticked.elapsed() >= interval / 2 {
                             ticks.reset();
@@ -206,13 +208,13 @@ impl Director {
                         self.proposed(decision, took, result);
                     }
                 }
-                self.direct();
+                self.maybe_propose();
             }
         }
         .boxed()
     }
 
-    fn say(&self, event: DirectorEvent) {
+    fn emit(&self, event: DirectorEvent) {
         // The event log is behind: these are not worth waiting for.
         let _ = self.events.try_send(event);
     }
@@ -224,13 +226,13 @@ impl Director {
         let others = runs.clone().map(|n| n.id);
         let now = (self.config.now)();
         for verdict in self.detector.watch(now, runs.map(|n| (n.id, n.incarnation))) {
-            self.judged(verdict);
+            self.on_liveness_change(verdict);
         }
         self.paths.watch(now, others.clone());
         self.network.keep_paths(&others.collect());
-        self.heard.retain(|node, _| map.nodes.contains_key(node));
+        self.last_heartbeats.retain(|node, _| map.nodes.contains_key(node));
         self.slow.retain(|node| map.nodes.contains_key(node));
-        self.leader.look(self.uptime(), &map);
+        self.leader.observe_map(self.uptime(), &map);
     }
 
     /// For how long this director runs, on a clock that stands still while the host sleeps.
@@ -238,40 +240,40 @@ impl Director {
         Time(self.started.elapsed().as_nanos() as u64)
     }
 
-    fn fact(&mut self, fact: HeartbeatFact) {
+    fn on_heartbeat_event(&mut self, fact: HeartbeatEvent) {
         let now = (self.config.now)();
         match fact {
-            HeartbeatFact::Beat { from, path, beat } => {
+            HeartbeatEvent::Beat { from, path, beat } => {
                 let Ok(beat) = codec::decode::<Beat>(&beat) else { return };
                 let known = self.map.borrow().nodes.get(&from).map(|n| n.incarnation);
                 // A beat of an earlier run was under way when that run ended.
                 if known.is_some_and(|current| beat.incarnation >= current) {
                     self.detector.heartbeat(now, from);
-                    let lossy = beat.said.lossy.iter().map(|(node, _)| *node);
-                    let poor = lossy.chain(beat.said.broken.iter().copied()).collect();
-                    self.paths.heard(now, from, path, beat.deaf, poor);
-                    match beat.said.slow || beat.said.unwritten {
+                    let lossy = beat.status.lossy.iter().map(|(node, _)| *node);
+                    let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
+                    self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
+                    match beat.status.slow || beat.status.write_stalled {
                         true => self.slow.insert(from),
                         false => self.slow.remove(&from),
                     };
-                    self.network.heard(from, beat.said);
-                    self.heard.insert(from, (beat.incarnation, beat.knows));
+                    self.network.record_status(from, beat.status);
+                    self.last_heartbeats.insert(from, (beat.incarnation, beat.max_format));
                 }
             }
-            HeartbeatFact::Sent { to, packets } => self.paths.sent(now, to, packets),
-            HeartbeatFact::Refused { node } => self.detector.refused(now, node),
+            HeartbeatEvent::Sent { to, packets } => self.paths.sent(now, to, packets),
+            HeartbeatEvent::Refused { node } => self.detector.refused(now, node),
         }
     }
 
     async fn tick(&mut self) {
         self.ticked = Instant::now();
         for news in self.paths.tick((self.config.now)()) {
-            if let PathNews::Changed(PathChange { node, path, .. }) = news {
+            if let PathEvent::Changed(PathChange { node, path, .. }) = news {
                 self.network.use_path(node, path);
             }
-            if news.is_worth_telling() {
+            if news.should_report() {
                 tracing::info!(?news, "the way to a node");
-                self.say(DirectorEvent::Path(news));
+                self.emit(DirectorEvent::Path(news));
             }
         }
         if !self.hearing.should_fall_silent(|node| self.liveness(node)) {
@@ -280,7 +282,7 @@ impl Director {
         let verdicts = self.detector.tick((self.config.now)());
         self.check_hearing();
         for verdict in verdicts {
-            self.judged(verdict);
+            self.on_liveness_change(verdict);
             let dead_leader = self.control.leader() == Some(verdict.node);
             if verdict.liveness == Liveness::Dead && dead_leader && self.first_in_line() {
                 // No need to wait out the rest of a random term. The others still honour the leader's lease.
@@ -296,21 +298,21 @@ impl Director {
             let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
             self.pass_lead(unfit, DirectorEvent::PassedLeadSlow);
         }
-        if !leads && let Some(event) = self.passes_lead.take() {
-            self.say(event);
+        if !leads && let Some(event) = self.transfer_event.take() {
+            self.emit(event);
         }
-        if leads != self.led || Instant::now() >= self.look_again {
-            self.led = leads;
+        if leads != self.was_leader || Instant::now() >= self.next_replan_at {
+            self.was_leader = leads;
             self.dirty = true;
-            self.look_again = Instant::now() + LOOK_EVERY;
+            self.next_replan_at = Instant::now() + REPLAN_INTERVAL;
         }
     }
 
-    fn judged(&mut self, Verdict { node, liveness }: Verdict) {
+    fn on_liveness_change(&mut self, LivenessChange { node, liveness }: LivenessChange) {
         tracing::info!(node = node.0, ?liveness, "failure detector");
-        self.say(DirectorEvent::Liveness { node, liveness });
+        self.emit(DirectorEvent::Liveness { node, liveness });
         self.dirty = true;
-        self.rest = Instant::now();
+        self.idle_until = Instant::now();
     }
 
     /// Returns the detector's verdict. A node that has never run is suspect.
@@ -335,12 +337,12 @@ impl Director {
     /// Starts to hand the lead to a voter outside `not_to`, and logs `event` once this node no longer leads.
     fn pass_lead(&mut self, not_to: BTreeSet<NodeId>, event: DirectorEvent) {
         let is_successor = |n: &NodeId| *n != self.control.node() && !not_to.contains(n);
-        if Instant::now() < self.pass_again || !self.control.metrics().voters.iter().any(is_successor) {
+        if Instant::now() < self.next_transfer_at || !self.control.metrics().voters.iter().any(is_successor) {
             return;
         }
-        self.pass_again = Instant::now() + PASS_AGAIN;
+        self.next_transfer_at = Instant::now() + TRANSFER_RETRY_INTERVAL;
         tracing::info!(why = ?event, "passing the lead on");
-        self.passes_lead = Some(event);
+        self.transfer_event = Some(event);
         let control = self.control.clone();
         tokio::spawn(async move { control.hand_over_lead(&not_to).await });
     }
@@ -358,30 +360,32 @@ impl Director {
 
     fn send_beats(&mut self) {
         let now = (self.config.now)();
-        let (me, incarnation, knows) = (self.control.node(), self.config.incarnation, self.config.knows);
+        let (me, incarnation, knows) = (self.control.node(), self.config.incarnation, self.config.max_format);
         self.beats += 1;
         let filler = filler(self.beats);
         let (broken, lossy) = (self.network.broken(), self.paths.lossy());
-        let unwritten = self.control.unwritten().is_some();
-        let said = Said { broken, lossy, unwritten, slow: self.control.writes_slowly() };
-        self.network.heard(me, said.clone());
+        let unwritten = self.control.write_stall_reason().is_some();
+        let said =
+            HeartbeatStatus { broken, lossy, write_stalled: unwritten, slow: self.control.writes_slowly() };
+        self.network.record_status(me, said.clone());
         let map = self.map.borrow().clone();
         for node in map.nodes.values().filter(|n| n.id != me && n.incarnation.0 > 0) {
             let deaf = self.paths.deaf_to(now, node.id);
-            let beat = Beat { incarnation, deaf, said: said.clone(), filler: filler.clone(), knows };
+            let beat =
+                Beat { incarnation, deaf, status: said.clone(), filler: filler.clone(), max_format: knows };
             // Numbers and bytes: it can be written.
             let beat: Bytes = codec::encode(&beat).unwrap_or_default().into();
             self.network.send(node.id, &node.address, PeerPath::Direct, beat.clone());
-            if self.paths.relays_beat(now, node.id) {
+            if self.paths.should_relay_heartbeat(now, node.id) {
                 self.network.send(node.id, &node.address, PeerPath::Relayed, beat);
             }
         }
     }
 
     /// Proposes what is to be done, if this node leads and nothing is under way.
-    fn direct(&mut self) {
+    fn maybe_propose(&mut self) {
         let now = Instant::now();
-        let is_due = self.dirty && self.proposal.is_none() && now >= self.pause.max(self.rest);
+        let is_due = self.dirty && self.proposal.is_none() && now >= self.retry_at.max(self.idle_until);
         if !is_due || !self.control.is_leader() {
             return;
         }
@@ -392,7 +396,7 @@ impl Director {
         self.dirty = false;
         let decision = self.decide();
         if decision.commands.is_empty() || self.hearing.is_deaf() {
-            self.rest = Instant::now() + REST_FACTOR * now.elapsed();
+            self.idle_until = Instant::now() + REST_FACTOR * now.elapsed();
             return;
         }
         let control = self.control.clone();
@@ -405,15 +409,21 @@ impl Director {
     }
 
     /// What the leader's node knows of each node.
-    fn seen(&self, map: &ClusterMap) -> BTreeMap<NodeId, Seen> {
+    fn observations(&self, map: &ClusterMap) -> BTreeMap<NodeId, NodeObservation> {
         let me = self.control.node();
         let seen = |node: &NodeId| match *node == me {
-            true => {
-                Seen { liveness: Liveness::Alive, run: self.config.incarnation, knows: self.config.knows }
-            }
+            true => NodeObservation {
+                liveness: Liveness::Alive,
+                run: self.config.incarnation,
+                max_format: self.config.max_format,
+            },
             false => {
-                let (run, knows) = self.heard.get(node).copied().unwrap_or_default();
-                Seen { liveness: self.hearing.verdict(self.uptime(), self.liveness(*node)), run, knows }
+                let (run, knows) = self.last_heartbeats.get(node).copied().unwrap_or_default();
+                NodeObservation {
+                    liveness: self.hearing.verdict(self.uptime(), self.liveness(*node)),
+                    run,
+                    max_format: knows,
+                }
             }
         };
         map.nodes.keys().map(|node| (*node, seen(node))).collect()
@@ -423,14 +433,14 @@ impl Director {
         let map = self.map.borrow().clone();
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let clock = UnixSeconds(since_1970.as_secs());
-        let decision = self.leader.decide(self.uptime(), clock, &map, &self.seen(&map));
+        let decision = self.leader.decide(self.uptime(), clock, &map, &self.observations(&map));
         if decision.waiting != self.waiting {
             self.waiting.clone_from(&decision.waiting);
-            self.say(DirectorEvent::Waiting(decision.waiting.clone()));
+            self.emit(DirectorEvent::Waiting(decision.waiting.clone()));
         }
         if decision.unplaced != self.unplaced {
             self.unplaced.clone_from(&decision.unplaced);
-            self.say(DirectorEvent::Unplaced(decision.unplaced.clone()));
+            self.emit(DirectorEvent::Unplaced(decision.unplaced.clone()));
         }
         decision
     }
@@ -440,24 +450,24 @@ impl Director {
         self.dirty = true;
         match result {
             Ok(result) => {
-                let Outcome { grants, replaced, raised, started } = done.outcome(&result);
+                let DecisionOutcome { grants, replaced, raised, started } = done.outcome(&result);
                 if !replaced.is_empty() {
-                    self.say(DirectorEvent::Replaced(replaced));
+                    self.emit(DirectorEvent::Replaced(replaced));
                 }
                 if !started.is_empty() {
-                    self.say(DirectorEvent::Started(started));
+                    self.emit(DirectorEvent::Started(started));
                 }
                 if let Some(format) = raised {
-                    self.say(DirectorEvent::Raised(format));
+                    self.emit(DirectorEvent::Raised(format));
                 }
                 if grants > 0 || !done.down.is_empty() || !done.up.is_empty() {
-                    self.say(DirectorEvent::Directed { down: done.down, up: done.up, grants, took });
+                    self.emit(DirectorEvent::Directed { down: done.down, up: done.up, grants, took });
                 }
             }
             Err(error) => {
                 tracing::warn!(%error, "a proposal of the director brought nothing");
-                self.pause = Instant::now() + PAUSE_AFTER_FAILURE.max(self.control.timings().heartbeat);
-                self.say(DirectorEvent::Failed(error));
+                self.retry_at = Instant::now() + PAUSE_AFTER_FAILURE.max(self.control.timings().heartbeat);
+                self.emit(DirectorEvent::Failed(error));
             }
         }
     }

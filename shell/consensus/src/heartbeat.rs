@@ -18,27 +18,27 @@ pub trait HeartbeatNetwork: Send + Sync + 'static {
     /// The nodes that this one does not reach directly, or not for every purpose.
     fn broken(&self) -> Vec<NodeId>;
     /// That node says this of itself; so does this one, with each beat.
-    fn heard(&self, from: NodeId, said: Said);
+    fn record_status(&self, from: NodeId, said: HeartbeatStatus);
     /// The next fact. Safe to drop while waiting.
-    fn receive(&self) -> BoxFuture<'_, HeartbeatFact>;
+    fn receive(&self) -> BoxFuture<'_, HeartbeatEvent>;
 }
 
 /// What a node says of itself with each beat, for whoever asks another node what is wrong.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Said {
+pub struct HeartbeatStatus {
     /// The nodes that it does not reach directly.
     pub broken: Vec<NodeId>,
     /// Those to which packets get lost, of those that it sent there lately.
     pub lossy: Vec<(NodeId, Packets)>,
     /// It cannot write what control decides.
-    pub unwritten: bool,
+    pub write_stalled: bool,
     /// It takes long to.
     pub slow: bool,
 }
 
 /// What the heartbeats' network has to say.
 #[derive(Clone, Debug)]
-pub enum HeartbeatFact {
+pub enum HeartbeatEvent {
     /// A beat arrived from a node of verified identity.
     Beat {
         /// Who sent it.
@@ -68,11 +68,11 @@ pub(crate) struct Beat {
     pub incarnation: ProcessIncarnation,
     /// Who sends it does not take the direct way to the other one for whole.
     pub deaf: bool,
-    pub said: Said,
+    pub status: HeartbeatStatus,
     /// See [`filler`].
     pub filler: Bytes,
     /// The latest format that this node knows. An earlier build does not say it, and does not look here.
-    pub knows: Format,
+    pub max_format: Format,
 }
 
 /// How much of it; more than a jumbo frame.

@@ -30,7 +30,7 @@ impl Control {
                 return false;
             }
             self.raft.runtime_config().heartbeat(false);
-            let handed = self.quiet().await && self.succeeded(not_to).await;
+            let handed = self.wait_for_lease_expiry().await && self.elect_successor(not_to).await;
             // Who goes on to lead has to say so.
             self.raft.runtime_config().heartbeat(true);
             handed
@@ -39,7 +39,7 @@ impl Control {
     }
 
     /// Waits until nothing was appended for the length of a lease. False: that does not come about in time.
-    async fn quiet(&self) -> bool {
+    async fn wait_for_lease_expiry(&self) -> bool {
         let (lease, end) = (self.timings().election_max + MARGIN, Instant::now() + QUIET_WITHIN);
         let mut metrics = self.raft.metrics();
         while self.is_leader() && Instant::now() + lease <= end {
@@ -54,7 +54,7 @@ impl Control {
         false
     }
 
-    async fn succeeded(&self, not_to: &BTreeSet<NodeId>) -> bool {
+    async fn elect_successor(&self, not_to: &BTreeSet<NodeId>) -> bool {
         let Some(successor) = self.successor(not_to) else { return false };
         let address = self.peers.address(successor, &self.listed_address(successor));
         let asked = self.peers.call(successor, address, &Request::Elect, ELECTED_WITHIN).await;

@@ -3,10 +3,10 @@
 //! (standing.rs) is taken out and let in again.
 
 use crate::Control;
-use crate::control::{MAX_VOTERS, Verdict, stopped};
+use crate::control::{MAX_VOTERS, ResponseAction, stopped};
+use crate::group::MembershipStatus;
 use crate::raft_types::{node_id, raft_id};
-use crate::recover::Generation;
-use crate::standing::Standing;
+use crate::recover::GroupGeneration;
 use crate::wire::{Fault, Request, Response};
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_types::NodeId;
@@ -59,14 +59,14 @@ impl Control {
         let mut tried = false;
         let answer =
             self.with_leader(JOIN_TIMEOUT + self.timings().propose, request, |response| match response {
-                Some(Response::MemberChanged) => Verdict::Answer(Ok(())),
+                Some(Response::MemberChanged) => ResponseAction::Return(Ok(())),
                 Some(Response::Fault(Fault::OtherGroup { .. })) => {
-                    Verdict::Answer(Err(MembershipError::OtherGroup { node }))
+                    ResponseAction::Return(Err(MembershipError::OtherGroup { node }))
                 }
-                Some(Response::NotLeader) => Verdict::Again,
+                Some(Response::NotLeader) => ResponseAction::Retry,
                 _ => {
                     tried = true;
-                    Verdict::Again
+                    ResponseAction::Retry
                 }
             });
         match answer.await {
@@ -87,8 +87,8 @@ impl Control {
     }
 
     /// What other nodes have said of this one: whether its control is of any use still.
-    pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.peers.group.standing()
+    pub fn membership_status(&self) -> watch::Receiver<MembershipStatus> {
+        self.peers.group.membership_status()
     }
 
     /// Asks another member whether this node is one still; `turn` chooses whom. Nobody sends anything to a node that
@@ -150,8 +150,8 @@ impl Control {
     }
 
     /// The nodes that have forgotten what they promised, as they say: the leader lets them in anew.
-    pub fn forgetful(&self) -> watch::Receiver<BTreeSet<NodeId>> {
-        self.peers.group.forgetful()
+    pub fn peers_with_lost_state(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.peers.group.peers_with_lost_state()
     }
 
     /// How often this node, while it led, found of another one that its log is shorter than it had said: its disk lost
@@ -161,8 +161,8 @@ impl Control {
     }
 
     async fn add_member(&self, node: u64, address: String) -> Response {
-        let forgets = self.forgetful().borrow().contains(&node_id(node));
-        if self.is_to_vote(node) && !forgets {
+        let forgets = self.peers_with_lost_state().borrow().contains(&node_id(node));
+        if self.is_in_newest_voter_set(node) && !forgets {
             return self.lead_end_joint().await;
         }
         // A question that any node of this group, or of none yet, takes.
@@ -176,12 +176,12 @@ impl Control {
                     other => return other,
                 }
             }
-            Ok(_) => self.peers.group.remembers(node_id(node)),
+            Ok(_) => self.peers.group.clear_lost_state(node_id(node)),
             // Who cannot be asked has not said that it remembers.
             Err(_) if forgets => return Response::Unknown,
             Err(_) => {}
         }
-        if self.is_to_vote(node) {
+        if self.is_in_newest_voter_set(node) {
             return self.lead_end_joint().await;
         }
         if let Err(e) = self.raft.add_learner(node, BasicNode::new(address), true).await {
@@ -211,7 +211,7 @@ impl Control {
         let request = Request::Readmit { nonce, vote };
         match self.peers.call(node_id(node), address, &request, self.timings().propose).await {
             Ok(Response::MemberChanged) => {
-                self.peers.group.remembers(node_id(node));
+                self.peers.group.clear_lost_state(node_id(node));
                 Response::MemberChanged
             }
             _ => Response::Unknown,
@@ -219,10 +219,10 @@ impl Control {
     }
 
     /// Answers while this node has forgotten: nothing, until the leader has taken it out of the group.
-    pub(crate) async fn answer_without_memory(
+    pub(crate) async fn serve_with_lost_state(
         &self,
         from: NodeId,
-        group: Generation,
+        group: GroupGeneration,
         nonce: u64,
         request: Request,
     ) -> Response {
@@ -241,7 +241,7 @@ impl Control {
         {
             return stopped();
         }
-        self.peers.group.takes_part_again();
+        self.peers.group.mark_readmitted();
         Response::MemberChanged
     }
 
@@ -258,7 +258,7 @@ impl Control {
     }
 
     /// Whether it votes, and still does when a change that is half done is ended.
-    fn is_to_vote(&self, node: u64) -> bool {
+    fn is_in_newest_voter_set(&self, node: u64) -> bool {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
         m.membership_config
@@ -309,10 +309,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_forgotten_takes_part_when_the_leader_says_so_to_this_run_and_not_before() {
+    async fn a_node_with_lost_state_participates_only_after_readmission() {
         let dir = tempfile::tempdir().expect("a folder");
         let control = start(dir.path(), Some(9)).await;
-        let ask = |from, request| control.answer(NodeId(from), Generation::default(), request);
+        let ask = |from, request| control.answer(NodeId(from), GroupGeneration::default(), request);
         let candidate = |term, node| VoteRequest { vote: Vote::new(term, node), last_log_id: None };
         let readmit = |nonce, vote| Request::Readmit { nonce, vote };
         let forgot = Fault::Forgot { nonce: 9 };
@@ -327,10 +327,10 @@ mod tests {
             let said = format!("{request:?}");
             let answer = ask(from, request).await;
             assert!(matches!(answer, Response::Fault(f) if f == fault), "{said}: {answer:?}");
-            assert!(control.has_forgotten(), "{said}");
+            assert!(control.has_lost_state(), "{said}");
         }
         let answer = ask(1, readmit(9, Vote::new_committed(7, 1))).await;
-        assert!(matches!(answer, Response::MemberChanged) && !control.has_forgotten(), "{answer:?}");
+        assert!(matches!(answer, Response::MemberChanged) && !control.has_lost_state(), "{answer:?}");
         // It may have voted for 3 in that term, or for 1, which leads: it votes for nobody else.
         let answer = ask(3, Request::Vote(candidate(7, 3))).await;
         assert!(matches!(&answer, Response::Vote(v) if !v.vote_granted), "{answer:?}");
@@ -344,15 +344,15 @@ mod tests {
         let opened = crate::store::open(dir.path(), NodeId(2)).expect("it opens");
         drop(opened.pair);
         assert_eq!(opened.loaded.vote, Some(Vote::new_committed(7, 1)));
-        assert!(!start(dir.path(), Some(10)).await.has_forgotten());
+        assert!(!start(dir.path(), Some(10)).await.has_lost_state());
     }
 
     #[tokio::test]
-    async fn one_that_never_was_a_member_takes_what_comes() {
+    async fn a_new_node_needs_no_readmission() {
         let dir = tempfile::tempdir().expect("a folder");
         let control = start(dir.path(), None).await;
         let vote = VoteRequest { vote: Vote::new(7, 1), last_log_id: None };
-        let answer = control.answer(NodeId(1), Generation::default(), Request::Vote(vote)).await;
-        assert!(matches!(answer, Response::Vote(_)) && !control.has_forgotten(), "{answer:?}");
+        let answer = control.answer(NodeId(1), GroupGeneration::default(), Request::Vote(vote)).await;
+        assert!(matches!(answer, Response::Vote(_)) && !control.has_lost_state(), "{answer:?}");
     }
 }

@@ -1,8 +1,8 @@
 //! openraft's network over a [`Transport`] of the caller's.
 
 use crate::codec;
+use crate::group::Group;
 use crate::raft_types::{LogId, TypeConfig, node_id};
-use crate::standing::Group;
 use crate::wire::{MAX_MESSAGE_BYTES, Request, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -119,7 +119,7 @@ impl Peers {
         }
         let response = codec::decode(&answer)?;
         if let Response::Fault(fault) = response {
-            self.group.refused(to, fault);
+            self.group.record_fault(to, fault);
         }
         Ok(response)
     }
@@ -160,7 +160,12 @@ impl Peer {
 
 impl Peer {
     /// Compares what it says with what it said: for as long as one node leads, a follower's log only grows.
-    fn note(&mut self, before: Option<LogId>, last: Option<LogId>, answer: &AppendEntriesResponse<u64>) {
+    fn track_append_response(
+        &mut self,
+        before: Option<LogId>,
+        last: Option<LogId>,
+        answer: &AppendEntriesResponse<u64>,
+    ) {
         match answer {
             AppendEntriesResponse::Success => self.acknowledged = self.acknowledged.max(last),
             AppendEntriesResponse::PartialSuccess(upto) => self.acknowledged = self.acknowledged.max(*upto),
@@ -192,7 +197,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         let (before, last) = (rpc.prev_log_id, rpc.entries.last().map(|entry| entry.log_id));
         match self.ask(Request::Append(rpc), &option).await? {
             Response::Append(answer) => {
-                self.note(before, last.or(before), &answer);
+                self.track_append_response(before, last.or(before), &answer);
                 Ok(answer)
             }
             other => Err(unexpected(other)),

@@ -11,8 +11,8 @@
 //! runs, can neither be led by the new group nor lead it.
 
 use crate::codec;
-use crate::machine::State;
 use crate::raft_types::{StoredMembership, node_id, raft_id};
+use crate::state_machine::State;
 use crate::store::{Pair, Rewritten, StoreError, StoredSnapshot, open, rewrite};
 use holdfast_cluster::ClusterMap;
 use holdfast_types::NodeId;
@@ -26,29 +26,29 @@ use thiserror::Error;
 
 /// Where a log ends. Of two logs the one with the greater position knows everything answered that the other does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct RaftPosition {
     /// The term of its last entry.
     pub term: u64,
     /// The index of its last entry.
     pub index: u64,
 }
 
-impl Position {
+impl RaftPosition {
     /// Before the first entry: where an empty log ends.
-    pub const NONE: Position = Position { term: 0, index: 0 };
+    pub const NONE: RaftPosition = RaftPosition { term: 0, index: 0 };
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for RaftPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.term, self.index)
     }
 }
 
-impl FromStr for Position {
-    type Err = NotOne;
-    fn from_str(text: &str) -> Result<Self, NotOne> {
-        let parts = text.split_once('.').ok_or(NotOne)?;
-        let number = |part: &str| part.parse().map_err(|_| NotOne);
+impl FromStr for RaftPosition {
+    type Err = ParseRecoveryError;
+    fn from_str(text: &str) -> Result<Self, ParseRecoveryError> {
+        let parts = text.split_once('.').ok_or(ParseRecoveryError)?;
+        let number = |part: &str| part.parse().map_err(|_| ParseRecoveryError);
         Ok(Self { term: number(parts.0)?, index: number(parts.1)? })
     }
 }
@@ -56,9 +56,9 @@ impl FromStr for Position {
 /// A group of control: the one that `init` made is zero, and each that was made of a survivor has a later one. The
 /// upper half counts, the lower half is drawn: two groups made of the same one are not the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Generation(pub u64);
+pub struct GroupGeneration(pub u64);
 
-impl Generation {
+impl GroupGeneration {
     fn next(self, drawn: u32) -> Self {
         Self(((self.0 >> 32) + 1) << 32 | u64::from(drawn))
     }
@@ -72,31 +72,31 @@ impl Generation {
 
 /// What a survivor has to know to follow the one that was recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub struct RecoveryTicket {
     /// The node that was recovered.
     pub node: NodeId,
     /// Where its log ended.
-    pub position: Position,
+    pub position: RaftPosition,
     /// The new group.
-    pub generation: Generation,
+    pub generation: GroupGeneration,
 }
 
-impl fmt::Display for Ticket {
+impl fmt::Display for RecoveryTicket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}-{:016x}", self.node, self.position, self.generation.0)
     }
 }
 
-impl FromStr for Ticket {
-    type Err = NotOne;
-    fn from_str(text: &str) -> Result<Self, NotOne> {
+impl FromStr for RecoveryTicket {
+    type Err = ParseRecoveryError;
+    fn from_str(text: &str) -> Result<Self, ParseRecoveryError> {
         let mut parts = text.split('-');
-        let mut part = || parts.next().ok_or(NotOne);
-        let node = NodeId(part()?.parse().map_err(|_| NotOne)?);
+        let mut part = || parts.next().ok_or(ParseRecoveryError);
+        let node = NodeId(part()?.parse().map_err(|_| ParseRecoveryError)?);
         let position = part()?.parse()?;
-        let generation = Generation(u64::from_str_radix(part()?, 16).map_err(|_| NotOne)?);
-        if parts.next().is_some() || generation == Generation::default() {
-            return Err(NotOne);
+        let generation = GroupGeneration(u64::from_str_radix(part()?, 16).map_err(|_| ParseRecoveryError)?);
+        if parts.next().is_some() || generation == GroupGeneration::default() {
+            return Err(ParseRecoveryError);
         }
         Ok(Self { node, position, generation })
     }
@@ -105,14 +105,14 @@ impl FromStr for Ticket {
 /// Text that is no position or ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("copy it as the command on the other node printed it")]
-pub struct NotOne;
+pub struct ParseRecoveryError;
 
 /// A node's control while its daemon does not run. Nobody else opens the database meanwhile.
 pub struct StoppedControl {
     node: NodeId,
     dir: PathBuf,
     pair: Pair,
-    generation: Generation,
+    generation: GroupGeneration,
     state: State,
 }
 
@@ -121,7 +121,7 @@ impl StoppedControl {
     pub fn open(dir: &Path, node: NodeId) -> Result<Self, StoreError> {
         let opened = open(dir, node)?;
         let (dir, pair, loaded) = (dir.to_owned(), opened.pair, opened.loaded);
-        let mut state = State::of(loaded.snapshot.as_ref())
+        let mut state = State::from_snapshot(loaded.snapshot.as_ref())
             .map_err(|e| StoreError::Corrupt { path: dir.clone(), what: format!("snapshot: {e}") })?;
         let generation = loaded.generation.unwrap_or_default();
         let from = state.applied;
@@ -138,8 +138,8 @@ impl StoppedControl {
     }
 
     /// Where the log ends. None: this node was never let into a group.
-    pub fn position(&self) -> Option<Position> {
-        self.state.applied.map(|id| Position { term: id.leader_id.term, index: id.index })
+    pub fn position(&self) -> Option<RaftPosition> {
+        self.state.applied.map(|id| RaftPosition { term: id.leader_id.term, index: id.index })
     }
 
     /// Who votes.
@@ -148,7 +148,7 @@ impl StoppedControl {
     }
 
     /// The group.
-    pub fn generation(&self) -> Generation {
+    pub fn generation(&self) -> GroupGeneration {
         self.generation
     }
 
@@ -158,7 +158,7 @@ impl StoppedControl {
         mut self,
         lost: &BTreeSet<NodeId>,
         drawn: u32,
-    ) -> Result<Option<(Ticket, PathBuf)>, StoreError> {
+    ) -> Result<Option<(RecoveryTicket, PathBuf)>, StoreError> {
         let (Some(last), Some(position)) = (self.state.applied, self.position()) else { return Ok(None) };
         let map = Arc::make_mut(&mut self.state.map);
         holdfast_cluster::recover(map, lost);
@@ -173,11 +173,11 @@ impl StoppedControl {
         let snapshot = StoredSnapshot { meta: self.state.meta(), data };
         let state = Rewritten::Alone { last, snapshot, generation };
         let kept = rewrite(&self.dir, self.pair, self.node, state)?;
-        Ok(Some((Ticket { node: self.node, position, generation }, kept)))
+        Ok(Some((RecoveryTicket { node: self.node, position, generation }, kept)))
     }
 
     /// Forgets this node's log, to be let into the group of the ticket. Where the database as it was is kept.
-    pub fn follow(self, ticket: &Ticket) -> Result<PathBuf, StoreError> {
+    pub fn follow(self, ticket: &RecoveryTicket) -> Result<PathBuf, StoreError> {
         let state = Rewritten::Empty { generation: ticket.generation };
         rewrite(&self.dir, self.pair, self.node, state)
     }
@@ -189,24 +189,29 @@ mod tests {
 
     #[test]
     fn a_ticket_and_a_position_come_back_from_their_text_and_nothing_else_does() {
-        let position = Position { term: 7, index: 1234 };
-        let ticket = Ticket { node: NodeId(3), position, generation: Generation(1 << 32 | 0xbeef) };
+        let position = RaftPosition { term: 7, index: 1234 };
+        let ticket =
+            RecoveryTicket { node: NodeId(3), position, generation: GroupGeneration(1 << 32 | 0xbeef) };
         assert_eq!(ticket.to_string(), "3-7.1234-000000010000beef");
         assert_eq!(ticket.to_string().parse(), Ok(ticket));
         assert_eq!("7.1234".parse(), Ok(position));
         for bad in ["", "7", "7.", ".7", "7.x", "-1.2", "7.1.2"] {
-            assert_eq!(bad.parse::<Position>(), Err(NotOne), "{bad}");
+            assert_eq!(bad.parse::<RaftPosition>(), Err(ParseRecoveryError), "{bad}");
         }
         for bad in ["", "3", "3-7.1", "3-7.1-", "3-7.1-0", "3-7.1-xyz", "3-7.1-1-1", "70000-7.1-1"] {
-            assert_eq!(bad.parse::<Ticket>(), Err(NotOne), "{bad}");
+            assert_eq!(bad.parse::<RecoveryTicket>(), Err(ParseRecoveryError), "{bad}");
         }
-        assert!(position < Position { term: 8, index: 1 } && position > Position { term: 7, index: 1233 });
+        assert!(
+            position < RaftPosition { term: 8, index: 1 } && position > RaftPosition { term: 7, index: 1233 }
+        );
     }
 
     #[test]
     fn a_group_gives_way_to_a_later_one_and_twins_to_each_other() {
-        let (first, other) = (Generation::default().next(5), Generation::default().next(6));
-        assert!(Generation::default().gives_way_to(first) && !first.gives_way_to(Generation::default()));
+        let (first, other) = (GroupGeneration::default().next(5), GroupGeneration::default().next(6));
+        assert!(
+            GroupGeneration::default().gives_way_to(first) && !first.gives_way_to(GroupGeneration::default())
+        );
         assert!(first.gives_way_to(other) && other.gives_way_to(first) && !first.gives_way_to(first));
         assert!(other.gives_way_to(first.next(0)) && !first.next(0).gives_way_to(other));
     }

@@ -6,11 +6,11 @@
 use crate::Control;
 use crate::wire::{Request, Response};
 use futures::stream::{FuturesUnordered, StreamExt};
-use holdfast_director::Search;
+use holdfast_director::LeaderSearch;
 
 impl Control {
     /// Asks all other voters at once whether they lead. Waits no longer than for a vote.
-    pub(crate) async fn search_leader(&self) -> Search {
+    pub(crate) async fn search_leader(&self) -> LeaderSearch {
         let voters = self.metrics().voters;
         let ask = |node| async move {
             let address = self.peers.address(node, &self.listed_address(node));
@@ -22,11 +22,11 @@ impl Control {
         let mut reached = usize::from(voters.contains(&self.node()));
         while let Some((node, answer)) = answers.next().await {
             match answer {
-                Ok(Response::ReadIndex(_)) => return Search::Found(node),
+                Ok(Response::ReadIndex(_)) => return LeaderSearch::Found(node),
                 Ok(Response::NotLeader) => reached += 1,
                 _ => {}
             }
         }
-        if 2 * reached > voters.len() { Search::NoOtherLeader } else { Search::NoMajority }
+        if 2 * reached > voters.len() { LeaderSearch::NoOtherLeader } else { LeaderSearch::NoMajority }
     }
 }

@@ -136,7 +136,7 @@ fn the_next_run_of_a_dead_node_is_not_taken_for_the_dead_one() {
     let node = cluster.map(leader).nodes[&NodeId(victim)].clone();
     assert_eq!(node.state, NodeState::Up);
     // One that is found dead loses the number of its gateway, and its sessions have to be registered anew.
-    assert_eq!(node.incarnation.0, node.runs, "this run was taken for dead meanwhile");
+    assert_eq!(node.incarnation.0, node.highest_incarnation, "this run was taken for dead meanwhile");
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn nodes(list: impl IntoIterator<Item = u16>) -> BTreeSet<NodeId> {
     list.into_iter().map(NodeId).collect()
 }
 
-fn recover(cluster: &Cluster, n: u16, lost: &[u16]) -> Ticket {
+fn recover(cluster: &Cluster, n: u16, lost: &[u16]) -> RecoveryTicket {
     let recovered = stopped(cluster, n).recover(&nodes(lost.iter().copied()), 0xfeed);
     let (ticket, kept) = recovered.expect("the database can be written").expect("it has a log");
     assert!(kept.exists(), "the database as it was is kept");
@@ -67,7 +67,7 @@ fn one_of_three_goes_on_alone_with_everything_that_was_answered() {
 }
 
 #[test]
-fn those_that_were_taken_for_lost_and_run_disturb_nothing_and_follow_when_told_to() {
+fn nodes_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     let mut cluster = Cluster::new(3, timings());
     cluster.propose(2, pool("before")).expect("all are there");
     wait_for_pool(&cluster, 1, "before");
@@ -81,10 +81,10 @@ fn those_that_were_taken_for_lost_and_run_disturb_nothing_and_follow_when_told_t
     cluster.start(2);
     cluster.start(3);
     cluster.propose(2, pool("old-group")).expect("two of three");
-    let standing = |n: u16| cluster.nodes[&NodeId(n)].control.standing();
+    let standing = |n: u16| cluster.nodes[&NodeId(n)].control.membership_status();
     let (second, third) = (standing(2), standing(3));
     cluster.wait("one of them to hear that it was given up", |_| {
-        [&second, &third].iter().any(|s| *s.borrow() == Standing::Superseded).then_some(())
+        [&second, &third].iter().any(|s| *s.borrow() == MembershipStatus::Superseded).then_some(())
     });
     let first = &cluster.nodes[&NodeId(1)];
     let refused = first.runtime.block_on(first.control.add_voter(NodeId(2), "10.0.0.2".into()));
@@ -93,7 +93,7 @@ fn those_that_were_taken_for_lost_and_run_disturb_nothing_and_follow_when_told_t
     let metrics = first.control.metrics();
     assert_eq!((metrics.voters, metrics.leader), (vec![NodeId(1)], Some(NodeId(1))));
     assert!(metrics.learners.is_empty(), "nobody is waited for in vain");
-    assert_eq!(*first.control.standing().borrow(), Standing::Member);
+    assert_eq!(*first.control.membership_status().borrow(), MembershipStatus::Member);
     assert!(!cluster.map(1).pools.contains_key("old-group"));
     // Told to follow, one of them forgets what it agreed on and gets everything from the new group.
     cluster.kill(2);
@@ -115,7 +115,7 @@ fn those_that_were_taken_for_lost_and_run_disturb_nothing_and_follow_when_told_t
 }
 
 #[test]
-fn a_node_that_joins_after_it_is_of_the_new_group() {
+fn a_node_that_joins_after_recovery_belongs_to_the_new_group() {
     let mut cluster = Cluster::new(2, timings());
     for n in [1, 2] {
         cluster.kill(n);

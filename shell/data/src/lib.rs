@@ -13,12 +13,12 @@ mod sessions;
 mod stream;
 
 pub use clock::boot_time;
-pub use polling::POLL_MOST;
+pub use polling::MAX_BUSY_POLL;
 
 use crate::inbox::Inbox;
 use crate::links::Links;
-use crate::polling::{CORE_TAKEN, Polling, WaitFor};
-use crate::sessions::Listening;
+use crate::polling::{CONTENDED_YIELD, Polling, WaitFor};
+use crate::sessions::InitiatorSockets;
 use anyhow::Context;
 use holdfast_disk::{Backend, DiskSlot, Disks, OpenDisk};
 use holdfast_engine::status::EngineStatus;
@@ -45,7 +45,7 @@ pub enum Report {
         command: SegmentCommand,
     },
     /// The engine needs the newest map; answered by [`Input::LookedForMap`].
-    LookForMap,
+    RefreshMap,
     /// This node's gateway needs a new number.
     RenewGateway,
     /// A session is to be registered; answered by [`Input::SessionRegistered`] or [`Input::SessionMoved`].
@@ -128,7 +128,7 @@ pub enum Order {
     /// Who the peers are.
     Peers(Peers),
     /// Whether the initiator of a session is still there; None: that is not known yet.
-    AskInitiator {
+    PingInitiator {
         /// Whose.
         session: SessionId,
         /// Answered soon.
@@ -162,9 +162,9 @@ impl DataHandle {
         wait.await.ok()
     }
     /// Whether the initiator of a session is still there; None: ask again.
-    pub async fn initiator_is_there(&self, session: SessionId) -> Option<bool> {
+    pub async fn initiator_is_alive(&self, session: SessionId) -> Option<bool> {
         let (answer, wait) = oneshot::channel();
-        self.order(Order::AskInitiator { session, answer });
+        self.order(Order::PingInitiator { session, answer });
         wait.await.ok().flatten()
     }
     /// Opens a disk, on a thread that may wait for it, and gives it to the engine.
@@ -203,7 +203,7 @@ pub struct DataOptions {
     /// Where initiators connect.
     pub front_ends: Vec<Portal>,
     /// How many of them may be connected at a time, on all of these together.
-    pub initiators_most: usize,
+    pub max_initiators: usize,
     /// How to reach the disks.
     pub backend: Backend,
     /// The longest to poll before sleeping; zero: never. At most [`POLL_MOST`].
@@ -237,7 +237,7 @@ pub fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::Unbounde
 
 /// The socket of a listener for initiators.
 #[derive(Debug)]
-pub enum FrontDoor {
+pub enum PortalSocket {
     /// For everybody. It may be systemd's and listen on more than it should.
     Tcp(std::net::TcpListener),
     /// For this host's virtual machines: nobody else gets to it.
@@ -250,7 +250,7 @@ pub struct Portal {
     /// What is spoken there.
     pub kind: FrontEndKind,
     /// Its socket.
-    pub listener: FrontDoor,
+    pub listener: PortalSocket,
     /// Initiators of other hosts are not let in.
     pub this_host_only: bool,
 }
@@ -262,7 +262,7 @@ struct DataThread {
     slots: BTreeMap<DiskId, DiskSlot>,
     disk_of: BTreeMap<DiskSlot, DiskId>,
     inbox: Rc<Inbox>,
-    listening: Listening,
+    listening: InitiatorSockets,
     links: Links,
     orders: mpsc::UnboundedReceiver<Order>,
     reports: mpsc::UnboundedSender<Report>,
@@ -281,8 +281,8 @@ impl DataThread {
         let listener = Listener::bind(options.peer_address, &options.identity, &options.refusals).await?;
         let links = Links::new(options.identity, inbox.clone());
         links.serve(listener);
-        let (front_ends, most) = (options.front_ends, options.initiators_most);
-        let listening = Listening::start(front_ends, most, inbox.clone(), options.refusals)?;
+        let (front_ends, most) = (options.front_ends, options.max_initiators);
+        let listening = InitiatorSockets::start(front_ends, most, inbox.clone(), options.refusals)?;
         Ok(Self {
             engine: Engine::new(options.engine),
             disks: Disks::new(options.backend)?,
@@ -335,7 +335,7 @@ impl DataThread {
             }
             self.engine.pump(now, &mut outputs);
             for output in outputs.drain(..) {
-                self.carry_out(output);
+                self.execute(output);
             }
             // What goes to other nodes leaves first: it has the longer way to go. A copy that has only its journal to
             // write does that at once.
@@ -355,7 +355,7 @@ impl DataThread {
     }
 
     async fn wait(&mut self, now: Time) {
-        let kind = if self.disks.in_flight() > 0 { WaitFor::Disk } else { WaitFor::Others };
+        let kind = if self.disks.in_flight() > 0 { WaitFor::Disk } else { WaitFor::Network };
         let window = self.polling.window(kind);
         if window > Duration::ZERO {
             let found = self.poll(now, window).await;
@@ -383,7 +383,7 @@ impl DataThread {
             let before = boot_time();
             std::thread::yield_now();
             now = boot_time();
-            if now.since(before) > CORE_TAKEN {
+            if now.since(before) > CONTENDED_YIELD {
                 return false;
             }
         }
@@ -424,18 +424,18 @@ impl DataThread {
             }
             Order::Detach { disk, answer } => {
                 let slot = self.slots.get(&disk).copied();
-                self.let_go(disk);
+                self.close_disk(disk);
                 match slot.filter(|slot| !self.disks.is_free(*slot)) {
                     Some(slot) => self.detaching.push((slot, answer)),
                     None => drop(answer.send(())),
                 }
             }
-            Order::AskInitiator { session, answer } => {
+            Order::PingInitiator { session, answer } => {
                 let connection = ConnectionId(session.0);
                 match self.engine.is_in_use(connection) {
                     Some(true) => {
                         self.listening.watch(connection, answer);
-                        inputs.push(Input::AskInitiator(connection));
+                        inputs.push(Input::PingInitiator(connection));
                     }
                     // It was not let in yet, so that it has sent nothing that could come late.
                     Some(false) => _ = answer.send(Some(true)),
@@ -446,7 +446,7 @@ impl DataThread {
             Order::Status(answer) => drop(answer.send(self.engine.status())),
             Order::WhenCheckpointed(answer) => self.checkpoints.push(answer),
             Order::Attach { disk, file, open } => {
-                self.let_go(disk);
+                self.close_disk(disk);
                 let (slot, size) = self.disks.add(file);
                 self.slots.insert(disk, slot);
                 self.disk_of.insert(slot, disk);
@@ -455,14 +455,14 @@ impl DataThread {
         }
     }
 
-    fn let_go(&mut self, disk: DiskId) {
+    fn close_disk(&mut self, disk: DiskId) {
         if let Some(slot) = self.slots.remove(&disk) {
             self.disk_of.remove(&slot);
             self.disks.close(slot);
         }
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn execute(&mut self, output: Output) {
         let report = match output {
             Output::Disk { disk, order } => {
                 if let Some(slot) = self.slots.get(&disk) {
@@ -474,7 +474,7 @@ impl DataThread {
             Output::SessionSend { connection, bytes } => return self.listening.send(connection, bytes),
             Output::SessionClose { connection, reason } => return self.listening.close(connection, reason),
             Output::Propose { number, command } => Report::Propose { number, command },
-            Output::LookForMap => Report::LookForMap,
+            Output::RefreshMap => Report::RefreshMap,
             Output::RenewGateway => Report::RenewGateway,
             Output::RegisterSession { connection, registration } => {
                 Report::RegisterSession { connection, registration }
@@ -485,7 +485,7 @@ impl DataThread {
             Output::DiskOpened { disk, report } => Report::DiskOpened { disk, report },
             Output::DiskRefused { disk, error } => {
                 // An operator may add what is at that path now, as a new disk.
-                self.let_go(disk);
+                self.close_disk(disk);
                 Report::DiskRefused { disk, error }
             }
             Output::Checked { number, report } => Report::Checked { number, report },

@@ -22,11 +22,11 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 /// The pause after a failed attempt, doubled up to [`RETRY_MOST`].
-const RETRY_LEAST: Duration = Duration::from_millis(20);
-const RETRY_MOST: Duration = Duration::from_millis(500);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Bytes that may wait for a peer before the link counts as lost. An owner bounds what it has under way to a copy;
 /// this bounds a peer that takes nothing at all, such as a stopped process.
-const QUEUE_MOST_BYTES: usize = 48 << 20;
+const MAX_QUEUED_BYTES: usize = 48 << 20;
 
 /// The links that this node dials.
 pub struct Links {
@@ -71,7 +71,7 @@ impl Links {
     pub fn serve(&self, listener: Listener) {
         let (inbox, removed) = (self.inbox.clone(), self.removed.clone());
         tokio::task::spawn_local(async move {
-            let newest = Rc::<Newest>::default();
+            let newest = Rc::<LatestConnections>::default();
             for number in 0.. {
                 let accepted = listener.accept().await;
                 if PURPOSES.contains(&accepted.purpose) {
@@ -121,7 +121,7 @@ impl Links {
         }
         let bytes = frame.header.len() + frame.payload.iter().map(|p| p.len()).sum::<usize>();
         queue.bytes.set(queue.bytes.get() + bytes);
-        if queue.bytes.get() > QUEUE_MOST_BYTES {
+        if queue.bytes.get() > MAX_QUEUED_BYTES {
             queue.overflow.notify_one();
         }
         queue.frames.borrow_mut().push_back(frame);
@@ -141,14 +141,14 @@ impl Links {
 }
 
 /// The number of the connection that each peer made last, for I/O and for bulk copies.
-type Newest = RefCell<BTreeMap<(NodeId, bool), u64>>;
+type LatestConnections = RefCell<BTreeMap<(NodeId, bool), u64>>;
 
 /// Takes what a peer sends over a connection, until that ends or the peer has made another one in its place. Everything that was not
 /// answered over the old one is sent again over the new one; what the network held back of the old one would come out of turn.
 async fn receive(
     accepted: Accepted,
     number: u64,
-    newest: Rc<Newest>,
+    newest: Rc<LatestConnections>,
     removed: Rc<RefCell<BTreeSet<NodeId>>>,
     inbox: Rc<Inbox>,
 ) {
@@ -189,11 +189,11 @@ struct Dial {
 
 impl Dial {
     async fn run(self) {
-        let mut pause = RETRY_LEAST;
+        let mut pause = MIN_RETRY_DELAY;
         loop {
             match self.dial().await {
                 Ok([data, bulk]) => {
-                    pause = RETRY_LEAST;
+                    pause = MIN_RETRY_DELAY;
                     self.set_up(true);
                     let [data_queue, bulk_queue] = &self.lanes;
                     tokio::select! {
@@ -207,7 +207,7 @@ impl Dial {
                 Err(error) => tracing::debug!(node = self.node.0, %error, "no link"),
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MOST);
+            pause = (pause * 2).min(MAX_RETRY_DELAY);
         }
     }
 

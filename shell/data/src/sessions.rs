@@ -4,10 +4,10 @@
 
 use crate::Portal;
 use crate::inbox::Inbox;
-use crate::stream::{Accepting, Stream};
+use crate::stream::{Acceptor, Stream};
 use bytes::{Buf, Bytes, BytesMut};
-use holdfast_engine::{FrontEndKind, Input, Opening};
-use holdfast_net::{Refusal, Refusals};
+use holdfast_engine::{ConnectionInfo, FrontEndKind, Input};
+use holdfast_net::{RefusalReason, Refusals};
 use holdfast_types::{CloseReason, ConnectionId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -20,19 +20,19 @@ use tokio::task::JoinHandle;
 /// A buffer for reading; several reads share one.
 const READ_BYTES: usize = 128 << 10;
 /// With less room left than this, the next read gets a new buffer.
-const READ_LEAST_BYTES: usize = 16 << 10;
+const MIN_READ_BYTES: usize = 16 << 10;
 /// Who asks whether an initiator is there has an answer after this long, if only that it is not known.
-const ACKNOWLEDGED_WITHIN: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Between two looks for that.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const PROBE_INTERVAL: Duration = Duration::from_millis(1);
 /// Pieces handed to one write.
 const WRITE_SLICES: usize = 64;
 /// With more than this waiting for an initiator that does not take it, nothing more is read from it, and none of its
 /// commands is started. What is under way by then is bounded by its session.
-const QUEUED_MOST_BYTES: usize = 8 << 20;
+const MAX_SESSION_OUTPUT_BYTES: usize = 8 << 20;
 
 /// The initiators' side of the data thread.
-pub struct Listening {
+pub struct InitiatorSockets {
     shared: Rc<Shared>,
     paused: Vec<ConnectionId>,
 }
@@ -41,7 +41,7 @@ struct Shared {
     inbox: Rc<Inbox>,
     refusals: Refusals,
     /// So many connections; a further one is closed at once. Each costs a file, and a few KiB while it is silent.
-    most: usize,
+    max_connections: usize,
     connections: RefCell<BTreeMap<ConnectionId, Rc<Connection>>>,
     next: Cell<u64>,
     /// Connections with something to write since the last burst.
@@ -60,13 +60,13 @@ struct Connection {
     writing: Cell<bool>,
     closing: Cell<bool>,
     /// The engine was told that the initiator takes nothing.
-    deaf: Cell<bool>,
+    stalled: Cell<bool>,
     paused: Cell<bool>,
     resume: Notify,
     reader: RefCell<Option<JoinHandle<()>>>,
 }
 
-impl Listening {
+impl InitiatorSockets {
     /// Accepts on every listener.
     pub fn start(
         portals: Vec<Portal>,
@@ -77,14 +77,14 @@ impl Listening {
         let shared = Rc::new(Shared {
             inbox,
             refusals,
-            most,
+            max_connections: most,
             connections: RefCell::default(),
             next: Cell::new(1),
             dirty: RefCell::default(),
             fed: RefCell::default(),
         });
         for Portal { kind, listener, this_host_only } in portals {
-            let listener = Accepting::new(listener)?;
+            let listener = Acceptor::new(listener)?;
             tokio::task::spawn_local(accept(kind, listener, this_host_only, shared.clone()));
         }
         Ok(Self { shared, paused: Vec::new() })
@@ -100,8 +100,8 @@ impl Listening {
         }
         open.queued_bytes.set(open.queued_bytes.get() + bytes.len());
         queue.push_back(bytes);
-        if open.queued_bytes.get() > QUEUED_MOST_BYTES && !open.deaf.replace(true) {
-            self.shared.inbox.put(Input::SessionTakes { connection, takes: false });
+        if open.queued_bytes.get() > MAX_SESSION_OUTPUT_BYTES && !open.stalled.replace(true) {
+            self.shared.inbox.put(Input::SessionWritable { connection, takes: false });
         }
     }
 
@@ -110,11 +110,11 @@ impl Listening {
         let Some(open) = self.shared.connections.borrow().get(&connection).cloned() else { return };
         tracing::debug!(connection = connection.0, %reason, "session ended");
         let refusal = match reason {
-            CloseReason::AuthenticationFailed => Some(Refusal::ChapFailed),
-            CloseReason::NoSecret => Some(Refusal::ChapNotSet),
+            CloseReason::AuthenticationFailed => Some(RefusalReason::ChapFailed),
+            CloseReason::NoSecret => Some(RefusalReason::ChapNotSet),
             _ => None,
         };
-        if let (Some(refusal), Ok((from, _))) = (refusal, open.stream.ends()) {
+        if let (Some(refusal), Ok((from, _))) = (refusal, open.stream.addresses()) {
             self.shared.refusals.count(refusal, from);
         }
         open.closing.set(true);
@@ -133,7 +133,7 @@ impl Listening {
         let (written, shared) = (open.written.get(), self.shared.clone());
         tokio::task::spawn_local(async move {
             let acknowledged = acknowledges_more(&open, written);
-            let is_there = tokio::time::timeout(ACKNOWLEDGED_WITHIN, acknowledged).await.ok();
+            let is_there = tokio::time::timeout(PROBE_TIMEOUT, acknowledged).await.ok();
             if is_there == Some(false) {
                 shared.lost(connection);
             }
@@ -160,7 +160,7 @@ impl Listening {
                 continue;
             }
             let written = open.write_some();
-            self.shared.tell_room(id, &open);
+            self.shared.notify_if_drained(id, &open);
             match written {
                 Ok(true) if open.closing.get() => self.shared.forget(id),
                 Ok(true) => {}
@@ -174,7 +174,7 @@ impl Listening {
         let connections = self.shared.connections.borrow();
         self.paused.retain(|id| {
             let Some(open) = connections.get(id) else { return false };
-            let go_on = wants_input(*id) && open.queued_bytes.get() <= QUEUED_MOST_BYTES;
+            let go_on = wants_input(*id) && open.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES;
             if go_on {
                 open.paused.set(false);
                 open.resume.notify_one();
@@ -183,7 +183,7 @@ impl Listening {
         });
         for id in self.shared.fed.take() {
             let Some(open) = connections.get(&id) else { continue };
-            let go_on = wants_input(id) && open.queued_bytes.get() <= QUEUED_MOST_BYTES;
+            let go_on = wants_input(id) && open.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES;
             if !open.paused.get() && !go_on {
                 open.paused.set(true);
                 self.paused.push(id);
@@ -202,9 +202,9 @@ impl Shared {
     }
 
     /// Tells the engine when an initiator has taken enough of what waited for it.
-    fn tell_room(&self, connection: ConnectionId, open: &Connection) {
-        if open.queued_bytes.get() <= QUEUED_MOST_BYTES / 2 && open.deaf.replace(false) {
-            self.inbox.put(Input::SessionTakes { connection, takes: true });
+    fn notify_if_drained(&self, connection: ConnectionId, open: &Connection) {
+        if open.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES / 2 && open.stalled.replace(false) {
+            self.inbox.put(Input::SessionWritable { connection, takes: true });
         }
     }
 
@@ -256,7 +256,7 @@ async fn acknowledges_more(open: &Connection, than: u64) -> bool {
         if open.stream.acknowledges_more(than) {
             return true;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
     }
 }
 
@@ -266,7 +266,7 @@ async fn write_rest(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) 
             break Err(error);
         }
         let written = open.write_some();
-        shared.tell_room(id, &open);
+        shared.notify_if_drained(id, &open);
         match written {
             Ok(false) => {}
             other => break other,
@@ -282,7 +282,7 @@ async fn write_rest(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) 
     }
 }
 
-async fn accept(kind: FrontEndKind, listener: Accepting, this_host_only: bool, shared: Rc<Shared>) {
+async fn accept(kind: FrontEndKind, listener: Acceptor, this_host_only: bool, shared: Rc<Shared>) {
     loop {
         let stream = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -293,9 +293,9 @@ async fn accept(kind: FrontEndKind, listener: Accepting, this_host_only: bool, s
                 continue;
             }
         };
-        let Ok((from, portal)) = stream.ends() else { continue };
-        if shared.connections.borrow().len() >= shared.most {
-            shared.refusals.count(Refusal::TooMany, from);
+        let Ok((from, portal)) = stream.addresses() else { continue };
+        if shared.connections.borrow().len() >= shared.max_connections {
+            shared.refusals.count(RefusalReason::TooMany, from);
             continue;
         }
         if stream.configure().is_err() {
@@ -316,13 +316,13 @@ async fn accept(kind: FrontEndKind, listener: Accepting, this_host_only: bool, s
             written: Cell::new(0),
             writing: Cell::new(false),
             closing: Cell::new(false),
-            deaf: Cell::new(false),
+            stalled: Cell::new(false),
             paused: Cell::new(false),
             resume: Notify::new(),
             reader: RefCell::new(None),
         });
         shared.connections.borrow_mut().insert(id, open.clone());
-        let opening = Opening { kind, for_vms, portal, entropy };
+        let opening = ConnectionInfo { kind, for_vms, portal, entropy };
         shared.inbox.put(Input::SessionOpened { connection: id, opening });
         let reader = tokio::task::spawn_local(read(id, open.clone(), shared.clone()));
         open.reader.replace(Some(reader));
@@ -330,7 +330,7 @@ async fn accept(kind: FrontEndKind, listener: Accepting, this_host_only: bool, s
 }
 
 async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
-    let mut buffer = BytesMut::with_capacity(READ_LEAST_BYTES);
+    let mut buffer = BytesMut::with_capacity(MIN_READ_BYTES);
     let mut heard = 0;
     loop {
         while open.paused.get() {
@@ -339,9 +339,9 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
         if open.stream.readable().await.is_err() {
             break;
         }
-        if buffer.capacity() < READ_LEAST_BYTES {
+        if buffer.capacity() < MIN_READ_BYTES {
             // Who never says more than the beginning of something is not worth a whole buffer.
-            buffer.reserve(if heard < READ_LEAST_BYTES { READ_LEAST_BYTES } else { READ_BYTES });
+            buffer.reserve(if heard < MIN_READ_BYTES { MIN_READ_BYTES } else { READ_BYTES });
         }
         match open.stream.try_read_buf(&mut buffer) {
             Ok(0) => break,

@@ -1,6 +1,6 @@
 //! What an initiator is connected by: TCP, or the Unix socket for this host's virtual machines.
 
-use crate::FrontDoor;
+use crate::PortalSocket;
 use holdfast_net::acknowledged;
 use holdfast_net::stream::configure_initiator;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -9,30 +9,30 @@ use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 /// A listener that can be awaited.
-pub(crate) enum Accepting {
+pub(crate) enum Acceptor {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
-impl Accepting {
+impl Acceptor {
     /// To be called on the runtime that awaits it.
-    pub(crate) fn new(listener: FrontDoor) -> io::Result<Self> {
+    pub(crate) fn new(listener: PortalSocket) -> io::Result<Self> {
         match listener {
-            FrontDoor::Tcp(listener) => {
+            PortalSocket::Tcp(listener) => {
                 listener.set_nonblocking(true)?;
-                TcpListener::from_std(listener).map(Accepting::Tcp)
+                TcpListener::from_std(listener).map(Acceptor::Tcp)
             }
-            FrontDoor::Vms(listener) => {
+            PortalSocket::Vms(listener) => {
                 listener.set_nonblocking(true)?;
-                UnixListener::from_std(listener).map(Accepting::Unix)
+                UnixListener::from_std(listener).map(Acceptor::Unix)
             }
         }
     }
 
     pub(crate) async fn accept(&self) -> io::Result<Stream> {
         match self {
-            Accepting::Tcp(listener) => listener.accept().await.map(|(stream, _)| Stream::Tcp(stream)),
-            Accepting::Unix(listener) => listener.accept().await.map(|(stream, _)| Stream::Unix(stream)),
+            Acceptor::Tcp(listener) => listener.accept().await.map(|(stream, _)| Stream::Tcp(stream)),
+            Acceptor::Unix(listener) => listener.accept().await.map(|(stream, _)| Stream::Unix(stream)),
         }
     }
 }
@@ -53,7 +53,7 @@ impl Stream {
     }
 
     /// Where the initiator is, and the address that it connected to.
-    pub(crate) fn ends(&self) -> io::Result<(SocketAddr, SocketAddr)> {
+    pub(crate) fn addresses(&self) -> io::Result<(SocketAddr, SocketAddr)> {
         match self {
             // An initiator over IPv4 is told an IPv4 address, also where one socket serves both.
             Stream::Tcp(stream) => {

@@ -52,7 +52,7 @@ impl BufferPool {
         Buffer { memory: Some(memory), len, pool: self.clone() }
     }
 
-    fn give_back(&self, memory: Memory) {
+    fn recycle(&self, memory: Memory) {
         let size = memory.layout.size();
         if let Some((class, class_size)) = class_of(size)
             && class_size == size
@@ -135,7 +135,7 @@ impl AsRef<[u8]> for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         if let Some(memory) = self.memory.take() {
-            self.pool.give_back(memory);
+            self.pool.recycle(memory);
         }
     }
 }

@@ -41,7 +41,7 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
     };
     let free = free_bytes(folder).map_err(|e| DiskError::os(folder, "ask for its free space", e))?;
     if size > free {
-        return Err(DiskError::new(path, DiskErrorKind::NoRoom { need: size, free }));
+        return Err(DiskError::new(path, DiskErrorKind::NoSpace { need: size, free }));
     }
     let file = OpenOptions::new()
         .read(true)
@@ -56,7 +56,7 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
         // Half a disk is of no use; that it cannot be removed changes nothing about the failure.
         let _ = std::fs::remove_file(path);
         match e.raw_os_error() {
-            Some(libc::ENOSPC) => DiskError::new(path, DiskErrorKind::NoRoom { need: size, free }),
+            Some(libc::ENOSPC) => DiskError::new(path, DiskErrorKind::NoSpace { need: size, free }),
             _ => DiskError::os(path, "reserve its space", e),
         }
     })
@@ -120,7 +120,7 @@ pub fn prewrite(path: &Path, ranges: &[Range<u64>], progress: &mut dyn FnMut(u64
         .sum::<u64>()
         .saturating_sub(meta.blocks() * SECTOR_BYTES as u64);
     if need > free {
-        return Err(DiskError::new(path, DiskErrorKind::NoRoom { need, free }));
+        return Err(DiskError::new(path, DiskErrorKind::NoSpace { need, free }));
     }
     let mut zeros = BufferPool::default().take(WRITE_STEP as usize);
     zeros.as_mut_slice().fill(0);

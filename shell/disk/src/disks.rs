@@ -34,15 +34,15 @@ pub struct DiskSlot(pub usize);
 
 /// All disks of one data thread. Stays on the thread that made it: the ring belongs to that thread.
 pub struct Disks {
-    carrier: Carrier,
+    io_backend: IoBackend,
     disks: Vec<Disk>,
     pool: BufferPool,
     /// Answers that need no disk, refusals mostly.
-    answered: Vec<(DiskSlot, DiskDone)>,
+    immediate_completions: Vec<(DiskSlot, DiskDone)>,
     /// Kept from call to call for its memory; empty between calls.
     reaped: Vec<(Job, Outcome)>,
     /// Orders in the hands of the carrier.
-    carried: usize,
+    executing: usize,
     /// Orders submitted and not yet handed out as done.
     in_flight: usize,
     /// The disk that is looked at first by the next kick, so that none starves.
@@ -51,7 +51,7 @@ pub struct Disks {
     _stays_on_its_thread: PhantomData<*const ()>,
 }
 
-enum Carrier {
+enum IoBackend {
     Uring(Box<Uring>),
     Threads(Threads),
 }
@@ -60,39 +60,39 @@ struct Disk {
     /// None: closed.
     open: Option<Arc<OpenDisk>>,
     waiting: VecDeque<DiskOrder>,
-    carried: usize,
-    carried_bytes: usize,
+    executing: usize,
+    executing_bytes: usize,
 }
 
-impl Carrier {
+impl IoBackend {
     fn push(&mut self, job: Job) {
         match self {
-            Carrier::Uring(uring) => uring.push(job),
-            Carrier::Threads(threads) => threads.push(job),
+            IoBackend::Uring(uring) => uring.push(job),
+            IoBackend::Threads(threads) => threads.push(job),
         }
     }
     fn submit(&mut self) {
         match self {
-            Carrier::Uring(uring) => uring.submit(),
-            Carrier::Threads(threads) => threads.submit(),
+            IoBackend::Uring(uring) => uring.submit(),
+            IoBackend::Threads(threads) => threads.submit(),
         }
     }
     fn has_done(&mut self) -> bool {
         match self {
-            Carrier::Uring(uring) => uring.has_done(),
-            Carrier::Threads(threads) => threads.has_done(),
+            IoBackend::Uring(uring) => uring.has_done(),
+            IoBackend::Threads(threads) => threads.has_done(),
         }
     }
     fn reap(&mut self, out: &mut Vec<(Job, Outcome)>) {
         match self {
-            Carrier::Uring(uring) => uring.reap(out),
-            Carrier::Threads(threads) => threads.reap(out),
+            IoBackend::Uring(uring) => uring.reap(out),
+            IoBackend::Threads(threads) => threads.reap(out),
         }
     }
     fn event_fd(&self) -> BorrowedFd<'_> {
         match self {
-            Carrier::Uring(uring) => uring.event_fd(),
-            Carrier::Threads(threads) => threads.event_fd(),
+            IoBackend::Uring(uring) => uring.event_fd(),
+            IoBackend::Threads(threads) => threads.event_fd(),
         }
     }
 }
@@ -104,19 +104,19 @@ impl Disks {
         let carrier = match backend {
             Backend::Uring => {
                 let uring = Uring::new().map_err(|e| DiskError::new(nowhere, DiskErrorKind::NoUring(e)))?;
-                Carrier::Uring(Box::new(uring))
+                IoBackend::Uring(Box::new(uring))
             }
             Backend::Threads => {
-                Carrier::Threads(Threads::new().map_err(|e| DiskError::os(nowhere, "start a thread", e))?)
+                IoBackend::Threads(Threads::new().map_err(|e| DiskError::os(nowhere, "start a thread", e))?)
             }
         };
         Ok(Self {
-            carrier,
+            io_backend: carrier,
             disks: Vec::new(),
             pool: BufferPool::default(),
-            answered: Vec::new(),
+            immediate_completions: Vec::new(),
             reaped: Vec::new(),
-            carried: 0,
+            executing: 0,
             in_flight: 0,
             first: 0,
             event: None,
@@ -133,7 +133,7 @@ impl Disks {
     pub fn add(&mut self, open: OpenDisk) -> (DiskSlot, u64) {
         let size = open.size();
         let waiting = VecDeque::new();
-        self.disks.push(Disk { open: Some(Arc::new(open)), waiting, carried: 0, carried_bytes: 0 });
+        self.disks.push(Disk { open: Some(Arc::new(open)), waiting, executing: 0, executing_bytes: 0 });
         (DiskSlot(self.disks.len() - 1), size)
     }
 
@@ -144,35 +144,35 @@ impl Disks {
         disk.open = None;
         for order in disk.waiting.drain(..) {
             let done = DiskDone { token: order.token, result: Err(DiskFault::Io(libc::ENODEV)) };
-            self.answered.push((slot, done));
+            self.immediate_completions.push((slot, done));
         }
     }
 
     /// Whether a disk that was closed is free for others: what was under way on it is done.
     pub fn is_free(&self, slot: DiskSlot) -> bool {
-        self.disks.get(slot.0).is_none_or(|disk| disk.open.is_none() && disk.carried == 0)
+        self.disks.get(slot.0).is_none_or(|disk| disk.open.is_none() && disk.executing == 0)
     }
 
     /// Queues an order. Nothing happens before [`Disks::kick`] or [`Disks::poll`].
     pub fn submit(&mut self, slot: DiskSlot, order: DiskOrder) {
         self.in_flight += 1;
         let Some(disk) = self.disks.get_mut(slot.0) else {
-            return self.answer(slot, order, Err(DiskFault::Io(libc::ENODEV)));
+            return self.complete_immediately(slot, order, Err(DiskFault::Io(libc::ENODEV)));
         };
         let Some(open) = &disk.open else {
-            return self.answer(slot, order, Err(DiskFault::Io(libc::ENODEV)));
+            return self.complete_immediately(slot, order, Err(DiskFault::Io(libc::ENODEV)));
         };
         match job::check(&order.kind, open.size()) {
-            Err(fault) => self.answer(slot, order, Err(fault)),
+            Err(fault) => self.complete_immediately(slot, order, Err(fault)),
             Ok(0) if !matches!(order.kind, holdfast_types::DiskOrderKind::Flush) => {
-                self.answer(slot, order, Ok(Bytes::new()));
+                self.complete_immediately(slot, order, Ok(Bytes::new()));
             }
             Ok(_) => disk.waiting.push_back(order),
         }
     }
 
-    fn answer(&mut self, slot: DiskSlot, order: DiskOrder, result: Outcome) {
-        self.answered.push((slot, DiskDone { token: order.token, result }));
+    fn complete_immediately(&mut self, slot: DiskSlot, order: DiskOrder, result: Outcome) {
+        self.immediate_completions.push((slot, DiskDone { token: order.token, result }));
     }
 
     /// Hands what waits to the kernel, as far as the bounds allow, with one system call.
@@ -182,35 +182,35 @@ impl Disks {
             let slot = (self.first + step) % count;
             let disk = &mut self.disks[slot];
             let Some(open) = &disk.open else { continue };
-            while self.carried < uring::IN_FLIGHT_MAX && disk.carried < DISK_DEPTH_MAX {
+            while self.executing < uring::IN_FLIGHT_MAX && disk.executing < DISK_DEPTH_MAX {
                 let Some(order) = disk.waiting.front() else { break };
                 let bytes = job::check(&order.kind, open.size()).unwrap_or(0);
-                if disk.carried_bytes > 0 && disk.carried_bytes + bytes > DISK_BYTES_MAX {
+                if disk.executing_bytes > 0 && disk.executing_bytes + bytes > DISK_BYTES_MAX {
                     break;
                 }
                 let Some(order) = disk.waiting.pop_front() else { break };
-                self.carrier.push(Job::new(slot, open, order, &self.pool));
-                disk.carried += 1;
-                disk.carried_bytes += bytes;
-                self.carried += 1;
+                self.io_backend.push(Job::new(slot, open, order, &self.pool));
+                disk.executing += 1;
+                disk.executing_bytes += bytes;
+                self.executing += 1;
             }
         }
         self.first = if count == 0 { 0 } else { (self.first + 1) % count };
-        self.carrier.submit();
+        self.io_backend.submit();
     }
 
     /// Takes what is done, never waits, and says how much it was. Hands over what waited for a place.
     pub fn poll(&mut self, out: &mut Vec<(DiskSlot, DiskDone)>) -> usize {
         let before = out.len();
-        out.append(&mut self.answered);
+        out.append(&mut self.immediate_completions);
         let mut reaped = std::mem::take(&mut self.reaped);
-        self.carrier.reap(&mut reaped);
+        self.io_backend.reap(&mut reaped);
         let freed = !reaped.is_empty();
         for (job, outcome) in reaped.drain(..) {
             let disk = &mut self.disks[job.slot];
-            disk.carried -= 1;
-            disk.carried_bytes -= job.bytes;
-            self.carried -= 1;
+            disk.executing -= 1;
+            disk.executing_bytes -= job.bytes;
+            self.executing -= 1;
             let (slot, token) = (DiskSlot(job.slot), job.token);
             out.push((slot, DiskDone { token, result: job.finish(outcome) }));
         }
@@ -225,7 +225,7 @@ impl Disks {
 
     /// Whether [`Disks::poll`] has something to take.
     pub fn has_done(&mut self) -> bool {
-        !self.answered.is_empty() || self.carrier.has_done()
+        !self.immediate_completions.is_empty() || self.io_backend.has_done()
     }
 
     /// Waits until [`Disks::poll`] has something to take. Dropping the future loses nothing. Needs tokio.
@@ -233,7 +233,7 @@ impl Disks {
         while !self.has_done() {
             let event = match &self.event {
                 Some(event) => event,
-                None => match watch(self.carrier.event_fd()) {
+                None => match watch(self.io_backend.event_fd()) {
                     Ok(event) => self.event.insert(event),
                     // No memory for another descriptor: look again and again rather than give up.
                     Err(_) => {

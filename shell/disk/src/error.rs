@@ -55,7 +55,7 @@ pub enum DiskErrorKind {
         Size(*.need),
         Size(*.free)
     )]
-    NoRoom {
+    NoSpace {
         /// How many bytes the file needs.
         need: u64,
         /// How many are free.

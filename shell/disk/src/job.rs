@@ -125,7 +125,7 @@ impl Job {
     }
 
     /// Takes the call's answer (a count, or a negative errno). None: there is another call to make.
-    pub(crate) fn answered(&mut self, result: i64) -> Option<Outcome> {
+    pub(crate) fn handle_result(&mut self, result: i64) -> Option<Outcome> {
         if result < 0 {
             let errno = result.unsigned_abs() as i32;
             if matches!(errno, libc::EINTR | libc::EAGAIN) && self.retries < RETRIES_MAX {

@@ -136,8 +136,8 @@ fn run(shared: &Shared) {
         };
         drop(state);
         let outcome = loop {
-            let answer = make(job.call());
-            if let Some(outcome) = job.answered(answer) {
+            let answer = execute(job.call());
+            if let Some(outcome) = job.handle_result(answer) {
                 break outcome;
             }
         };
@@ -151,7 +151,7 @@ fn run(shared: &Shared) {
 }
 
 /// Makes the call and gives its count or its negative errno.
-fn make(call: Call) -> i64 {
+fn execute(call: Call) -> i64 {
     let result = match call {
         Call::Write { fd, pieces, count, offset, durable } => {
             let flags = if durable { libc::RWF_DSYNC } else { 0 };

@@ -124,7 +124,7 @@ impl Uring {
         for done in ring.completion() {
             let index = done.user_data() as usize;
             let job = jobs[index].as_mut().expect("a completion belongs to a job in flight");
-            match job.answered(i64::from(done.result())) {
+            match job.handle_result(i64::from(done.result())) {
                 None => again.push(index),
                 Some(outcome) => {
                     let job = jobs[index].take().expect("it was there a line ago");

@@ -63,7 +63,7 @@ fn over_both(test: impl AsyncFn(Backend)) {
 }
 
 #[test]
-fn what_was_written_is_read_back() {
+fn written_data_is_read_back() {
     over_both(async |backend| {
         let folder = folder();
         let path = new_disk(folder.path(), "disk", 64);
@@ -343,7 +343,7 @@ fn a_file_that_exists_or_does_not_fit_is_not_made() {
     let big = folder.path().join("big");
     let error = create_file(&big, 1 << 60, &mut |_| {}).unwrap_err();
     assert!(
-        matches!(error.kind, DiskErrorKind::NoRoom { need, free } if need == 1 << 60 && free > 0),
+        matches!(error.kind, DiskErrorKind::NoSpace { need, free } if need == 1 << 60 && free > 0),
         "{error}"
     );
     assert!(!big.exists());

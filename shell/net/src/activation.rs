@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpListener};
 
 /// The listening sockets that were handed to this process.
 #[derive(Debug, Default)]
-pub struct Activated {
+pub struct ActivatedSockets {
     sockets: Vec<Socket>,
 }
 
@@ -18,7 +18,7 @@ struct Socket {
     listener: TcpListener,
 }
 
-impl Activated {
+impl ActivatedSockets {
     /// Takes the sockets that the environment speaks of; none when it speaks of none or means another process.
     /// What is not a TCP listening socket is left alone, with a warning.
     pub fn take() -> Self {

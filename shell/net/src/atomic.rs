@@ -24,7 +24,7 @@ static SERIAL: AtomicU64 = AtomicU64::new(0);
 
 /// Puts `content` at `path` with `mode`: temporary file beside it, fsync, rename, fsync of the folder.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let folder = folder_of(path);
+    let folder = parent_dir(path);
     let temporary = folder.join(temporary_name(path)?);
     let result = write_new(&temporary, content, mode).and_then(|()| fs::rename(&temporary, path));
     if result.is_err() {
@@ -32,15 +32,15 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
         let _ = fs::remove_file(&temporary);
         return result;
     }
-    sync_folder(&folder)
+    sync_dir(&folder)
 }
 
 /// Makes entries of `folder` (creations, renames, removals) durable.
-pub fn sync_folder(folder: &Path) -> io::Result<()> {
+pub fn sync_dir(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn folder_of(path: &Path) -> PathBuf {
+fn parent_dir(path: &Path) -> PathBuf {
     match path.parent() {
         Some(p) if !p.as_os_str().is_empty() => p.to_path_buf(),
         _ => PathBuf::from("."),
@@ -96,7 +96,7 @@ pub enum CheckedError {
 pub enum Damage {
     /// It does not look like one.
     #[error("damaged (its first or last line is not as written)")]
-    Shape,
+    Malformed,
     /// A later version wrote it.
     #[error("written in format {0}, which this version does not know")]
     Version(u32),
@@ -181,17 +181,17 @@ fn wrap(content: &str) -> String {
 }
 
 fn unwrap(bytes: &[u8]) -> Result<String, Damage> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Damage::Shape)?;
-    let (head, rest) = text.split_once('\n').ok_or(Damage::Shape)?;
-    let content = rest.strip_suffix("\n}\n").ok_or(Damage::Shape)?;
-    let head = head.strip_prefix("{\"format\":").ok_or(Damage::Shape)?;
-    let (version, head) = head.split_once(',').ok_or(Damage::Shape)?;
-    let version: u32 = version.parse().map_err(|_| Damage::Shape)?;
+    let text = std::str::from_utf8(bytes).map_err(|_| Damage::Malformed)?;
+    let (head, rest) = text.split_once('\n').ok_or(Damage::Malformed)?;
+    let content = rest.strip_suffix("\n}\n").ok_or(Damage::Malformed)?;
+    let head = head.strip_prefix("{\"format\":").ok_or(Damage::Malformed)?;
+    let (version, head) = head.split_once(',').ok_or(Damage::Malformed)?;
+    let version: u32 = version.parse().map_err(|_| Damage::Malformed)?;
     if version != ENVELOPE_VERSION {
         return Err(Damage::Version(version));
     }
     let crc = head.strip_prefix("\"crc32c\":\"").and_then(|h| h.strip_suffix("\",\"content\":"));
-    let found = u32::from_str_radix(crc.ok_or(Damage::Shape)?, 16).map_err(|_| Damage::Shape)?;
+    let found = u32::from_str_radix(crc.ok_or(Damage::Malformed)?, 16).map_err(|_| Damage::Malformed)?;
     let computed = holdfast_checksum::crc32c(content.as_bytes());
     if found != computed {
         return Err(Damage::Checksum { found, computed });
@@ -260,7 +260,7 @@ mod tests {
         fs::write(&path, "rotten again").unwrap();
         assert_eq!(
             read_checked(&path).unwrap(),
-            Checked { content: "1".into(), fell_back: Some(Damage::Shape) }
+            Checked { content: "1".into(), fell_back: Some(Damage::Malformed) }
         );
         fs::remove_file(previous_path(&path)).unwrap();
         assert!(matches!(read_checked(&path), Err(CheckedError::Corrupt { .. })));

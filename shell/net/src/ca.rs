@@ -142,20 +142,24 @@ impl Authority {
         let key_path = folder.join("ca.key");
         let key_pem = read_text(&key_path)?;
         Self::from_pem(&pem, &key_pem).map_err(|e| match e {
-            FromPem::Certificate => PkiError::Malformed { path, expected: "the certificate of an authority" },
-            FromPem::Key => PkiError::Malformed { path: key_path, expected: "a private key in PEM" },
-            FromPem::Mismatch => PkiError::KeyMismatch { path: key_path },
+            AuthorityPemError::Certificate => {
+                PkiError::Malformed { path, expected: "the certificate of an authority" }
+            }
+            AuthorityPemError::Key => {
+                PkiError::Malformed { path: key_path, expected: "a private key in PEM" }
+            }
+            AuthorityPemError::Mismatch => PkiError::KeyMismatch { path: key_path },
         })
     }
 
     /// The authority from its two files' content; how a joining node gets it.
-    pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, FromPem> {
+    pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, AuthorityPemError> {
         let certificate = CertificateDer::from_pem_slice(certificate_pem.as_bytes());
-        let certificate = certificate.map_err(|_| FromPem::Certificate)?.into_owned();
-        let cluster = authority_cluster(&certificate).ok_or(FromPem::Certificate)?;
-        let key = KeyPair::from_pem(key_pem).map_err(|_| FromPem::Key)?;
+        let certificate = certificate.map_err(|_| AuthorityPemError::Certificate)?.into_owned();
+        let cluster = authority_cluster(&certificate).ok_or(AuthorityPemError::Certificate)?;
+        let key = KeyPair::from_pem(key_pem).map_err(|_| AuthorityPemError::Key)?;
         if !certificate_has_key(&certificate, &key) {
-            return Err(FromPem::Mismatch);
+            return Err(AuthorityPemError::Mismatch);
         }
         let issuer = Issuer::new(authority_params(cluster), key);
         Ok(Self { cluster, certificate, certificate_pem: certificate_pem.to_owned(), issuer })
@@ -215,7 +219,7 @@ impl Authority {
 
 /// What is wrong with an authority given as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum FromPem {
+pub enum AuthorityPemError {
     /// The certificate.
     #[error("not the certificate of an authority")]
     Certificate,

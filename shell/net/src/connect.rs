@@ -2,7 +2,7 @@
 //! peer said welcome; every other outcome is an error that says which it was, because "nobody listens there"
 //! is a fact about a process while "no answer" is not.
 
-use crate::hello::{ANSWER_BYTES, Answer, Hello, Purpose};
+use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
 use crate::roster::{Membership, key_of};
 use crate::stream::{Socket, between_nodes};
 use crate::{Identity, NodeStream, name};
@@ -39,7 +39,7 @@ pub enum ConnectError {
         /// Where.
         address: SocketAddr,
         /// What was waited for.
-        stage: Stage,
+        stage: ConnectStage,
     },
     /// The network said no.
     #[error("node {node} at {address}: {source}")]
@@ -83,7 +83,7 @@ pub enum ConnectError {
 
 /// What was waited for when the time was up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum Stage {
+pub enum ConnectStage {
     /// The TCP connection.
     #[error("connecting")]
     Connect,
@@ -152,15 +152,15 @@ pub async fn connect(
     let attempt = Attempt { node: to, address };
     let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
         .await
-        .map_err(|_| attempt.timed_out(Stage::Connect))?
+        .map_err(|_| attempt.timed_out(ConnectStage::Connect))?
         .map_err(|e| attempt.network(e))?;
     let socket = between_nodes(socket).map_err(|e| attempt.network(e))?;
     let hello = Hello { purpose, node: identity.node(), incarnation, path: PeerPath::Direct };
-    over(identity, to, address, socket, hello).await
+    connect_over(identity, to, address, socket, hello).await
 }
 
 /// The same over what leads there already.
-pub(crate) async fn over(
+pub(crate) async fn connect_over(
     identity: &Identity,
     to: NodeId,
     address: SocketAddr,
@@ -170,7 +170,7 @@ pub(crate) async fn over(
     let attempt = Attempt { node: to, address };
     timeout(CONNECT_TIMEOUT, attempt.handshake(identity, socket, hello))
         .await
-        .map_err(|_| attempt.timed_out(Stage::Handshake))?
+        .map_err(|_| attempt.timed_out(ConnectStage::Handshake))?
 }
 
 /// Whom this is about, for every error on the way.
@@ -192,7 +192,7 @@ impl Attempt {
         let mut stream = connector.connect(name, socket).await.map_err(|e| self.tls(e))?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first());
         let key = certificate.map_or(KeyHash::default(), |c| key_of(c));
-        match identity.members().judge(self.node, key).await {
+        match identity.members().membership(self.node, key).await {
             Membership::Member => {}
             Membership::OtherKey => return Err(self.mismatch(PeerMismatch::OtherKey)),
             Membership::Removed | Membership::Unknown => return Err(self.mismatch(PeerMismatch::NotAMember)),
@@ -201,23 +201,25 @@ impl Attempt {
         stream.flush().await.map_err(|e| self.tls(e))?;
         let mut answer = [0; ANSWER_BYTES];
         stream.read_exact(&mut answer).await.map_err(|e| self.tls(e))?;
-        match Answer::decode(&answer) {
-            Some(Answer::Welcome) => Ok(NodeStream::new(tokio_rustls::TlsStream::Client(stream))),
-            Some(Answer::OtherVersion(v)) => Err(self.refused(Rejection::Version(v))),
-            Some(Answer::OtherNode) => Err(self.refused(Rejection::OtherNode)),
-            Some(Answer::NotAMember) => Err(self.refused(Rejection::NotAMember)),
-            Some(Answer::Garbage | Answer::Unreachable) | None => Err(self.refused(Rejection::Garbled)),
+        match HelloResponse::decode(&answer) {
+            Some(HelloResponse::Welcome) => Ok(NodeStream::new(tokio_rustls::TlsStream::Client(stream))),
+            Some(HelloResponse::OtherVersion(v)) => Err(self.refused(Rejection::Version(v))),
+            Some(HelloResponse::OtherNode) => Err(self.refused(Rejection::OtherNode)),
+            Some(HelloResponse::NotAMember) => Err(self.refused(Rejection::NotAMember)),
+            Some(HelloResponse::Garbage | HelloResponse::Unreachable) | None => {
+                Err(self.refused(Rejection::Garbled))
+            }
         }
     }
 
-    fn timed_out(self, stage: Stage) -> ConnectError {
+    fn timed_out(self, stage: ConnectStage) -> ConnectError {
         ConnectError::TimedOut { node: self.node, address: self.address, stage }
     }
     fn network(self, source: io::Error) -> ConnectError {
         let Attempt { node, address } = self;
         match source.kind() {
             io::ErrorKind::ConnectionRefused => ConnectError::Refused { node, address },
-            io::ErrorKind::TimedOut => self.timed_out(Stage::Connect),
+            io::ErrorKind::TimedOut => self.timed_out(ConnectStage::Connect),
             _ => ConnectError::Network { node, address, source },
         }
     }

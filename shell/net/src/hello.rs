@@ -154,7 +154,7 @@ impl Hello {
 
 /// What the accepting side answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum HelloResponse {
     /// The connection stands.
     Welcome,
     /// The other side speaks this version.
@@ -169,16 +169,16 @@ pub enum Answer {
     Unreachable,
 }
 
-impl Answer {
+impl HelloResponse {
     /// The answer as bytes.
     pub fn encode(self) -> [u8; ANSWER_BYTES] {
         let (code, version) = match self {
-            Answer::Welcome => (0u8, WIRE_VERSION),
-            Answer::OtherVersion(v) => (1, v),
-            Answer::OtherNode => (2, WIRE_VERSION),
-            Answer::Garbage => (3, WIRE_VERSION),
-            Answer::NotAMember => (4, WIRE_VERSION),
-            Answer::Unreachable => (5, WIRE_VERSION),
+            HelloResponse::Welcome => (0u8, WIRE_VERSION),
+            HelloResponse::OtherVersion(v) => (1, v),
+            HelloResponse::OtherNode => (2, WIRE_VERSION),
+            HelloResponse::Garbage => (3, WIRE_VERSION),
+            HelloResponse::NotAMember => (4, WIRE_VERSION),
+            HelloResponse::Unreachable => (5, WIRE_VERSION),
         };
         let v = version.to_le_bytes();
         [ANSWER_MAGIC[0], ANSWER_MAGIC[1], ANSWER_MAGIC[2], ANSWER_MAGIC[3], v[0], v[1], code, 0]
@@ -190,12 +190,12 @@ impl Answer {
             return None;
         }
         match bytes[6] {
-            0 => Some(Answer::Welcome),
-            1 => Some(Answer::OtherVersion(u16::from_le_bytes([bytes[4], bytes[5]]))),
-            2 => Some(Answer::OtherNode),
-            3 => Some(Answer::Garbage),
-            4 => Some(Answer::NotAMember),
-            5 => Some(Answer::Unreachable),
+            0 => Some(HelloResponse::Welcome),
+            1 => Some(HelloResponse::OtherVersion(u16::from_le_bytes([bytes[4], bytes[5]]))),
+            2 => Some(HelloResponse::OtherNode),
+            3 => Some(HelloResponse::Garbage),
+            4 => Some(HelloResponse::NotAMember),
+            5 => Some(HelloResponse::Unreachable),
             _ => None,
         }
     }
@@ -239,16 +239,16 @@ mod tests {
     #[test]
     fn an_answer_reads_back_as_it_was_given() {
         let all = [
-            Answer::Welcome,
-            Answer::OtherVersion(7),
-            Answer::OtherNode,
-            Answer::Garbage,
-            Answer::NotAMember,
-            Answer::Unreachable,
+            HelloResponse::Welcome,
+            HelloResponse::OtherVersion(7),
+            HelloResponse::OtherNode,
+            HelloResponse::Garbage,
+            HelloResponse::NotAMember,
+            HelloResponse::Unreachable,
         ];
         for answer in all {
-            assert_eq!(Answer::decode(&answer.encode()), Some(answer));
+            assert_eq!(HelloResponse::decode(&answer.encode()), Some(answer));
         }
-        assert_eq!(Answer::decode(b"HTTP/1.1"), None);
+        assert_eq!(HelloResponse::decode(b"HTTP/1.1"), None);
     }
 }

@@ -146,7 +146,7 @@ impl Identity {
     }
 
     /// When the certificate ends that this node shows now.
-    pub fn ends(&self) -> Option<SystemTime> {
+    pub fn expires_at(&self) -> Option<SystemTime> {
         self.0.current.get().cert.first().and_then(not_after)
     }
 

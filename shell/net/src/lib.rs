@@ -33,7 +33,7 @@ pub use identity::{Identity, IdentityError};
 pub use listen::{Accepted, ListenError, Listener};
 pub use paths::{Paths, Route};
 pub use pin::CaPin;
-pub use refusals::{Refusal, Refusals, Refused};
+pub use refusals::{RefusalReason, RefusalStats, Refusals};
 pub use relay::{Dialled, dial, dial_relayed, outdated};
 pub use roster::{Member, Members, Membership, Roster};
 pub use stream::NodeStream;

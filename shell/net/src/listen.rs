@@ -5,8 +5,8 @@
 
 use crate::ca::dns_names;
 use crate::connect::{PeerMismatch, mismatch, tls_error};
-use crate::hello::{Answer, BadHello, HELLO_BYTES, Hello, Purpose};
-use crate::refusals::{Refusal, Refusals};
+use crate::hello::{BadHello, HELLO_BYTES, Hello, HelloResponse, Purpose};
+use crate::refusals::{RefusalReason, Refusals};
 use crate::roster::{Membership, key_of};
 use crate::stream::between_nodes;
 use crate::{Identity, NodeStream, name, relay};
@@ -101,9 +101,9 @@ impl Drop for Listener {
 }
 
 /// The handshakes that run, oldest first. They end with it.
-struct Running(VecDeque<AbortHandle>);
+struct Handshakes(VecDeque<AbortHandle>);
 
-impl Drop for Running {
+impl Drop for Handshakes {
     fn drop(&mut self) {
         self.0.iter().for_each(AbortHandle::abort);
     }
@@ -115,7 +115,7 @@ async fn accept_loop(
     sender: mpsc::Sender<Accepted>,
     refusals: Refusals,
 ) {
-    let mut running = Running(VecDeque::new());
+    let mut running = Handshakes(VecDeque::new());
     loop {
         let (stream, from) = match socket.accept().await {
             Ok(accepted) => accepted,
@@ -130,7 +130,7 @@ async fn accept_loop(
             && let Some(oldest) = running.0.pop_front()
         {
             oldest.abort();
-            refusals.count(Refusal::TooSlow, from);
+            refusals.count(RefusalReason::TooSlow, from);
         }
         let (identity, sender, refusals) = (identity.clone(), sender.clone(), refusals.clone());
         let task = tokio::spawn(async move {
@@ -138,7 +138,7 @@ async fn accept_loop(
                 let accepted = handshake(stream, &identity).await?;
                 if accepted.purpose == Purpose::Relay {
                     let identity = identity.clone();
-                    tokio::spawn(async move { relay::carry(accepted.stream, &identity).await });
+                    tokio::spawn(async move { relay::serve(accepted.stream, &identity).await });
                 } else {
                     // Closed only when the listener is dropped; then nobody cares.
                     let _ = sender.send(accepted).await;
@@ -148,36 +148,40 @@ async fn accept_loop(
             match result.await {
                 Ok(Ok(())) => {}
                 Ok(Err(refusal)) => refusals.count(refusal, from),
-                Err(_) => refusals.count(Refusal::TooSlow, from),
+                Err(_) => refusals.count(RefusalReason::TooSlow, from),
             }
         });
         running.0.push_back(task.abort_handle());
     }
 }
 
-async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, Refusal> {
-    let socket = between_nodes(socket).map_err(|_| Refusal::Closed)?;
+async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, RefusalReason> {
+    let socket = between_nodes(socket).map_err(|_| RefusalReason::Closed)?;
     let acceptor = TlsAcceptor::from(identity.acceptor());
     let mut stream = acceptor.accept(socket).await.map_err(|e| refusal(&e))?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first().cloned());
-    let certificate = certificate.ok_or(Refusal::NoCertificate)?;
-    let (cluster, node) =
-        dns_names(&certificate).iter().find_map(|n| name::parse_node_name(n)).ok_or(Refusal::OtherNode)?;
+    let certificate = certificate.ok_or(RefusalReason::NoCertificate)?;
+    let (cluster, node) = dns_names(&certificate)
+        .iter()
+        .find_map(|n| name::parse_node_name(n))
+        .ok_or(RefusalReason::OtherNode)?;
     if cluster != identity.cluster() {
-        return Err(Refusal::OtherCluster);
+        return Err(RefusalReason::OtherCluster);
     }
     let mut bytes = [0; HELLO_BYTES];
     stream.read_exact(&mut bytes).await.map_err(|e| refusal(&e))?;
     let (answer, result) = match Hello::decode(&bytes) {
-        Ok(hello) if hello.node == node => match not_a_member(identity, &certificate, &hello).await {
-            None => (Answer::Welcome, Ok(hello)),
-            Some(refusal) => (Answer::NotAMember, Err(refusal)),
+        Ok(hello) if hello.node == node => match membership_refusal(identity, &certificate, &hello).await {
+            None => (HelloResponse::Welcome, Ok(hello)),
+            Some(refusal) => (HelloResponse::NotAMember, Err(refusal)),
         },
-        Ok(_) => (Answer::OtherNode, Err(Refusal::OtherNode)),
+        Ok(_) => (HelloResponse::OtherNode, Err(RefusalReason::OtherNode)),
         Err(BadHello::Version(_)) => {
-            (Answer::OtherVersion(crate::hello::WIRE_VERSION), Err(Refusal::OtherVersion))
+            (HelloResponse::OtherVersion(crate::hello::WIRE_VERSION), Err(RefusalReason::OtherVersion))
         }
-        Err(BadHello::Garbage | BadHello::Purpose(_)) => (Answer::Garbage, Err(Refusal::NotHoldfast)),
+        Err(BadHello::Garbage | BadHello::Purpose(_)) => {
+            (HelloResponse::Garbage, Err(RefusalReason::NotHoldfast))
+        }
     };
     stream.write_all(&answer.encode()).await.map_err(|e| refusal(&e))?;
     stream.flush().await.map_err(|e| refusal(&e))?;
@@ -188,32 +192,32 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
 }
 
 /// Why who says `hello` is not taken for the node that its certificate names.
-async fn not_a_member(
+async fn membership_refusal(
     identity: &Identity,
     certificate: &CertificateDer<'_>,
     hello: &Hello,
-) -> Option<Refusal> {
-    match identity.members().judge(hello.node, key_of(certificate)).await {
+) -> Option<RefusalReason> {
+    match identity.members().membership(hello.node, key_of(certificate)).await {
         Membership::Member => None,
         // What it asks for is refused with a word that tells it so, which it needs.
         Membership::Removed if hello.purpose == Purpose::Control => None,
-        Membership::Removed | Membership::Unknown => Some(Refusal::NotAMember),
-        Membership::OtherKey => Some(Refusal::OtherKey),
+        Membership::Removed | Membership::Unknown => Some(RefusalReason::NotAMember),
+        Membership::OtherKey => Some(RefusalReason::OtherKey),
     }
 }
 
-fn refusal(error: &io::Error) -> Refusal {
+fn refusal(error: &io::Error) -> RefusalReason {
     match tls_error(error) {
-        None => Refusal::Closed,
-        Some(rustls::Error::NoCertificatesPresented) => Refusal::NoCertificate,
+        None => RefusalReason::Closed,
+        Some(rustls::Error::NoCertificatesPresented) => RefusalReason::NoCertificate,
         Some(rustls::Error::InvalidCertificate(e)) => match mismatch(e) {
-            PeerMismatch::OtherCluster => Refusal::OtherCluster,
-            PeerMismatch::OtherNode => Refusal::OtherNode,
-            PeerMismatch::OtherKey => Refusal::OtherKey,
-            PeerMismatch::NotAMember => Refusal::NotAMember,
-            PeerMismatch::Expired => Refusal::Expired,
-            PeerMismatch::NotHoldfast(_) => Refusal::NotHoldfast,
+            PeerMismatch::OtherCluster => RefusalReason::OtherCluster,
+            PeerMismatch::OtherNode => RefusalReason::OtherNode,
+            PeerMismatch::OtherKey => RefusalReason::OtherKey,
+            PeerMismatch::NotAMember => RefusalReason::NotAMember,
+            PeerMismatch::Expired => RefusalReason::Expired,
+            PeerMismatch::NotHoldfast(_) => RefusalReason::NotHoldfast,
         },
-        Some(_) => Refusal::NotHoldfast,
+        Some(_) => RefusalReason::NotHoldfast,
     }
 }

@@ -10,21 +10,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
 /// How often a node that is not heard is looked for by a detour.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const DETOUR_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How many connections a node relays at a time. One more is refused.
-pub const RELAYS_MOST: usize = 256;
+pub const MAX_RELAYS: usize = 256;
 
 /// See the module's text. Cheap to clone; the clones are one.
 #[derive(Clone)]
 pub struct Paths(Arc<Inner>);
 
 /// What the heartbeats say of each node that they were sent to. None: it is not heard by any way.
-type Known = BTreeMap<NodeId, Option<PeerPath>>;
+type PathTable = BTreeMap<NodeId, Option<PeerPath>>;
 
 struct Inner {
-    known: watch::Sender<Known>,
+    known: watch::Sender<PathTable>,
     /// When a node that is not heard was last looked for by a detour.
-    looked_for: Mutex<BTreeMap<(NodeId, Purpose), Instant>>,
+    last_detour_attempt: Mutex<BTreeMap<(NodeId, Purpose), Instant>>,
     /// How many connections to each node make a detour.
     detours: Mutex<BTreeMap<NodeId, usize>>,
     relays: Arc<Semaphore>,
@@ -64,10 +64,10 @@ impl Route {
 
 impl Default for Paths {
     fn default() -> Self {
-        let relays = Arc::new(Semaphore::new(RELAYS_MOST));
+        let relays = Arc::new(Semaphore::new(MAX_RELAYS));
         Self(Arc::new(Inner {
-            known: watch::channel(Known::new()).0,
-            looked_for: Mutex::default(),
+            known: watch::channel(PathTable::new()).0,
+            last_detour_attempt: Mutex::default(),
             detours: Mutex::default(),
             relays,
         }))
@@ -83,14 +83,14 @@ impl Paths {
     }
 
     /// There are no other nodes than these.
-    pub fn keep(&self, nodes: &BTreeSet<NodeId>) {
+    pub fn retain(&self, nodes: &BTreeSet<NodeId>) {
         self.0.known.send_if_modified(|known| {
             let before = known.len();
             known.retain(|node, _| nodes.contains(node));
             known.len() != before
         });
         self.0
-            .looked_for
+            .last_detour_attempt
             .lock()
             .unwrap_or_else(|e| e.into_inner())
             .retain(|(node, _), _| nodes.contains(node));
@@ -109,8 +109,8 @@ impl Paths {
             return true;
         }
         let now = Instant::now();
-        let mut looked_for = self.0.looked_for.lock().unwrap_or_else(|e| e.into_inner());
-        let is_due = looked_for.get(&(to, purpose)).is_none_or(|at| now - *at >= LOOK_EVERY);
+        let mut looked_for = self.0.last_detour_attempt.lock().unwrap_or_else(|e| e.into_inner());
+        let is_due = looked_for.get(&(to, purpose)).is_none_or(|at| now - *at >= DETOUR_RETRY_INTERVAL);
         if is_due {
             looked_for.insert((to, purpose), now);
         }
@@ -133,8 +133,8 @@ impl Paths {
     }
 
     /// Returns once the heartbeats find that another path than that of a connection leads to the node. Safe to cancel.
-    pub(crate) async fn other_than(&self, used: PeerPath, to: NodeId) {
-        let is_other = |known: &Known| known.get(&to).copied().flatten().is_some_and(|path| path != used);
+    pub(crate) async fn path_changed(&self, used: PeerPath, to: NodeId) {
+        let is_other = |known: &PathTable| known.get(&to).copied().flatten().is_some_and(|path| path != used);
         let mut known = self.0.known.subscribe();
         // `self` holds the sender.
         let _ = known.wait_for(is_other).await;
@@ -144,7 +144,7 @@ impl Paths {
     pub async fn relay_lost(&self, route: Route) {
         let Some(relay) = route.relay else { return std::future::pending().await };
         let mut was_reached = false;
-        let is_lost = |known: &Known| {
+        let is_lost = |known: &PathTable| {
             let is_reached = known.get(&relay) == Some(&Some(PeerPath::Direct));
             was_reached |= is_reached;
             was_reached && !is_reached
@@ -155,11 +155,11 @@ impl Paths {
 
     /// How many connections this node relays for others now.
     pub fn relays(&self) -> usize {
-        RELAYS_MOST - self.0.relays.available_permits()
+        MAX_RELAYS - self.0.relays.available_permits()
     }
 
     /// The right to relay one, if there are not too many.
-    pub(crate) fn relay(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn relay_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.0.relays.clone().try_acquire_owned().ok()
     }
 }

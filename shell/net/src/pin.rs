@@ -21,11 +21,11 @@ pub struct CaPin(pub [u8; 32]);
 /// A text that is not 64 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 #[error("not a SHA-256 of 64 hexadecimal digits")]
-pub struct NotAPin;
+pub struct ParsePinError;
 
 impl CaPin {
     /// The pin of that authority.
-    pub fn of(authority: &CertificateDer<'_>) -> Self {
+    pub fn from_certificate(authority: &CertificateDer<'_>) -> Self {
         Self(sha256(authority))
     }
 
@@ -74,9 +74,9 @@ impl fmt::Debug for CaPin {
     }
 }
 impl FromStr for CaPin {
-    type Err = NotAPin;
-    fn from_str(s: &str) -> Result<Self, NotAPin> {
-        holdfast_types::hash_from_hex(s).map(Self).ok_or(NotAPin)
+    type Err = ParsePinError;
+    fn from_str(s: &str) -> Result<Self, ParsePinError> {
+        holdfast_types::hash_from_hex(s).map(Self).ok_or(ParsePinError)
     }
 }
 
@@ -97,7 +97,7 @@ impl ServerCertVerifier for PinVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let authority = intermediates
             .iter()
-            .find(|c| CaPin::of(c) == self.pin)
+            .find(|c| CaPin::from_certificate(c) == self.pin)
             .ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let names = dns_names(end_entity);
         let api = names

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 /// Why a connection was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
-pub enum Refusal {
+pub enum RefusalReason {
     /// Not TLS, or not as we speak it.
     #[error("it does not speak this protocol")]
     NotHoldfast,
@@ -51,47 +51,47 @@ pub enum Refusal {
     TooMany,
 }
 
-impl Refusal {
+impl RefusalReason {
     /// Every reason.
-    pub const ALL: [Refusal; 13] = [
-        Refusal::NotHoldfast,
-        Refusal::NoCertificate,
-        Refusal::OtherCluster,
-        Refusal::Expired,
-        Refusal::OtherNode,
-        Refusal::NotAMember,
-        Refusal::OtherKey,
-        Refusal::OtherVersion,
-        Refusal::TooSlow,
-        Refusal::Closed,
-        Refusal::ChapFailed,
-        Refusal::ChapNotSet,
-        Refusal::TooMany,
+    pub const ALL: [RefusalReason; 13] = [
+        RefusalReason::NotHoldfast,
+        RefusalReason::NoCertificate,
+        RefusalReason::OtherCluster,
+        RefusalReason::Expired,
+        RefusalReason::OtherNode,
+        RefusalReason::NotAMember,
+        RefusalReason::OtherKey,
+        RefusalReason::OtherVersion,
+        RefusalReason::TooSlow,
+        RefusalReason::Closed,
+        RefusalReason::ChapFailed,
+        RefusalReason::ChapNotSet,
+        RefusalReason::TooMany,
     ];
 
     /// As a metric's label.
     pub fn label(self) -> &'static str {
         match self {
-            Refusal::NotHoldfast => "not-holdfast",
-            Refusal::NoCertificate => "no-certificate",
-            Refusal::OtherCluster => "other-cluster",
-            Refusal::Expired => "expired",
-            Refusal::OtherNode => "other-node",
-            Refusal::NotAMember => "not-a-member",
-            Refusal::OtherKey => "other-key",
-            Refusal::OtherVersion => "other-version",
-            Refusal::TooSlow => "too-slow",
-            Refusal::Closed => "closed",
-            Refusal::ChapFailed => "chap-failed",
-            Refusal::ChapNotSet => "chap-not-set",
-            Refusal::TooMany => "too-many",
+            RefusalReason::NotHoldfast => "not-holdfast",
+            RefusalReason::NoCertificate => "no-certificate",
+            RefusalReason::OtherCluster => "other-cluster",
+            RefusalReason::Expired => "expired",
+            RefusalReason::OtherNode => "other-node",
+            RefusalReason::NotAMember => "not-a-member",
+            RefusalReason::OtherKey => "other-key",
+            RefusalReason::OtherVersion => "other-version",
+            RefusalReason::TooSlow => "too-slow",
+            RefusalReason::Closed => "closed",
+            RefusalReason::ChapFailed => "chap-failed",
+            RefusalReason::ChapNotSet => "chap-not-set",
+            RefusalReason::TooMany => "too-many",
         }
     }
 }
 
 /// The connections that were refused for one reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RefusalStats {
     /// How many, since the start.
     pub count: u64,
     /// Where the last one came from.
@@ -104,27 +104,27 @@ pub struct Refusals(Arc<Table>);
 
 #[derive(Default)]
 struct Table {
-    refused: Mutex<BTreeMap<Refusal, Refused>>,
+    refused: Mutex<BTreeMap<RefusalReason, RefusalStats>>,
     more: Notify,
 }
 
 impl Refusals {
     /// One more.
-    pub fn count(&self, refusal: Refusal, from: SocketAddr) {
+    pub fn count(&self, refusal: RefusalReason, from: SocketAddr) {
         tracing::debug!(%from, %refusal, "connection refused");
         let mut refused = self.0.refused.lock().unwrap_or_else(|e| e.into_inner());
-        let entry = refused.entry(refusal).or_insert(Refused { count: 0, last: from });
+        let entry = refused.entry(refusal).or_insert(RefusalStats { count: 0, last: from });
         (entry.count, entry.last) = (entry.count + 1, from);
         self.0.more.notify_one();
     }
 
     /// What was refused since the start.
-    pub fn seen(&self) -> BTreeMap<Refusal, Refused> {
+    pub fn snapshot(&self) -> BTreeMap<RefusalReason, RefusalStats> {
         self.0.refused.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
     /// Returns once something was refused since the last call. One may wait at a time. Safe to cancel.
-    pub async fn more(&self) {
+    pub async fn changed(&self) {
         self.0.more.notified().await;
     }
 }

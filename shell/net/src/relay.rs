@@ -8,8 +8,8 @@
 //! break and the direct way brings nothing all the same, for a daemon that has just started or a port that something
 //! blocks, a connection makes a detour for itself.
 
-use crate::connect::{CONNECT_TIMEOUT, ConnectError, connect, over};
-use crate::hello::{ANSWER_BYTES, Answer, Hello, Purpose};
+use crate::connect::{CONNECT_TIMEOUT, ConnectError, connect, connect_over};
+use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
 use crate::paths::Route;
 use crate::stream::{configure, relayed};
 use crate::{Identity, NodeStream};
@@ -22,17 +22,17 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// How many nodes are asked at once to relay; the first that gets through is taken.
-const ASKED: usize = 3;
+const RELAY_CANDIDATES: usize = 3;
 /// How long a relay tries to reach the node that is meant; less than it is waited for.
 const REACH_TIMEOUT: Duration = Duration::from_millis(500);
 /// When who makes a detour looks whether the direct way is free: soon, as for a daemon that has just started it is, and then after
 /// pauses that double up to the most.
-const TRY_DIRECTLY_FIRST: Duration = Duration::from_millis(250);
-const TRY_DIRECTLY_MOST: Duration = Duration::from_secs(10);
+const DIRECT_PROBE_MIN_DELAY: Duration = Duration::from_millis(250);
+const DIRECT_PROBE_MAX_DELAY: Duration = Duration::from_secs(10);
 /// How long a relay waits to hear who is meant.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// What a relay holds of each direction.
-const CARRY_BYTES: usize = 64 << 10;
+const RELAY_BUFFER_BYTES: usize = 64 << 10;
 /// Bytes of what a relay is asked.
 const REQUEST_BYTES: usize = 4;
 
@@ -82,13 +82,13 @@ pub async fn outdated(identity: &Identity, route: Route, to: NodeId, address: So
     let paths = identity.paths();
     let other_way = async {
         if !route.is_detour {
-            return paths.other_than(route.path(), to).await;
+            return paths.path_changed(route.path(), to).await;
         }
         let _detour = paths.detour(to);
-        let mut pause = TRY_DIRECTLY_FIRST;
+        let mut pause = DIRECT_PROBE_MIN_DELAY;
         loop {
             sleep(pause).await;
-            pause = (pause * 2).min(TRY_DIRECTLY_MOST);
+            pause = (pause * 2).min(DIRECT_PROBE_MAX_DELAY);
             if connect(identity, to, address, purpose, ProcessIncarnation(0)).await.is_ok() {
                 return;
             }
@@ -111,7 +111,7 @@ pub async fn dial_relayed(
     for (relay, at) in relays(identity, to, purpose) {
         let identity = identity.clone();
         attempts.spawn(async move {
-            let stream = through(&identity, (relay, at), to, address, purpose).await?;
+            let stream = connect_via_relay(&identity, (relay, at), to, address, purpose).await?;
             Ok(Dialled { stream, route: Route { relay: Some(relay), is_detour: false } })
         });
     }
@@ -150,11 +150,11 @@ fn relays(identity: &Identity, to: NodeId, purpose: Purpose) -> Vec<(NodeId, Soc
         Some(PeerPath::Relayed) => 2,
     };
     third.sort_by_key(|(node, _)| rank(node));
-    third.truncate(ASKED);
+    third.truncate(RELAY_CANDIDATES);
     third
 }
 
-async fn through(
+async fn connect_via_relay(
     identity: &Identity,
     (relay, at): (NodeId, SocketAddr),
     to: NodeId,
@@ -168,16 +168,16 @@ async fn through(
         stream.flush().await?;
         let mut answer = [0; ANSWER_BYTES];
         stream.read_exact(&mut answer).await?;
-        std::io::Result::Ok(Answer::decode(&answer))
+        std::io::Result::Ok(HelloResponse::decode(&answer))
     };
     match timeout(CONNECT_TIMEOUT, asked).await {
-        Ok(Ok(Some(Answer::Welcome))) => {}
+        Ok(Ok(Some(HelloResponse::Welcome))) => {}
         _ => return Err(no_relay()),
     }
     tracing::debug!(node = to.0, relay = relay.0, %purpose, "relayed");
     let hello =
         Hello { purpose, node: identity.node(), incarnation: ProcessIncarnation(0), path: PeerPath::Relayed };
-    over(identity, to, address, relayed(stream), hello).await
+    connect_over(identity, to, address, relayed(stream), hello).await
 }
 
 fn request(to: NodeId, purpose: Purpose) -> [u8; REQUEST_BYTES] {
@@ -186,22 +186,22 @@ fn request(to: NodeId, purpose: Purpose) -> [u8; REQUEST_BYTES] {
 }
 
 /// Carries on what a member sends that asked for it, until either side ends.
-pub(crate) async fn carry(mut stream: NodeStream, identity: &Identity) -> std::io::Result<()> {
+pub(crate) async fn serve(mut stream: NodeStream, identity: &Identity) -> std::io::Result<()> {
     let mut request = [0; REQUEST_BYTES];
     timeout(REQUEST_TIMEOUT, stream.read_exact(&mut request)).await??;
     let reached = match target(&request, identity) {
         Some(address) => timeout(REACH_TIMEOUT, TcpStream::connect(address)).await.ok().and_then(Result::ok),
         None => None,
     };
-    let permit = identity.paths().relay();
+    let permit = identity.paths().relay_permit();
     let Some((mut socket, _permit)) = reached.zip(permit) else {
-        stream.write_all(&Answer::Unreachable.encode()).await?;
+        stream.write_all(&HelloResponse::Unreachable.encode()).await?;
         return stream.shutdown().await;
     };
     configure(&socket)?;
-    stream.write_all(&Answer::Welcome.encode()).await?;
+    stream.write_all(&HelloResponse::Welcome.encode()).await?;
     stream.flush().await?;
-    copy_bidirectional_with_sizes(&mut stream, &mut socket, CARRY_BYTES, CARRY_BYTES).await?;
+    copy_bidirectional_with_sizes(&mut stream, &mut socket, RELAY_BUFFER_BYTES, RELAY_BUFFER_BYTES).await?;
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 /// How long who is not known is kept waiting; less than a handshake may take.
-const KEPT_WAITING: Duration = Duration::from_millis(700);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(700);
 /// An uncompressed P-256 point, with which the public key info of a certificate of ours ends.
 pub(crate) const PUBLIC_KEY_BYTES: usize = 65;
 
@@ -56,7 +56,7 @@ pub enum Membership {
 
 impl Roster {
     /// What it says of `node` with that key.
-    pub fn judge(&self, node: NodeId, key: KeyHash) -> Membership {
+    pub fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
         match self.members.get(&node) {
             Some(member) if member.key == key => Membership::Member,
             Some(_) => Membership::OtherKey,
@@ -88,12 +88,12 @@ pub struct Members(Arc<Inner>);
 
 struct Inner {
     roster: watch::Sender<Option<Arc<Roster>>>,
-    knocked: Notify,
+    unknown_peer: Notify,
 }
 
 impl Default for Members {
     fn default() -> Self {
-        Self(Arc::new(Inner { roster: watch::channel(None).0, knocked: Notify::new() }))
+        Self(Arc::new(Inner { roster: watch::channel(None).0, unknown_peer: Notify::new() }))
     }
 }
 
@@ -110,28 +110,28 @@ impl Members {
 
     /// Returns once somebody came since the last call whom the roster does not know, or not with that key. One may wait
     /// at a time. Safe to cancel.
-    pub async fn knocked(&self) {
-        self.0.knocked.notified().await;
+    pub async fn unknown_peer_seen(&self) {
+        self.0.unknown_peer.notified().await;
     }
 
     /// What is to be thought of `node` with that key, when the roster's keeper had its moment to learn more.
-    pub(crate) async fn judge(&self, node: NodeId, key: KeyHash) -> Membership {
+    pub(crate) async fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
         let mut rosters = self.0.roster.subscribe();
         let mut judged = Membership::Unknown;
         let settled = async {
             loop {
                 if let Some(roster) = rosters.borrow_and_update().as_ref() {
-                    judged = roster.judge(node, key);
+                    judged = roster.membership(node, key);
                     match judged {
                         Membership::Member | Membership::Removed => return,
-                        Membership::OtherKey | Membership::Unknown => self.0.knocked.notify_one(),
+                        Membership::OtherKey | Membership::Unknown => self.0.unknown_peer.notify_one(),
                     }
                 }
                 // `self` holds the sender.
                 let _ = rosters.changed().await;
             }
         };
-        let _ = timeout(KEPT_WAITING, settled).await;
+        let _ = timeout(REFRESH_TIMEOUT, settled).await;
         judged
     }
 }
@@ -145,7 +145,7 @@ mod tests {
         let member = |n| Member { address: format!("10.0.0.{n}:7400"), key: KeyHash([n; 32]) };
         let members = [(NodeId(1), member(1)), (NodeId(3), member(3))].into();
         let roster = Roster { version: 9, next_node: 4, members };
-        let judge = |node, key| roster.judge(NodeId(node), KeyHash([key; 32]));
+        let judge = |node, key| roster.membership(NodeId(node), KeyHash([key; 32]));
         assert_eq!(judge(1, 1), Membership::Member);
         assert_eq!(judge(3, 1), Membership::OtherKey);
         assert_eq!(judge(2, 2), Membership::Removed);

@@ -1,7 +1,7 @@
 //! Sockets handed over by systemd: the test runs itself again under systemd-socket-activate, which listens
 //! first and starts the process at the first connection.
 
-use holdfast_net::activation::Activated;
+use holdfast_net::activation::ActivatedSockets;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
@@ -21,7 +21,7 @@ impl Drop for Killed {
 
 /// What the started process does: answers one connection on the second socket, picked by name.
 fn inside(address: SocketAddr) {
-    let mut sockets = Activated::take();
+    let mut sockets = ActivatedSockets::take();
     let other: SocketAddr = "127.0.0.1:1".parse().unwrap();
     assert!(sockets.pick("", other).is_none());
     let by_name = sockets.pick("second", other).expect("picked by name");
@@ -69,6 +69,6 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
 #[tokio::test]
 async fn without_systemd_a_socket_is_made() {
     let address = free_address();
-    let listener = Activated::default().listen("iscsi", address).unwrap();
+    let listener = ActivatedSockets::default().listen("iscsi", address).unwrap();
     assert_eq!(listener.local_addr().unwrap(), address);
 }

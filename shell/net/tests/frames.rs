@@ -80,7 +80,7 @@ fn a_frame_announced_too_long_is_refused_before_it_is_read() {
 }
 
 #[test]
-fn an_end_inside_a_frame_is_no_end_between_frames() {
+fn eof_inside_a_frame_is_an_error() {
     block_on(async {
         let mut bytes = Vec::new();
         let mut writer = FrameWriter::new(&mut bytes);
@@ -97,7 +97,7 @@ fn an_end_inside_a_frame_is_no_end_between_frames() {
 }
 
 #[test]
-fn what_no_peer_would_take_is_not_queued() {
+fn frames_beyond_the_limits_are_not_queued() {
     let mut writer = FrameWriter::new(tokio::io::sink());
     let long = Bytes::from(vec![0; MAX_PAYLOAD_BYTES]);
     let header = Bytes::from(vec![0; MAX_HEADER_BYTES + 1]);

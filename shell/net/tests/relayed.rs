@@ -30,13 +30,13 @@ async fn cluster(count: u16) -> Vec<Node> {
     }
     let addresses = nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();
     for node in &nodes {
-        know(node, &nodes, &addresses);
+        set_roster(node, &nodes, &addresses);
     }
     nodes
 }
 
 /// What `node` knows of the others from now on.
-fn know(node: &Node, nodes: &[Node], addresses: &BTreeMap<NodeId, SocketAddr>) {
+fn set_roster(node: &Node, nodes: &[Node], addresses: &BTreeMap<NodeId, SocketAddr>) {
     let member = |n: &Node| {
         let address = addresses.get(&n.identity.node())?.to_string();
         Some((n.identity.node(), holdfast_net::Member { address, key: n.identity.key() }))
@@ -46,7 +46,7 @@ fn know(node: &Node, nodes: &[Node], addresses: &BTreeMap<NodeId, SocketAddr>) {
 }
 
 #[tokio::test]
-async fn a_third_node_carries_what_two_say_to_one_another() {
+async fn a_relay_forwards_frames_in_both_directions() {
     let nodes = cluster(3).await;
     let [one, two, three] = &nodes[..] else { unreachable!() };
     let dialled = dial_relayed(&one.identity, NodeId(2), two.listener.address(), Purpose::Control);
@@ -85,22 +85,22 @@ async fn a_relay_goes_to_members_only() {
     let [one, two, three] = &nodes[..] else { unreachable!() };
     // The relay knows no node 2.
     let addresses = [one, three].map(|n| (n.identity.node(), n.listener.address())).into();
-    know(three, &nodes, &addresses);
+    set_roster(three, &nodes, &addresses);
     let refused = dial_relayed(&one.identity, NodeId(2), two.listener.address(), Purpose::Control).await;
     assert!(matches!(refused.err().unwrap(), ConnectError::NoRelay { node: NodeId(2), .. }));
     assert_eq!(three.identity.paths().relays(), 0);
 }
 
 #[tokio::test]
-async fn who_is_reached_through_a_relay_proves_that_it_is_the_one_that_was_meant() {
+async fn a_relayed_peer_must_prove_its_identity() {
     let nodes = cluster(4).await;
     let [one, two, three, four] = &nodes[..] else { unreachable!() };
     // The relays, or whoever has the addresses of the network, lead to another member.
     let mut addresses: BTreeMap<NodeId, SocketAddr> =
         nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();
     addresses.insert(NodeId(2), four.listener.address());
-    know(three, &nodes, &addresses);
-    know(four, &nodes, &addresses);
+    set_roster(three, &nodes, &addresses);
+    set_roster(four, &nodes, &addresses);
     let result = dial_relayed(&one.identity, NodeId(2), two.listener.address(), Purpose::Control).await;
     let error = result.err().unwrap();
     let reason = PeerMismatch::OtherNode;
@@ -112,7 +112,7 @@ async fn still_waits(future: &mut (impl Future<Output = ()> + Unpin)) -> bool {
 }
 
 #[tokio::test]
-async fn the_way_that_is_known_is_taken_and_another_one_where_that_brings_nothing() {
+async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
     let nodes = cluster(3).await;
     let [one, two, _] = &nodes[..] else { unreachable!() };
     let paths = one.identity.paths();

@@ -1,10 +1,10 @@
 //! Who is let in and who is not: two real ends over TCP, with every kind of wrong certificate.
 
 use holdfast_net::ca::Validity;
-use holdfast_net::connect::{PeerMismatch, Rejection, Stage};
+use holdfast_net::connect::{ConnectStage, PeerMismatch, Rejection};
 use holdfast_net::listen::MAX_HANDSHAKES;
 use holdfast_net::{
-    Authority, ConnectError, FrameReader, FrameWriter, Identity, Listener, NodeKey, Purpose, Refusal,
+    Authority, ConnectError, FrameReader, FrameWriter, Identity, Listener, NodeKey, Purpose, RefusalReason,
     Refusals, Roster, connect,
 };
 use holdfast_types::{ClusterId, NodeId, ProcessIncarnation};
@@ -46,7 +46,7 @@ fn roster(next_node: u16, members: &[&Member]) -> Roster {
 }
 
 /// All of them know all of them.
-fn acquaint(members: &[&Member]) {
+fn share_roster(members: &[&Member]) {
     let next = members.iter().map(|m| m.identity.node().0 + 1).max().unwrap_or(1);
     members.iter().for_each(|m| m.identity.members().set(roster(next, members)));
 }
@@ -68,21 +68,21 @@ async fn dial(from: &Member, to: u16, address: SocketAddr) -> Result<holdfast_ne
 }
 
 /// Waits until a refusal of that kind was counted.
-async fn refused(refusals: &Refusals, refusal: Refusal) {
+async fn refused(refusals: &Refusals, refusal: RefusalReason) {
     let counted = async {
-        while !refusals.seen().contains_key(&refusal) {
-            refusals.more().await;
+        while !refusals.snapshot().contains_key(&refusal) {
+            refusals.changed().await;
         }
     };
     let in_time = tokio::time::timeout(Duration::from_secs(60), counted).await;
-    assert!(in_time.is_ok(), "no {refusal:?} in {:?}", refusals.seen());
+    assert!(in_time.is_ok(), "no {refusal:?} in {:?}", refusals.snapshot());
 }
 
 #[tokio::test]
 async fn two_nodes_of_a_cluster_know_each_other_and_carry_frames() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
-    acquaint(&[&one, &two]);
+    share_roster(&[&one, &two]);
     let (listener, _) = listen(&two.identity).await;
     // What is to be relayed is carried on by the listener itself (`relayed.rs`).
     for purpose in Purpose::ALL.into_iter().filter(|p| *p != Purpose::Relay) {
@@ -114,11 +114,11 @@ async fn a_node_of_another_cluster_is_refused_on_both_sides() {
         assert!(matches!(&error, ConnectError::NotThePeer { reason: r, .. } if *r == reason), "{error:?}");
         // A stranger that does not check whom it talks to gets no further.
         let trusting = trusting_stranger(&two, &stranger);
-        acquaint(&[&two, &trusting]);
+        share_roster(&[&two, &trusting]);
         let error = dial(&trusting, 2, listener.address()).await.err().unwrap();
         let refused_here = matches!(error, ConnectError::PeerRefuses { reason: Rejection::OtherCluster, .. });
         assert!(refused_here, "{error:?}");
-        refused(&refusals, Refusal::OtherCluster).await;
+        refused(&refusals, RefusalReason::OtherCluster).await;
     }
 }
 
@@ -144,14 +144,14 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let good = member(&authority, 1);
     let old = member_valid(&authority, 2, yesterday());
-    acquaint(&[&good, &old]);
+    share_roster(&[&good, &old]);
     let (listener, _) = listen(&old.identity).await;
     let error = dial(&good, 2, listener.address()).await.err().unwrap();
     assert!(matches!(error, ConnectError::NotThePeer { reason: PeerMismatch::Expired, .. }), "{error:?}");
     let (listener, refusals) = listen(&good.identity).await;
     let error = dial(&old, 1, listener.address()).await.err().unwrap();
     assert!(matches!(error, ConnectError::PeerRefuses { reason: Rejection::Expired, .. }), "{error:?}");
-    refused(&refusals, Refusal::Expired).await;
+    refused(&refusals, RefusalReason::Expired).await;
 }
 
 #[tokio::test]
@@ -182,19 +182,19 @@ async fn a_hello_with_another_nodes_name_is_refused() {
     stream.write_all(&hello.encode()).await.unwrap();
     let mut answer = [0; holdfast_net::hello::ANSWER_BYTES];
     stream.read_exact(&mut answer).await.unwrap();
-    let answer = holdfast_net::hello::Answer::decode(&answer);
-    assert_eq!(answer, Some(holdfast_net::hello::Answer::OtherNode));
-    refused(&refusals, Refusal::OtherNode).await;
+    let answer = holdfast_net::hello::HelloResponse::decode(&answer);
+    assert_eq!(answer, Some(holdfast_net::hello::HelloResponse::OtherNode));
+    refused(&refusals, RefusalReason::OtherNode).await;
 }
 
 #[tokio::test]
-async fn who_makes_a_certificate_with_the_authoritys_key_is_no_member_by_that() {
+async fn the_ca_key_alone_does_not_grant_membership() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
-    acquaint(&[&one, &two]);
+    share_roster(&[&one, &two]);
     let (listener, refusals) = listen(&two.identity).await;
     // As a member, and as one whose number nobody has.
-    for (node, refusal) in [(1, Refusal::OtherKey), (9, Refusal::NotAMember)] {
+    for (node, refusal) in [(1, RefusalReason::OtherKey), (9, RefusalReason::NotAMember)] {
         let impostor = member(&authority, node);
         impostor.identity.members().set(roster(3, &[&one, &two]));
         for purpose in Purpose::ALL {
@@ -204,7 +204,7 @@ async fn who_makes_a_certificate_with_the_authoritys_key_is_no_member_by_that() 
             assert!(is_told, "{error:?}");
         }
         refused(&refusals, refusal).await;
-        assert_eq!(refusals.seen()[&refusal].count, Purpose::ALL.len() as u64);
+        assert_eq!(refusals.snapshot()[&refusal].count, Purpose::ALL.len() as u64);
     }
     // Nor is it taken for the member that is dialled.
     let false_two = member(&authority, 2);
@@ -216,7 +216,7 @@ async fn who_makes_a_certificate_with_the_authoritys_key_is_no_member_by_that() 
 }
 
 #[tokio::test]
-async fn a_node_that_was_removed_is_heard_only_where_it_can_be_told() {
+async fn a_removed_node_may_open_only_control_connections() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (removed, two) = (member(&authority, 1), member(&authority, 2));
     removed.identity.members().set(roster(3, &[&removed, &two]));
@@ -226,24 +226,24 @@ async fn a_node_that_was_removed_is_heard_only_where_it_can_be_told() {
         let dialled = connect(&removed.identity, NodeId(2), listener.address(), purpose, RUN).await;
         assert_eq!(dialled.is_ok(), purpose == Purpose::Control, "{purpose}");
     }
-    refused(&refusals, Refusal::NotAMember).await;
+    refused(&refusals, RefusalReason::NotAMember).await;
 }
 
 #[tokio::test]
-async fn one_that_joined_while_a_node_was_away_is_let_in_once_that_node_has_asked_around() {
+async fn a_new_member_is_admitted_after_a_roster_refresh() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (two, joined) = (member(&authority, 2), member(&authority, 3));
     two.identity.members().set(roster(3, &[&two]));
     joined.identity.members().set(roster(4, &[&two, &joined]));
     let (listener, refusals) = listen(&two.identity).await;
     let keeper = async {
-        two.identity.members().knocked().await;
+        two.identity.members().unknown_peer_seen().await;
         two.identity.members().set(roster(4, &[&two, &joined]));
     };
     let (dialled, accepted, ()) =
         tokio::join!(dial(&joined, 2, listener.address()), listener.accept(), keeper);
     dialled.unwrap();
-    assert_eq!((accepted.node, refusals.seen().len()), (NodeId(3), 0));
+    assert_eq!((accepted.node, refusals.snapshot().len()), (NodeId(3), 0));
 }
 
 #[tokio::test]
@@ -251,19 +251,19 @@ async fn a_client_without_a_certificate_is_refused() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let two = member(&authority, 2);
     let (listener, refusals) = listen(&two.identity).await;
-    let config = holdfast_net::CaPin::of(authority.certificate()).client().unwrap();
+    let config = holdfast_net::CaPin::from_certificate(authority.certificate()).client().unwrap();
     let socket = TcpStream::connect(listener.address()).await.unwrap();
     let name = "anything.example".try_into().unwrap();
     let mut stream = tokio_rustls::TlsConnector::from(config).connect(name, socket).await.unwrap();
     assert!(stream.read_u8().await.is_err(), "the server ends it");
-    refused(&refusals, Refusal::NoCertificate).await;
+    refused(&refusals, RefusalReason::NoCertificate).await;
 }
 
 #[tokio::test]
 async fn garbage_and_silence_keep_nobody_out() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
-    acquaint(&[&one, &two]);
+    share_roster(&[&one, &two]);
     let (listener, refusals) = listen(&two.identity).await;
     let mut silent = Vec::new();
     for i in 0..MAX_HANDSHAKES * 2 {
@@ -276,7 +276,7 @@ async fn garbage_and_silence_keep_nobody_out() {
     let (dialled, accepted) = tokio::join!(dial(&one, 2, listener.address()), listener.accept());
     dialled.unwrap();
     assert_eq!(accepted.node, NodeId(1));
-    refused(&refusals, Refusal::NotHoldfast).await;
+    refused(&refusals, RefusalReason::NotHoldfast).await;
 }
 
 #[tokio::test]
@@ -286,7 +286,7 @@ async fn nobody_listening_and_nobody_answering_are_told_apart() {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
     let error = dial(&one, 2, address).await.err().unwrap();
-    assert!(matches!(error, ConnectError::TimedOut { stage: Stage::Handshake, .. }), "{error:?}");
+    assert!(matches!(error, ConnectError::TimedOut { stage: ConnectStage::Handshake, .. }), "{error:?}");
     drop(socket);
     let error = dial(&one, 2, address).await.err().unwrap();
     assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
@@ -305,7 +305,7 @@ async fn a_certificate_is_renewed_in_its_last_third_without_a_restart() {
     assert_ne!(std::fs::read(one.folder.path().join("node.pem")).unwrap(), before);
     // An expired one that is renewed is taken by peers at once.
     let old = member_valid(&authority, 2, yesterday());
-    acquaint(&[&one, &old]);
+    share_roster(&[&one, &old]);
     let (listener, _) = listen(&one.identity).await;
     assert!(dial(&old, 1, listener.address()).await.is_err());
     assert!(old.identity.renew_if_due(now).unwrap());
@@ -339,7 +339,7 @@ fn keys_are_for_their_owner_only() {
 }
 
 #[test]
-fn a_public_key_that_is_none_gets_no_certificate() {
+fn an_invalid_public_key_gets_no_certificate() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     for bad in [&[][..], &[4; 64], &[2; 65]] {
         assert!(authority.issue(NodeId(2), bad).is_err());

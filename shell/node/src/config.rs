@@ -12,7 +12,7 @@ use holdfast_net::Roster;
 use holdfast_net::atomic::{self, CheckedError};
 use holdfast_replication::ReadCheck;
 use holdfast_types::{ClusterId, DiskId, Duration, NodeId};
-use holdfast_vm::{DISKS, DISKS_FOLDER};
+use holdfast_vm::{DISKS, DISKS_DIR};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::fs::{self, File};
 use std::io;
@@ -82,7 +82,7 @@ impl DataDir {
     }
     /// The socket at which they have their disks, in a folder of its own: each process sees that.
     pub fn vm_disks(&self) -> PathBuf {
-        self.vms().join(DISKS_FOLDER).join(DISKS)
+        self.vms().join(DISKS_DIR).join(DISKS)
     }
     /// What this host was like, second by second.
     pub fn recorder(&self) -> PathBuf {
@@ -184,7 +184,7 @@ impl DataDir {
                 _ => {}
             }
         }
-        atomic::sync_folder(&self.0).map_err(|source| ConfigError::Io { path: self.0.clone(), source })
+        atomic::sync_dir(&self.0).map_err(|source| ConfigError::Io { path: self.0.clone(), source })
     }
 
     /// Takes the data folder for this process; a second daemon on it is refused. Held until dropped, and
@@ -368,7 +368,7 @@ fn local_address(address: IpAddr) -> IpAddr {
 }
 
 /// Whether `name` can be the name of a node, cluster, pool or volume: 1 to 63 of a-z, 0-9 and inner hyphens.
-pub fn is_name(name: &str) -> bool {
+pub fn is_valid_name(name: &str) -> bool {
     let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     (1..=MAX_NAME).contains(&name.len())
         && name.bytes().all(inner)
@@ -423,13 +423,13 @@ pub struct Bootstrap {
     /// The pool that they go to.
     pub pool: String,
     /// Whether this run makes a cluster or enters one.
-    pub start: Start,
+    pub start: BootstrapMode,
 }
 
 /// How a node starts its life.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Start {
+pub enum BootstrapMode {
     /// As the first of a new cluster.
     Init {
         /// The SHA-256 of the secret of the first join token, hexadecimal.

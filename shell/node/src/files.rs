@@ -4,14 +4,14 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Initiators of one node, however many files it may open.
-const INITIATORS_MOST: u64 = 4096;
+const MAX_INITIATORS: u64 = 4096;
 /// What is kept for the node itself, where it may open that many twice: some for each of the nodes that a cluster may have.
-const OWN_FILES: u64 = 8192;
+const RESERVED_FILES: u64 = 8192;
 
 /// Raises this process's limit as far as it may, and says how many initiators may be connected at a time.
 ///
 /// Shells and containers give 1024 for programs that use `select`, and far more to who asks.
-pub fn make_room() -> usize {
+pub fn raise_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let files = match setrlimit(Resource::Nofile, raised) {
@@ -28,8 +28,8 @@ pub fn make_room() -> usize {
 
 /// Half of few files is the node's own. None: there is no limit.
 fn initiators(files: Option<u64>) -> usize {
-    let room = files.map_or(INITIATORS_MOST, |files| files - OWN_FILES.min(files.div_ceil(2)));
-    room.min(INITIATORS_MOST) as usize
+    let room = files.map_or(MAX_INITIATORS, |files| files - RESERVED_FILES.min(files.div_ceil(2)));
+    room.min(MAX_INITIATORS) as usize
 }
 
 #[cfg(test)]
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn the_limit_is_raised_to_what_the_process_may_have() {
-        make_room();
+        raise_limit();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current, limit.maximum);
     }

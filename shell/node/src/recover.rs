@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 pub use holdfast_cluster::Loss;
-pub use holdfast_consensus::{NotOne, Position, Ticket};
+pub use holdfast_consensus::{ParseRecoveryError, RaftPosition, RecoveryTicket};
 
 /// Why nothing was changed.
 #[derive(Debug, Error)]
@@ -67,15 +67,15 @@ pub enum RecoverError {
         /// Which.
         node: NodeId,
         /// Where its log ends.
-        theirs: Position,
+        theirs: RaftPosition,
         /// Where that of this node ends.
-        ours: Position,
+        ours: RaftPosition,
     },
     /// Acknowledged writes may be lost.
     #[error(
         "acknowledged writes may be on the lost nodes only: {}; if one of their disks can be put into a host that \
          runs as that node, do that instead; to go on with what is left, add --accept-loss",
-        in_words(losses)
+        describe_losses(losses)
     )]
     WouldLose {
         /// What.
@@ -96,9 +96,9 @@ pub enum RecoverError {
         /// Who was recovered.
         node: NodeId,
         /// Where its log ended.
-        theirs: Position,
+        theirs: RaftPosition,
         /// Where that of this node ends.
-        ours: Position,
+        ours: RaftPosition,
     },
 }
 
@@ -116,7 +116,7 @@ impl RecoverError {
     }
 }
 
-fn in_words(losses: &[Loss]) -> String {
+fn describe_losses(losses: &[Loss]) -> String {
     let one = |l: &Loss| match (l.in_doubt, l.gone) {
         (doubt, 0) => format!("volume {} in {doubt} of its {} segments", l.volume, l.segments),
         (0, gone) => format!("volume {} without any copy of {gone} of its {} segments", l.volume, l.segments),
@@ -130,17 +130,17 @@ fn in_words(losses: &[Loss]) -> String {
 
 /// What the operator says of the other nodes, by name or number.
 #[derive(Clone, Debug, Default)]
-pub struct Choice {
+pub struct RecoveryPlan {
     /// Lost for good.
     pub lost: Vec<String>,
     /// Left, and where their logs end.
-    pub survivors: Vec<(String, Position)>,
+    pub survivors: Vec<(String, RaftPosition)>,
     /// Volumes may lose acknowledged writes.
     pub accept_loss: bool,
 }
 
 /// A stopped node's control.
-pub struct Stopped {
+pub struct StoppedNode {
     dir: DataDir,
     node: NodeId,
     control: StoppedControl,
@@ -152,12 +152,12 @@ pub struct Stopped {
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// What the others need to follow.
-    pub ticket: Ticket,
+    pub ticket: RecoveryTicket,
     /// Where control's database is kept as it was.
     pub kept: PathBuf,
 }
 
-impl Stopped {
+impl StoppedNode {
     /// Opens the control of the node with that data folder. Its daemon must not run.
     pub fn open(dir: &Path) -> Result<Self, RecoverError> {
         let dir = DataDir::new(dir);
@@ -177,7 +177,7 @@ impl Stopped {
         self.control.map()
     }
     /// Where its log ends.
-    pub fn position(&self) -> Option<Position> {
+    pub fn position(&self) -> Option<RaftPosition> {
         self.control.position()
     }
     /// Who votes.
@@ -186,11 +186,11 @@ impl Stopped {
     }
 
     /// The lost nodes of a choice, and what they take with them, if the choice may be carried out.
-    pub fn weigh(&self, choice: &Choice) -> Result<(BTreeSet<NodeId>, Vec<Loss>), RecoverError> {
+    pub fn validate(&self, choice: &RecoveryPlan) -> Result<(BTreeSet<NodeId>, Vec<Loss>), RecoverError> {
         let ours = self.position().ok_or(RecoverError::NeverJoined)?;
         let lost: Vec<NodeId> = choice.lost.iter().map(|n| self.find(n)).collect::<Result<_, _>>()?;
-        let find = |(name, position): &(String, Position)| Ok((self.find(name)?, *position));
-        let survivors: Vec<(NodeId, Position)> =
+        let find = |(name, position): &(String, RaftPosition)| Ok((self.find(name)?, *position));
+        let survivors: Vec<(NodeId, RaftPosition)> =
             choice.survivors.iter().map(find).collect::<Result<_, RecoverError>>()?;
         let mut named = BTreeSet::from([self.node]);
         for node in lost.iter().chain(survivors.iter().map(|(node, _)| node)) {
@@ -208,7 +208,7 @@ impl Stopped {
         // One that has forgotten has no vote that counts: it waits for a majority of the others to let it in.
         let forgot: BTreeSet<NodeId> = survivors
             .iter()
-            .filter(|(_, position)| *position == Position::NONE)
+            .filter(|(_, position)| *position == RaftPosition::NONE)
             .map(|(node, _)| *node)
             .collect();
         let left = voters.difference(&lost).filter(|n| !forgot.contains(n)).count();
@@ -238,8 +238,8 @@ impl Stopped {
     }
 
     /// Makes this node the whole control plane, without the lost ones.
-    pub fn recover(self, choice: &Choice) -> Result<Recovered, RecoverError> {
-        let (lost, losses) = self.weigh(choice)?;
+    pub fn recover(self, choice: &RecoveryPlan) -> Result<Recovered, RecoverError> {
+        let (lost, losses) = self.validate(choice)?;
         if !losses.is_empty() && !choice.accept_loss {
             return Err(RecoverError::WouldLose { losses });
         }
@@ -249,7 +249,7 @@ impl Stopped {
             if lost.is_empty() { String::new() } else { format!(" without nodes {}", names.join(", ")) };
         let accepted = match losses.as_slice() {
             [] => String::new(),
-            losses => format!("; accepted that acknowledged writes may be lost: {}", in_words(losses)),
+            losses => format!("; accepted that acknowledged writes may be lost: {}", describe_losses(losses)),
         };
         events.recovery(format!("control is made anew of this node{without}{accepted}"));
         let mut drawn = [0; 4];
@@ -263,7 +263,7 @@ impl Stopped {
     }
 
     /// Forgets this node's control, so that the recovered node lets it in. Where its database is kept as it was.
-    pub fn follow(self, ticket: &Ticket, discard: bool) -> Result<PathBuf, RecoverError> {
+    pub fn follow(self, ticket: &RecoveryTicket, discard: bool) -> Result<PathBuf, RecoverError> {
         if ticket.node == self.node {
             return Err(RecoverError::OwnTicket);
         }

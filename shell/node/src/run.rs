@@ -7,18 +7,18 @@ use crate::control::{
     self, Shared,
     disks::{LocalDisks, fresh_nonce},
     events::Events,
-    rpc::Caller,
-    scrub::Scrubbed,
+    rpc::RpcClient,
+    scrub::ScrubCounters,
 };
 use crate::files;
 use anyhow::Context;
 use holdfast_api::EventLog;
-use holdfast_api::token::Accepted;
+use holdfast_api::token::AcceptedTokens;
 use holdfast_consensus::{Control, ControlConfig, Timings};
-use holdfast_data::{DataOptions, FrontDoor, Portal};
+use holdfast_data::{DataOptions, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
-use holdfast_net::activation::Activated;
+use holdfast_net::activation::ActivatedSockets;
 use holdfast_net::{Authority, Identity, Listener, Purpose, Refusals};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
@@ -47,18 +47,18 @@ pub struct RunOptions {
 /// Runs a node until it is told to stop.
 pub fn run(options: &RunOptions) -> anyhow::Result<()> {
     // Before any thread: the environment is read once.
-    let mut activated = Activated::take();
+    let mut activated = ActivatedSockets::take();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run_node(options, &mut activated))
 }
 
-async fn run_node(options: &RunOptions, activated: &mut Activated) -> anyhow::Result<()> {
+async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> anyhow::Result<()> {
     let dir = DataDir::new(&options.dir);
     let config = dir.load_config()?;
     let _lock = dir.lock()?;
     let identity = Identity::load(&dir.identity())?;
     let node = identity.node();
-    let accepted = Accepted::of(dir.load_admin_token()?);
+    let accepted = AcceptedTokens::new(dir.load_admin_token()?);
     let accepted = match Authority::load(&dir.identity()) {
         Ok(authority) => accepted.with_sessions(authority.secret_for("sessions of the web console")),
         Err(error) => {
@@ -88,7 +88,7 @@ async fn run_node(options: &RunOptions, activated: &mut Activated) -> anyhow::Re
         store: StoreConfig::default(),
         iscsi_needs_chap: config.iscsi_needs_chap(),
     };
-    let initiators_most = files::make_room();
+    let initiators_most = files::raise_limit();
     let (backend, why) = Backend::from_env()?;
     tracing::info!(why, "disk input and output");
     let data_options = DataOptions {
@@ -97,12 +97,12 @@ async fn run_node(options: &RunOptions, activated: &mut Activated) -> anyhow::Re
         peer_address,
         refusals: refusals.clone(),
         front_ends,
-        initiators_most,
+        max_initiators: initiators_most,
         backend,
         busy_poll: config.busy_poll,
     };
     let (data, reports) = holdfast_data::start(data_options)?;
-    let caller = Caller::new(identity.clone());
+    let caller = RpcClient::new(identity.clone());
     let control = start_control(&dir, node, &caller).await?;
     let heartbeats = control::heartbeat::Heartbeats::new(identity.clone(), events.clone());
     let shared = Arc::new(Shared {
@@ -111,7 +111,7 @@ async fn run_node(options: &RunOptions, activated: &mut Activated) -> anyhow::Re
         engine,
         identity,
         control,
-        caller,
+        rpc: caller,
         heartbeats,
         refusals,
         data,
@@ -120,31 +120,31 @@ async fn run_node(options: &RunOptions, activated: &mut Activated) -> anyhow::Re
         fences: Default::default(),
         disks: tokio::sync::Mutex::new(LocalDisks::default()),
         adding: Mutex::default(),
-        disk_news: Notify::new(),
+        disk_health_changed: Notify::new(),
         stop: Notify::new(),
         replace_after: options.replace_after,
         scrub_every: options.scrub_every,
-        scrubbed: Scrubbed::default(),
+        scrubbed: ScrubCounters::default(),
         accepted,
         links: Default::default(),
         vms: Default::default(),
-        since: Default::default(),
+        problems_since: Default::default(),
         alarms: Default::default(),
         watched: Default::default(),
         dir,
     });
-    if shared.control.has_forgotten() {
-        shared.events.control_forgotten(shared.control.damage());
+    if shared.control.has_lost_state() {
+        shared.events.raft_state_lost(shared.control.damage());
     } else if let Some(damage) = shared.control.damage() {
-        shared.events.control_mended(damage);
+        shared.events.raft_state_repaired(damage);
     }
-    control::members::at_start(&shared)?;
+    control::members::init_roster(&shared)?;
     *shared.disks.lock().await = LocalDisks::load(&shared)?;
     control::run(shared, reports, listener).await
 }
 
 /// Starts this node's part in control.
-async fn start_control(dir: &DataDir, node: NodeId, caller: &Caller) -> anyhow::Result<Control> {
+async fn start_control(dir: &DataDir, node: NodeId, caller: &RpcClient) -> anyhow::Result<Control> {
     // One whose first run is done was let in before.
     let was_member = dir.load_bootstrap()?.is_none();
     // Who the others are when that cannot be read is a later question.
@@ -165,7 +165,7 @@ async fn start_control(dir: &DataDir, node: NodeId, caller: &Caller) -> anyhow::
 
 /// The configuration says who is served, whatever the socket is that systemd handed over.
 fn portal(
-    activated: &mut Activated,
+    activated: &mut ActivatedSockets,
     kind: FrontEndKind,
     name: &str,
     address: SocketAddr,
@@ -179,7 +179,7 @@ fn portal(
              holdfast.toml does not have: their connections are closed"
         );
     }
-    Ok(Portal { kind, listener: FrontDoor::Tcp(listener), this_host_only })
+    Ok(Portal { kind, listener: PortalSocket::Tcp(listener), this_host_only })
 }
 
 /// Where the virtual machines of this host have their disks. The way there is closed to all but root, who lets each process see the socket's folder.
@@ -199,7 +199,7 @@ fn vms_portal(socket: &Path) -> anyhow::Result<Portal> {
         Ok(listener)
     };
     let listener = bound().with_context(|| format!("cannot listen on {}", socket.display()))?;
-    Ok(Portal { kind: FrontEndKind::Nbd, listener: FrontDoor::Vms(listener), this_host_only: true })
+    Ok(Portal { kind: FrontEndKind::Nbd, listener: PortalSocket::Vms(listener), this_host_only: true })
 }
 
 fn data_address(node: SocketAddr) -> anyhow::Result<SocketAddr> {

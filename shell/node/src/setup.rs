@@ -8,13 +8,14 @@
 mod disk;
 
 use crate::config::{
-    Bootstrap, Config, ConfigError, DEFAULT_POOL, DataDir, LocalDisk, MAX_NAME, Ports, Start, is_name, render,
+    Bootstrap, BootstrapMode, Config, ConfigError, DEFAULT_POOL, DataDir, LocalDisk, MAX_NAME, Ports,
+    is_valid_name, render,
 };
 use holdfast_api::joining::{JoinAnswer, JoinRequest};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::{ApiError, Client};
 use holdfast_cluster::Format;
-use holdfast_net::ca::FromPem;
+use holdfast_net::ca::AuthorityPemError;
 use holdfast_net::{
     Authority, CaPin, Identity, IdentityError, Member, NodeKey, PkiError, Roster, atomic, pin,
 };
@@ -104,13 +105,13 @@ pub enum SetupError {
     Refused(ApiError),
     /// The cluster's answer makes no sense.
     #[error("the cluster's answer is not usable: {0}; command and daemon may be of different versions")]
-    Answer(BadAnswer),
+    BadResponse(BadJoinResponse),
     /// The cluster's nodes run a later version.
     #[error(
         "the hosts of this cluster run a later version of Holdfast, and agreed on what this one does not know; install theirs \
          here and join again with the same token"
     )]
-    Earlier,
+    VersionTooOld,
     /// Certificates could not be made or stored.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -132,10 +133,10 @@ pub enum SetupError {
 
 /// What is wrong with the answer to a join.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum BadAnswer {
+pub enum BadJoinResponse {
     /// The authority.
     #[error("{0}")]
-    Authority(FromPem),
+    Authority(AuthorityPemError),
     /// The authority is another than the token says.
     #[error("its authority is not the one of the token")]
     OtherAuthority,
@@ -167,12 +168,12 @@ pub fn init(
     let cluster = ClusterId(random_u128());
     let authority = Authority::create(cluster)?;
     let identity = Identity::create(&dir.identity(), &authority, NodeId(1))?;
-    let pin = CaPin::of(identity.authority());
+    let pin = CaPin::from_certificate(identity.authority());
     let config = config(options);
     let token = JoinToken { address: config.api_address(), pin, secret: Secret::generate() };
     let token_expires_ms =
         crate::control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
-    let start = Start::Init { token_hash: to_hex(&token.secret.hash()), token_expires_ms };
+    let start = BootstrapMode::Init { token_hash: to_hex(&token.secret.hash()), token_expires_ms };
     let bootstrap = Bootstrap {
         cluster,
         cluster_name: cluster_name.to_owned(),
@@ -212,7 +213,7 @@ pub async fn join(
     Identity::store(&identity, &key, &answer.certificate)?;
     let loaded = Identity::load(&identity)?;
     if loaded.node() != admitted.node || loaded.cluster() != admitted.authority.cluster() {
-        return Err(SetupError::Answer(BadAnswer::Field("certificate")));
+        return Err(SetupError::BadResponse(BadJoinResponse::Field("certificate")));
     }
     let bootstrap = Bootstrap {
         cluster: loaded.cluster(),
@@ -220,7 +221,7 @@ pub async fn join(
         node: admitted.node,
         disks,
         pool: DEFAULT_POOL.into(),
-        start: Start::Join,
+        start: BootstrapMode::Join,
     };
     let config = config(options);
     let this = Member { address: config.node_address().to_string(), key: loaded.key() };
@@ -242,31 +243,32 @@ struct Admitted {
 
 impl Admitted {
     fn read(answer: &JoinAnswer, token: &JoinToken) -> Result<Self, SetupError> {
-        let bad = SetupError::Answer;
+        let bad = SetupError::BadResponse;
         if answer.format > Format::KNOWN.0 {
-            return Err(SetupError::Earlier);
+            return Err(SetupError::VersionTooOld);
         }
         let authority = Authority::from_pem(&answer.authority, &answer.authority_key)
-            .map_err(|e| bad(BadAnswer::Authority(e)))?;
-        if CaPin::of(authority.certificate()) != token.pin {
-            return Err(bad(BadAnswer::OtherAuthority));
+            .map_err(|e| bad(BadJoinResponse::Authority(e)))?;
+        if CaPin::from_certificate(authority.certificate()) != token.pin {
+            return Err(bad(BadJoinResponse::OtherAuthority));
         }
         let admin_token: AdminToken =
-            answer.admin_token.parse().map_err(|_| bad(BadAnswer::Field("admin_token")))?;
+            answer.admin_token.parse().map_err(|_| bad(BadJoinResponse::Field("admin_token")))?;
         let mut members = BTreeMap::new();
         for (node, peer) in &answer.peers {
-            let address: SocketAddr = peer.address.parse().map_err(|_| bad(BadAnswer::Field("peers")))?;
+            let address: SocketAddr =
+                peer.address.parse().map_err(|_| bad(BadJoinResponse::Field("peers")))?;
             members.insert(NodeId(*node), Member { address: address.to_string(), key: peer.key });
         }
-        if answer.node == 0 || !is_name(&answer.cluster_name) {
-            return Err(bad(BadAnswer::Field("node")));
+        if answer.node == 0 || !is_valid_name(&answer.cluster_name) {
+            return Err(bad(BadJoinResponse::Field("node")));
         }
         Ok(Self { node: NodeId(answer.node), authority, admin_token, members })
     }
 }
 
 fn check_name(what: &'static str, name: &str) -> Result<(), SetupError> {
-    if is_name(name) {
+    if is_valid_name(name) {
         return Ok(());
     }
     let shown = match name.chars().count() > MAX_NAME + 1 {

@@ -17,15 +17,15 @@ use tokio::net::UnixStream;
 use tokio::time::{Duration, Instant, timeout};
 
 /// How long it may take for what it only has to look up.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long file systems may take to stand still: they write what they have first.
-const FREEZES_WITHIN: Duration = Duration::from_secs(20);
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
 /// For so long addresses count as known.
-const KNOWN_FOR: Duration = Duration::from_secs(10);
+const ADDRESS_CACHE_TTL: Duration = Duration::from_secs(10);
 /// More no answer has.
 const MAX_ANSWER_BYTES: u64 = 1 << 20;
 /// What stands before the answer with which a conversation begins.
-const BEGIN: u8 = 0xff;
+const SYNC_DELIMITER: u8 = 0xff;
 
 /// Why the agent did not do something.
 #[derive(Debug, Error)]
@@ -55,19 +55,19 @@ pub struct GuestInterface {
 
 /// The addresses that the agent said last.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
-    asked: Option<Instant>,
+pub(crate) struct AddressCache {
+    queried_at: Option<Instant>,
     interfaces: Vec<GuestInterface>,
 }
 
 impl Process {
     /// The guest's addresses, as its agent says; none without one. They may be some seconds old.
     pub async fn addresses(&self) -> Vec<GuestInterface> {
-        let mut known = self.known.lock().await;
-        if known.asked.is_none_or(|at| at.elapsed() >= KNOWN_FOR) {
-            let said = self.ask_agent("guest-network-get-interfaces", Value::Null, ANSWERS_WITHIN).await;
-            *known = Known {
-                asked: Some(Instant::now()),
+        let mut known = self.address_cache.lock().await;
+        if known.queried_at.is_none_or(|at| at.elapsed() >= ADDRESS_CACHE_TTL) {
+            let said = self.ask_agent("guest-network-get-interfaces", Value::Null, QUERY_TIMEOUT).await;
+            *known = AddressCache {
+                queried_at: Some(Instant::now()),
                 interfaces: said.map(|said| interfaces(&said)).unwrap_or_default(),
             };
         }
@@ -76,7 +76,7 @@ impl Process {
 
     /// Has the guest's file systems write what they have and stand still. How many.
     pub async fn freeze(&self) -> Result<u64, AgentError> {
-        let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, FREEZES_WITHIN).await;
+        let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, FREEZE_TIMEOUT).await;
         if frozen.is_err() {
             // Some of them may stand still, or do so in a moment.
             let _ = self.thaw().await;
@@ -86,15 +86,14 @@ impl Process {
 
     /// Lets the guest's file systems go on. How many stood still.
     pub async fn thaw(&self) -> Result<u64, AgentError> {
-        let thawed = self.ask_agent("guest-fsfreeze-thaw", Value::Null, FREEZES_WITHIN).await?;
+        let thawed = self.ask_agent("guest-fsfreeze-thaw", Value::Null, FREEZE_TIMEOUT).await?;
         Ok(thawed.as_u64().unwrap_or_default())
     }
 
     /// Has the agent shut the guest down. It answers only if it does not.
     pub(crate) async fn shut_down_by_agent(&self) {
         let mode = json!({ "mode": "powerdown" });
-        if let Err(AgentError::Refused(error)) = self.ask_agent("guest-shutdown", mode, ANSWERS_WITHIN).await
-        {
+        if let Err(AgentError::Refused(error)) = self.ask_agent("guest-shutdown", mode, QUERY_TIMEOUT).await {
             tracing::warn!(vm = self.launch().name, error, "a guest's agent does not shut it down");
         }
     }
@@ -113,21 +112,21 @@ impl Process {
         // The socket is for one at a time.
         let _turn = self.agent.lock().await;
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let answer = timeout(within, self.talk(command, arguments)).await.map_err(late)??;
+        let answer = timeout(within, self.agent_round_trip(command, arguments)).await.map_err(late)??;
         match answer.get("error") {
             Some(error) => Err(AgentError::Refused(error["desc"].as_str().unwrap_or_default().to_owned())),
             None => Ok(answer["return"].clone()),
         }
     }
 
-    async fn talk(&self, command: &str, arguments: Value) -> io::Result<Value> {
+    async fn agent_round_trip(&self, command: &str, arguments: Value) -> io::Result<Value> {
         let mut stream = self.folder().connect(AGENT).await?;
         // What somebody was told before and did not wait for is read over.
         let begin =
             json!({ "execute": "guest-sync-delimited", "arguments": { "id": self.launch().process } });
-        stream.write_all(&[&[BEGIN], begin.to_string().as_bytes(), b"\n"].concat()).await?;
+        stream.write_all(&[&[SYNC_DELIMITER], begin.to_string().as_bytes(), b"\n"].concat()).await?;
         let mut stream = BufReader::new(stream);
-        read_to(&mut stream, BEGIN).await?;
+        read_to(&mut stream, SYNC_DELIMITER).await?;
         read_to(&mut stream, b'\n').await?;
         let mut request = json!({ "execute": command });
         if !arguments.is_null() {

@@ -4,7 +4,7 @@
 //! Promise: the host stays on its network. A device that has an address of the host's, or belongs to another bridge, is not
 //! touched; one that gets an address later is let go.
 
-use crate::links::{self, Link, run, without_address};
+use crate::links::{self, Link, disable_ipv6, run};
 use std::collections::BTreeMap;
 use std::io;
 
@@ -28,7 +28,7 @@ pub struct Uplink {
 
 /// What the host has of the bridges that guests need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct BridgeStatus {
     /// These are there.
     pub bridges: Vec<String>,
     /// Why others are not: a sentence about the host, by the bridge.
@@ -39,27 +39,27 @@ pub struct Found {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     /// Makes the bridge.
-    Bridge,
+    CreateBridge,
     /// Makes the device for the VLAN.
-    Vlan(u16),
+    CreateVlan(u16),
     /// Writes on a device whose it is.
     Mark(String),
     /// Puts the device into the bridge.
-    Join(String),
+    AttachPort(String),
     /// Takes the device out of the bridge.
-    Leave(String),
+    DetachPort(String),
     Up(String),
 }
 
 /// Sees to it that the bridges are there and that nothing is left of earlier ones, and says which there are. What is made has `owner` written on it: only
 /// that is ever taken away.
-pub async fn keep_bridges(owner: &str, needed: &[Bridge]) -> io::Result<Found> {
+pub async fn reconcile_bridges(owner: &str, needed: &[Bridge]) -> io::Result<BridgeStatus> {
     let links = links::all().await?;
-    let mut found = Found::default();
+    let mut found = BridgeStatus::default();
     for bridge in needed {
         let (steps, mut why) = plan(&links, owner, bridge);
         for step in steps {
-            if let Err(error) = carry_out(&step, owner, bridge).await {
+            if let Err(error) = execute_step(&step, owner, bridge).await {
                 why = Some(error.to_string());
                 break;
             }
@@ -100,9 +100,9 @@ fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<Stri
         None => uplink.device.clone(),
         Some(_) => vlan_device(bridge),
     };
-    if let Some(why) = taken(links, device, bridge, uplink.vlan) {
+    if let Some(why) = uplink_conflict(links, device, bridge, uplink.vlan) {
         let is_ours = uplink.vlan.is_none() && device.master.as_ref() == Some(&bridge.name);
-        let leave = is_ours.then_some(Step::Leave(port));
+        let leave = is_ours.then_some(Step::DetachPort(port));
         return (leave.into_iter().collect(), Some(why));
     }
     let mut steps = Vec::new();
@@ -112,17 +112,17 @@ fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<Stri
         }
     };
     if own.is_none() {
-        steps.push(Step::Bridge);
+        steps.push(Step::CreateBridge);
     }
     mark(&mut steps, &bridge.name);
     if let Some(vlan) = uplink.vlan {
         if find(&port).is_none() {
-            steps.push(Step::Vlan(vlan));
+            steps.push(Step::CreateVlan(vlan));
         }
         mark(&mut steps, &port);
     }
     if find(&port).is_none_or(|link| link.master.as_ref() != Some(&bridge.name)) {
-        steps.push(Step::Join(port.clone()));
+        steps.push(Step::AttachPort(port.clone()));
     }
     let mut devices = vec![&uplink.device, &port, &bridge.name];
     devices.dedup();
@@ -132,7 +132,7 @@ fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<Stri
 }
 
 /// Why a device, or that VLAN of it, is not to be put into a bridge.
-fn taken(links: &[Link], device: &Link, bridge: &Bridge, vlan: Option<u16>) -> Option<String> {
+fn uplink_conflict(links: &[Link], device: &Link, bridge: &Bridge, vlan: Option<u16>) -> Option<String> {
     let name = &device.name;
     if let Some(vlan) = vlan {
         let is_it = |link: &&Link| link.on.as_ref() == Some(name) && link.vlan() == Some(vlan);
@@ -154,22 +154,22 @@ fn taken(links: &[Link], device: &Link, bridge: &Bridge, vlan: Option<u16>) -> O
     Some(format!("{name} belongs to {master} already: use --bridge, or another device"))
 }
 
-async fn carry_out(step: &Step, owner: &str, bridge: &Bridge) -> io::Result<()> {
+async fn execute_step(step: &Step, owner: &str, bridge: &Bridge) -> io::Result<()> {
     let name = &bridge.name;
     match step {
-        Step::Bridge => {
+        Step::CreateBridge => {
             run(&["link", "add", "name", name, "type", "bridge"]).await?;
-            return without_address(name);
+            return disable_ipv6(name);
         }
-        Step::Vlan(vlan) => {
+        Step::CreateVlan(vlan) => {
             let device = bridge.uplink.as_ref().map_or("", |uplink| &uplink.device);
             let (own, vlan) = (vlan_device(bridge), vlan.to_string());
             run(&["link", "add", "link", device, "name", &own, "type", "vlan", "id", &vlan]).await?;
-            return without_address(&own);
+            return disable_ipv6(&own);
         }
         Step::Mark(device) => run(&["link", "set", "dev", device, "alias", owner]).await,
-        Step::Join(port) => run(&["link", "set", "dev", port, "master", name]).await,
-        Step::Leave(port) => run(&["link", "set", "dev", port, "nomaster"]).await,
+        Step::AttachPort(port) => run(&["link", "set", "dev", port, "master", name]).await,
+        Step::DetachPort(port) => run(&["link", "set", "dev", port, "nomaster"]).await,
         Step::Up(device) => run(&["link", "set", "dev", device, "up"]).await,
     }
     .map(drop)
@@ -203,8 +203,12 @@ mod tests {
     fn a_bridge_is_made_on_a_free_device_and_only_what_is_missing_is_done_again() {
         let free = links(&[device("eth1")]);
         let bridge = "hfb-1f".to_owned();
-        let wanted =
-            [Step::Bridge, Step::Mark(bridge.clone()), Step::Join("eth1".into()), Step::Up(bridge.clone())];
+        let wanted = [
+            Step::CreateBridge,
+            Step::Mark(bridge.clone()),
+            Step::AttachPort("eth1".into()),
+            Step::Up(bridge.clone()),
+        ];
         assert_eq!(plan(&free, OWNER, &on("eth1", None)), (wanted.to_vec(), None));
 
         let own = with(
@@ -215,7 +219,7 @@ mod tests {
         let port = with(device("eth1"), "master", "hfb-1f".into());
         assert_eq!(plan(&links(&[port, own.clone()]), OWNER, &on("eth1", None)), (vec![], None));
         let fell_off = links(&[with(device("eth1"), "flags", json!([])), own]);
-        let wanted = vec![Step::Join("eth1".into()), Step::Up("eth1".into())];
+        let wanted = vec![Step::AttachPort("eth1".into()), Step::Up("eth1".into())];
         assert_eq!(plan(&fell_off, OWNER, &on("eth1", None)), (wanted, None));
     }
 
@@ -225,8 +229,11 @@ mod tests {
         let host = with(device("enp129s0f0np0"), "addr_info", address);
         let (steps, why) = plan(&links(std::slice::from_ref(&host)), OWNER, &on("enp129s0f0np0", Some(20)));
         assert_eq!(why, None);
-        assert!(steps.contains(&Step::Vlan(20)) && steps.contains(&Step::Join("hfv-1f".into())), "{steps:?}");
-        assert!(!steps.iter().any(|s| *s == Step::Join("enp129s0f0np0".into())), "{steps:?}");
+        assert!(
+            steps.contains(&Step::CreateVlan(20)) && steps.contains(&Step::AttachPort("hfv-1f".into())),
+            "{steps:?}"
+        );
+        assert!(!steps.iter().any(|s| *s == Step::AttachPort("enp129s0f0np0".into())), "{steps:?}");
         let vlan = json!({ "info_kind": "vlan", "info_data": { "id": 20 } });
         let other = with(with(device("dmz"), "link", "enp129s0f0np0".into()), "linkinfo", vlan);
         let (steps, why) = plan(&links(&[host, other]), OWNER, &on("enp129s0f0np0", Some(20)));
@@ -234,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_host_needs_is_not_touched_and_let_go_if_need_be() {
+    fn devices_used_by_the_host_are_left_alone_or_detached() {
         let address = json!([{ "family": "inet", "scope": "global", "local": "10.0.0.1" }]);
         let addressed = with(device("eth0"), "addr_info", address);
         let bridge = with(device("eth0"), "linkinfo", json!({ "info_kind": "bridge" }));
@@ -253,6 +260,6 @@ mod tests {
         }
         let ours = links(&[with(addressed, "master", "hfb-1f".into())]);
         let (steps, why) = plan(&ours, OWNER, &on("eth0", None));
-        assert!(steps == [Step::Leave("eth0".into())] && why.is_some(), "it got its address later");
+        assert!(steps == [Step::DetachPort("eth0".into())] && why.is_some(), "it got its address later");
     }
 }

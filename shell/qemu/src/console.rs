@@ -1,7 +1,7 @@
 //! The guest's serial port for several people at once. QEMU serves one client: that is this daemon, and each console is fed
 //! from there. A console begins with the last of what the guest wrote; a slow one loses output, and holds up nobody.
 
-use crate::folder::Folder;
+use crate::process_dir::ProcessDir;
 use holdfast_vm::{CONSOLE, CONSOLE_LOG};
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +16,7 @@ const RECENT_BYTES: usize = 16 << 10;
 /// What lies between the guest and a client in each direction.
 const PIPE_BYTES: usize = 64 << 10;
 /// So many pieces of output wait for a client before it loses some.
-const PIECES_BEHIND: usize = 256;
+const MAX_QUEUED_CHUNKS: usize = 256;
 
 /// One client's end of the guest's serial port. It ends when the process does.
 pub type Console = DuplexStream;
@@ -43,7 +43,7 @@ struct Output {
 
 impl Consoles {
     /// Another console.
-    pub(crate) async fn open(&self, folder: &Folder) -> io::Result<Console> {
+    pub(crate) async fn open(&self, folder: &ProcessDir) -> io::Result<Console> {
         let mut hub = self.hub.lock().await;
         if let Some(console) = hub.as_ref().and_then(Hub::console) {
             return Ok(console);
@@ -58,15 +58,15 @@ impl Consoles {
 
 impl Hub {
     fn new(stream: UnixStream, recent: Vec<u8>) -> Self {
-        let clients = Some(broadcast::Sender::new(PIECES_BEHIND));
+        let clients = Some(broadcast::Sender::new(MAX_QUEUED_CHUNKS));
         let output = Arc::new(Mutex::new(Output { recent: recent.into(), clients }));
         let (input, typed) = mpsc::channel(16);
         let (read, write) = stream.into_split();
         let to = Arc::clone(&output);
         tokio::spawn(async move {
             tokio::select! {
-                () = spread(read, &to) => {}
-                () = type_in(write, typed) => {}
+                () = broadcast_output(read, &to) => {}
+                () = forward_input(write, typed) => {}
             }
             lock(&to).clients = None;
         });
@@ -87,7 +87,7 @@ impl Hub {
 }
 
 /// Reads what the guest writes, always: a guest must not wait for who looks at it.
-async fn spread(mut from: OwnedReadHalf, to: &Mutex<Output>) {
+async fn broadcast_output(mut from: OwnedReadHalf, to: &Mutex<Output>) {
     let mut bytes = vec![0; 4096];
     while let Ok(n @ 1..) = from.read(&mut bytes).await {
         let mut output = lock(to);
@@ -101,7 +101,7 @@ async fn spread(mut from: OwnedReadHalf, to: &Mutex<Output>) {
     }
 }
 
-async fn type_in(mut to: OwnedWriteHalf, mut typed: mpsc::Receiver<Vec<u8>>) {
+async fn forward_input(mut to: OwnedWriteHalf, mut typed: mpsc::Receiver<Vec<u8>>) {
     while let Some(bytes) = typed.recv().await {
         if to.write_all(&bytes).await.is_err() {
             return;
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_does_not_read_holds_up_neither_the_guest_nor_others() {
+    async fn a_stalled_client_blocks_neither_the_guest_nor_other_clients() {
         let (mut guest, stream) = UnixStream::pair().unwrap();
         let hub = Hub::new(stream, b"before ".to_vec());
         let mut deaf = hub.console().unwrap();

@@ -15,7 +15,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Duration, timeout};
 
 /// How long a guest may take to let a device go before somebody else has his turn with its process. It may do so later.
-const LETS_GO_WITHIN: Duration = Duration::from_secs(2);
+const UNPLUG_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Processes {
     /// Gives a guest a device, or takes one away. False: the guest has not let it go yet.
@@ -29,17 +29,17 @@ impl Processes {
             DeviceChange::AddInterface(interface) => {
                 // An attempt that came to nothing may have left its tap.
                 taps::remove(from_ref(interface)).await?;
-                taps::make(from_ref(interface), self.host().systemd).await?;
+                taps::create(from_ref(interface), self.host().systemd).await?;
                 process.add_interface(interface).await?;
             }
             DeviceChange::RemoveDisk(disk) => {
-                if !process.lets_go(&disk_id(disk)).await? {
+                if !process.try_unplug(&disk_id(disk)).await? {
                     return Ok(false);
                 }
                 process.remove_nodes(disk).await?;
             }
             DeviceChange::RemoveInterface(interface) => {
-                if !process.lets_go(&interface_id(interface)).await? {
+                if !process.try_unplug(&interface_id(interface)).await? {
                     return Ok(false);
                 }
                 process.remove_netdev(interface).await;
@@ -83,7 +83,7 @@ impl Process {
     }
 
     /// Asks the guest to let a device go, and says whether it has.
-    async fn lets_go(&self, id: &str) -> Result<bool, CommandError> {
+    async fn try_unplug(&self, id: &str) -> Result<bool, CommandError> {
         let mut events = self.events();
         if !self.has_device(id).await? {
             return Ok(true);
@@ -102,7 +102,7 @@ impl Process {
             }
         };
         // Whether it has come or not, the guest's devices are what counts.
-        let _ = timeout(LETS_GO_WITHIN, gone).await;
+        let _ = timeout(UNPLUG_TIMEOUT, gone).await;
         Ok(!self.has_device(id).await?)
     }
 

@@ -12,11 +12,11 @@ pub const UEFI_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
 /// Its variables before the first boot.
 pub const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
 /// Before it, a screen could not be had as a picture, nor did QEMU wait for its disks at its start.
-const OLDEST: Version = Version { major: 7, minor: 1, micro: 0 };
+const MIN_VERSION: Version = Version { major: 7, minor: 1, micro: 0 };
 
 /// What a host has for virtual machines.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Host {
+pub struct Hypervisor {
     /// Its QEMU.
     pub qemu: Option<Version>,
     /// Whether its processor runs guests. Without that QEMU emulates one, many times slower.
@@ -35,9 +35,9 @@ pub struct Host {
     pub uefi: bool,
 }
 
-impl Host {
+impl Hypervisor {
     /// Looks at this host. Takes as long as QEMU needs to say its version.
-    pub fn look() -> Self {
+    pub fn detect() -> Self {
         let output = Command::new(PROGRAM).arg("--version").output();
         let device = std::fs::OpenOptions::new().read(true).write(true).open("/dev/kvm");
         let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -46,7 +46,7 @@ impl Host {
         let systemd = rustix::process::geteuid().is_root() && Path::new("/run/systemd/system").is_dir();
         Self {
             qemu: output.ok().and_then(|o| version(&String::from_utf8_lossy(&o.stdout))),
-            kvm: device.is_ok() && runs_guests(&processor),
+            kvm: device.is_ok() && has_hardware_virtualisation(&processor),
             processor: model(&processor),
             systemd,
             guards_loopback: systemd && unit::guards_loopback(),
@@ -58,12 +58,12 @@ impl Host {
     }
 
     /// Why no machine can run here, in one line for people.
-    pub fn why_not(&self) -> Option<String> {
+    pub fn unavailable_reason(&self) -> Option<String> {
         match self.qemu {
             None => Some(format!("{PROGRAM} is not installed: apt-get install qemu-system-x86")),
-            Some(version) if version < OLDEST => Some(format!(
+            Some(version) if version < MIN_VERSION => Some(format!(
                 "QEMU {version} is too old: {}.{} is the oldest that will do",
-                OLDEST.major, OLDEST.minor
+                MIN_VERSION.major, MIN_VERSION.minor
             )),
             Some(_) => None,
         }
@@ -83,7 +83,7 @@ fn version(text: &str) -> Option<Version> {
 
 /// Whether the processor runs guests itself, with Intel's VMX or AMD's SVM. Clouds also offer a KVM without either, which runs kernels
 /// made for it and ends any other guest in the midst of its BIOS.
-fn runs_guests(cpuinfo: &str) -> bool {
+fn has_hardware_virtualisation(cpuinfo: &str) -> bool {
     let flags = cpuinfo.lines().find_map(|l| l.strip_prefix("flags"));
     flags.is_some_and(|flags| flags.split_whitespace().any(|flag| matches!(flag, "vmx" | "svm")))
 }
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_host_that_cannot_run_machines_says_what_to_do() {
-        let host = |qemu| Host {
+        let host = |qemu| Hypervisor {
             qemu,
             kvm: false,
             processor: String::new(),
@@ -116,16 +116,19 @@ mod tests {
             uefi: false,
         };
         let old = version("QEMU emulator version 6.2.0 (Debian 1:6.2+dfsg-2ubuntu6)\nCopyright");
-        assert!(host(None).why_not().unwrap().ends_with("apt-get install qemu-system-x86"));
-        assert_eq!(host(old).why_not().unwrap(), "QEMU 6.2.0 is too old: 7.1 is the oldest that will do");
-        assert_eq!(host(version("QEMU emulator version 10.0")).why_not(), None);
+        assert!(host(None).unavailable_reason().unwrap().ends_with("apt-get install qemu-system-x86"));
+        assert_eq!(
+            host(old).unavailable_reason().unwrap(),
+            "QEMU 6.2.0 is too old: 7.1 is the oldest that will do"
+        );
+        assert_eq!(host(version("QEMU emulator version 10.0")).unavailable_reason(), None);
         assert_eq!(version("command not found"), None);
     }
 
     #[test]
     fn a_processor_runs_guests_if_it_says_so() {
-        assert!(runs_guests("processor\t: 0\nflags\t\t: fpu vme svm lahf_lm\nflags\t: fpu"));
-        assert!(!runs_guests("processor\t: 0\nflags\t\t: fpu vme hypervisor"));
-        assert!(!runs_guests(""));
+        assert!(has_hardware_virtualisation("processor\t: 0\nflags\t\t: fpu vme svm lahf_lm\nflags\t: fpu"));
+        assert!(!has_hardware_virtualisation("processor\t: 0\nflags\t\t: fpu vme hypervisor"));
+        assert!(!has_hardware_virtualisation(""));
     }
 }

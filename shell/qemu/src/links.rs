@@ -89,7 +89,7 @@ pub(crate) async fn run(arguments: &[&str]) -> io::Result<Vec<u8>> {
 }
 
 /// Keeps the host from having an address on a device by itself: guests would reach the host there.
-pub(crate) fn without_address(device: &str) -> io::Result<()> {
+pub(crate) fn disable_ipv6(device: &str) -> io::Result<()> {
     match std::fs::write(format!("/proc/sys/net/ipv6/conf/{device}/disable_ipv6"), "1") {
         // A kernel without IPv6.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -3,14 +3,14 @@
 //! Nothing here has a deadline of its own but [`Process::stop`]: a QEMU whose disks do not answer may take as long as they
 //! do, also to pause. [`Process::state`] shows what is so, whatever a command waits for.
 
-use crate::agent::Known;
+use crate::agent::AddressCache;
 use crate::console::{Console, Consoles};
-use crate::folder::{Folder, PICTURE};
-use crate::keeper::Keeper;
-use crate::monitor::{CommandError, Order};
+use crate::monitor::{CommandError, MonitorRequest};
+use crate::process_dir::{ProcessDir, SCREENSHOT};
+use crate::supervisor::Supervisor;
 use crate::system::SystemProcess;
-use crate::variables::Variables;
-use holdfast_vm::{CONSOLE_LOG, DeviceChange, Ending, Event, Launch, Life, SCREEN};
+use crate::variables::VariableSaver;
+use holdfast_vm::{CONSOLE_LOG, DeviceChange, Event, ExitReason, Launch, Lifecycle, SCREEN};
 use serde_json::{Value, json};
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,63 +18,75 @@ use tokio::net::UnixStream;
 use tokio::sync::{Mutex, Notify, broadcast, mpsc, oneshot, watch};
 
 /// So many events wait for a listener before it loses some.
-const EVENTS_BEHIND: usize = 64;
+const MAX_QUEUED_EVENTS: usize = 64;
 
 /// One QEMU process, while it lives and after.
 #[derive(Debug)]
 pub struct Process {
     launch: RwLock<Arc<Launch>>,
-    folder: Arc<Folder>,
+    folder: Arc<ProcessDir>,
     pid: Option<u32>,
-    life: watch::Receiver<Life>,
+    life: watch::Receiver<Lifecycle>,
     events: broadcast::Sender<Event>,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<MonitorRequest>,
     stop: Arc<Notify>,
     consoles: Consoles,
     /// One picture is made at a time: all have the same file.
     picture: Mutex<()>,
     /// One talks to the guest's agent at a time.
     pub(crate) agent: Mutex<()>,
-    pub(crate) known: Mutex<Known>,
+    pub(crate) address_cache: Mutex<AddressCache>,
 }
 
 impl Process {
     /// A process that lives. A task keeps it from now on.
-    pub(crate) fn living(launch: Launch, folder: Folder, system: SystemProcess) -> Arc<Self> {
-        let (life, seen) = watch::channel(Life::Starting);
+    pub(crate) fn supervised(launch: Launch, folder: ProcessDir, system: SystemProcess) -> Arc<Self> {
+        let (life, seen) = watch::channel(Lifecycle::Starting);
         let (orders, taken) = mpsc::channel(1);
         let pid = Some(system.pid());
         let process = Arc::new(Self::new(launch, folder, pid, seen, orders));
-        let keeper = Keeper {
+        let keeper = Supervisor {
             folder: Arc::clone(&process.folder),
             system,
             life,
             events: process.events.clone(),
             orders: taken,
             stop: Arc::clone(&process.stop),
-            variables: Variables::of(&process.launch()),
+            variables: VariableSaver::for_launch(&process.launch()),
         };
         tokio::spawn(keeper.run());
         process
     }
 
     /// A process that is gone.
-    pub(crate) fn gone(launch: Launch, folder: Folder, ending: Ending) -> Arc<Self> {
-        let (_, seen) = watch::channel(Life::Ended(ending));
+    pub(crate) fn exited(launch: Launch, folder: ProcessDir, ending: ExitReason) -> Arc<Self> {
+        let (_, seen) = watch::channel(Lifecycle::Ended(ending));
         Arc::new(Self::new(launch, folder, None, seen, mpsc::channel(1).0))
     }
 
     fn new(
         launch: Launch,
-        folder: Folder,
+        folder: ProcessDir,
         pid: Option<u32>,
-        life: watch::Receiver<Life>,
-        orders: mpsc::Sender<Order>,
+        life: watch::Receiver<Lifecycle>,
+        orders: mpsc::Sender<MonitorRequest>,
     ) -> Self {
-        let (events, stop) = (broadcast::Sender::new(EVENTS_BEHIND), Arc::default());
+        let (events, stop) = (broadcast::Sender::new(MAX_QUEUED_EVENTS), Arc::default());
         let (folder, consoles, picture) = (Arc::new(folder), Consoles::default(), Mutex::default());
         let (launch, agent, known) = (RwLock::new(Arc::new(launch)), Mutex::default(), Mutex::default());
-        Self { launch, folder, pid, life, events, orders, stop, consoles, picture, agent, known }
+        Self {
+            launch,
+            folder,
+            pid,
+            life,
+            events,
+            orders,
+            stop,
+            consoles,
+            picture,
+            agent,
+            address_cache: known,
+        }
     }
 
     /// What it was started with, and the devices that it has by now.
@@ -86,12 +98,12 @@ impl Process {
     pub(crate) fn change_launch(&self, change: &DeviceChange) -> io::Result<()> {
         let mut launch = Launch::clone(&self.launch());
         change.apply(&mut launch);
-        self.folder.keep_launch(&launch)?;
+        self.folder.save_launch(&launch)?;
         *self.launch.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(launch);
         Ok(())
     }
 
-    pub(crate) fn folder(&self) -> &Folder {
+    pub(crate) fn folder(&self) -> &ProcessDir {
         &self.folder
     }
 
@@ -101,7 +113,7 @@ impl Process {
     }
 
     /// What is known of it, now and from now on.
-    pub fn state(&self) -> watch::Receiver<Life> {
+    pub fn state(&self) -> watch::Receiver<Lifecycle> {
         self.life.clone()
     }
 
@@ -111,11 +123,11 @@ impl Process {
     }
 
     /// Waits until it is known how the guest is, or how the process ended.
-    pub(crate) async fn settled(&self) -> Life {
-        self.reached(|life| !matches!(life, Life::Starting | Life::Stopping(_))).await
+    pub(crate) async fn settled(&self) -> Lifecycle {
+        self.reached(|life| !matches!(life, Lifecycle::Starting | Lifecycle::Stopping(_))).await
     }
 
-    async fn reached(&self, wanted: impl FnMut(&Life) -> bool) -> Life {
+    async fn reached(&self, wanted: impl FnMut(&Lifecycle) -> bool) -> Lifecycle {
         let mut life = self.life.clone();
         let reached = life.wait_for(wanted).await.map(|l| l.clone());
         // The task that keeps it ends with it, and says so before.
@@ -129,12 +141,12 @@ impl Process {
     }
 
     /// Ends the process surely, as a power cut does: with its last picture kept if it still listens, and by force if not.
-    pub async fn stop(&self) -> Ending {
+    pub async fn stop(&self) -> ExitReason {
         self.stop.notify_one();
-        match self.reached(|life| life.ending().is_some()).await {
-            Life::Ended(ending) => ending,
+        match self.reached(|life| life.exit_reason().is_some()).await {
+            Lifecycle::Ended(ending) => ending,
             // Only a runtime that shuts down stops its tasks before their end.
-            _ => Ending::Stopped,
+            _ => ExitReason::Stopped,
         }
     }
 
@@ -155,17 +167,17 @@ impl Process {
 
     /// Any command of QEMU's monitor.
     pub async fn execute(&self, command: &str, arguments: Value) -> Result<Value, CommandError> {
-        self.order(command, arguments, false).await
+        self.submit(command, arguments, false).await
     }
 
     /// A command that QEMU takes while another one keeps it busy: `yank`, `migrate-pause` and few others.
-    pub async fn execute_urgently(&self, command: &str, arguments: Value) -> Result<Value, CommandError> {
-        self.order(command, arguments, true).await
+    pub async fn execute_out_of_band(&self, command: &str, arguments: Value) -> Result<Value, CommandError> {
+        self.submit(command, arguments, true).await
     }
 
-    async fn order(&self, command: &str, arguments: Value, urgent: bool) -> Result<Value, CommandError> {
+    async fn submit(&self, command: &str, arguments: Value, urgent: bool) -> Result<Value, CommandError> {
         let (answer, answered) = oneshot::channel();
-        let order = Order { command: command.to_owned(), arguments, urgent, answer };
+        let order = MonitorRequest { command: command.to_owned(), arguments, urgent, answer };
         let unanswered = || CommandError::Unanswered { command: command.to_owned() };
         self.orders.send(order).await.map_err(|_| unanswered())?;
         Ok(answered.await.map_err(|_| unanswered())??)
@@ -190,16 +202,16 @@ impl Process {
     pub async fn screen(&self) -> Result<Vec<u8>, CommandError> {
         let _one = self.picture.lock().await;
         if self.life.borrow().is_alive() {
-            self.execute("screendump", json!({ "filename": PICTURE, "format": "png" })).await?;
+            self.execute("screendump", json!({ "filename": SCREENSHOT, "format": "png" })).await?;
         }
         let folder = Arc::clone(&self.folder);
-        let read = tokio::task::spawn_blocking(move || folder.read(PICTURE)).await;
+        let read = tokio::task::spawn_blocking(move || folder.read(SCREENSHOT)).await;
         Ok(read.map_err(io::Error::other)??)
     }
 
     /// What QEMU itself said last, such as why it ended.
-    pub fn last_words(&self) -> Option<String> {
-        self.folder.last_words()
+    pub fn last_error(&self) -> Option<String> {
+        self.folder.last_error()
     }
 
     /// Has nobody look at its folder any more. The logs and the last picture stay there.

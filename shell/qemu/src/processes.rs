@@ -3,10 +3,10 @@
 //! A process outlives the daemon, and a daemon that was started anew finds it by its folder. What ended is reported until
 //! somebody says that he knows ([`Processes::forget`]); of the last ones the logs are kept beyond that.
 
-use crate::folder::Folder;
 use crate::process::Process;
-use crate::{Host, links, spawn, system::SystemProcess, taps, unit, variables};
-use holdfast_vm::{Ending, Launch, Life, uuid_text};
+use crate::process_dir::ProcessDir;
+use crate::{Hypervisor, links, spawn, system::SystemProcess, taps, unit, variables};
+use holdfast_vm::{ExitReason, Launch, Lifecycle, uuid_text};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
@@ -17,7 +17,7 @@ use thiserror::Error;
 use tokio::time::{Duration, timeout};
 
 /// How long a start is watched for its errors. One that waits for its disks longer goes on by itself.
-const START_PATIENCE: Duration = Duration::from_secs(3);
+const STARTUP_WAIT: Duration = Duration::from_secs(3);
 /// Of so many processes that ended and were forgotten, the logs are kept.
 const LOGS_KEPT: usize = 32;
 
@@ -26,10 +26,10 @@ const LOGS_KEPT: usize = 32;
 pub enum StartError {
     /// This host runs no machines.
     #[error("no machine can run on this host: {0}")]
-    Host(String),
+    HypervisorUnavailable(String),
     /// Each start has a new number.
     #[error("process {0} was started before: a start needs a number that no other had")]
-    NotNew(u64),
+    DuplicateId(u64),
     /// The guest cannot be put on a network.
     #[error("its network: {0}")]
     Network(io::Error),
@@ -45,20 +45,20 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Processes {
     dir: PathBuf,
-    host: Host,
+    host: Hypervisor,
     known: Mutex<BTreeMap<u64, Arc<Process>>>,
 }
 
 impl Processes {
     /// Those whose folders lie in `dir`, which is made if need be. [`Processes::adopt`] finds the ones that are there.
-    pub fn open(dir: PathBuf, host: Host) -> io::Result<Self> {
+    pub fn open(dir: PathBuf, host: Hypervisor) -> io::Result<Self> {
         // Who gets this far may write to the folders of all.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         Ok(Self { dir, host, known: Mutex::default() })
     }
 
     /// What this host can run.
-    pub fn host(&self) -> &Host {
+    pub fn host(&self) -> &Hypervisor {
         &self.host
     }
 
@@ -74,13 +74,13 @@ impl Processes {
 
     /// Starts a process. It comes back with the guest running, or still [`Life::Starting`] if its disks do not answer yet.
     pub async fn start(&self, launch: Launch) -> Result<Arc<Process>, StartError> {
-        if let Some(reason) = self.host.why_not() {
-            return Err(StartError::Host(reason));
+        if let Some(reason) = self.host.unavailable_reason() {
+            return Err(StartError::HypervisorUnavailable(reason));
         }
         let number = launch.process;
         let path = self.path(number);
-        let folder = Folder::create(&path, &launch).map_err(|e| match e.kind() {
-            io::ErrorKind::AlreadyExists => StartError::NotNew(number),
+        let folder = ProcessDir::create(&path, &launch).map_err(|e| match e.kind() {
+            io::ErrorKind::AlreadyExists => StartError::DuplicateId(number),
             _ => StartError::Io(e),
         })?;
         let system = match self.begin(&launch, &folder).await {
@@ -90,19 +90,19 @@ impl Processes {
                 return Err(e);
             }
         };
-        let process = Process::living(launch, folder, system);
+        let process = Process::supervised(launch, folder, system);
         self.lock().insert(number, Arc::clone(&process));
-        if let Ok(Life::Ended(ending)) = timeout(START_PATIENCE, process.settled()).await {
-            let how = process.last_words().unwrap_or_else(|| ending.to_string());
+        if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
+            let how = process.last_error().unwrap_or_else(|| ending.to_string());
             self.forget(number).await?;
             return Err(StartError::Ended(how));
         }
         Ok(process)
     }
 
-    async fn begin(&self, launch: &Launch, folder: &Folder) -> Result<SystemProcess, StartError> {
+    async fn begin(&self, launch: &Launch, folder: &ProcessDir) -> Result<SystemProcess, StartError> {
         variables::fetch(launch, folder).await?;
-        taps::make(&launch.interfaces, self.host.systemd).await.map_err(StartError::Network)?;
+        taps::create(&launch.interfaces, self.host.systemd).await.map_err(StartError::Network)?;
         match self.host.systemd {
             true => unit::start(launch, folder).await,
             false => spawn::in_a_session(launch, folder),
@@ -110,14 +110,14 @@ impl Processes {
     }
 
     /// Puts guests back on bridges that were made anew under them.
-    pub async fn keep_on_bridges(&self) -> io::Result<()> {
+    pub async fn reattach_taps(&self) -> io::Result<()> {
         let living: Vec<_> = self.all().into_iter().filter(|p| taps::has_taps(&p.launch())).collect();
         if living.is_empty() {
             return Ok(());
         }
         let links = links::all().await?;
         for process in living {
-            taps::put_back(&process.launch(), &links).await?;
+            taps::reattach(&process.launch(), &links).await?;
         }
         Ok(())
     }
@@ -126,14 +126,14 @@ impl Processes {
     /// forgotten, with their end. What is known already is not among them.
     pub async fn adopt(&self) -> io::Result<Vec<Arc<Process>>> {
         let mut found = Vec::new();
-        for number in self.numbers()? {
+        for number in self.process_ids()? {
             if self.get(number).is_some() {
                 continue;
             }
             match find(&self.path(number)) {
                 Ok(Some(process)) => {
                     if self.host.systemd && process.pid().is_none() {
-                        unit::give_up(&process.launch()).await;
+                        unit::cancel_start(&process.launch()).await;
                     }
                     self.lock().insert(number, Arc::clone(&process));
                     found.push(process);
@@ -149,14 +149,14 @@ impl Processes {
             }
         };
         // Those that wait for their disks are still starting.
-        let _ = timeout(START_PATIENCE, all_settled).await;
+        let _ = timeout(STARTUP_WAIT, all_settled).await;
         Ok(found)
     }
 
     /// A process that ended is not reported any more. Its logs are kept for a while.
     pub async fn forget(&self, process: u64) -> io::Result<()> {
         let Some(gone) = self.get(process) else { return Ok(()) };
-        if gone.state().borrow().ending().is_none() {
+        if gone.state().borrow().exit_reason().is_none() {
             let text = format!("process {process} has not ended: stop it first");
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
         }
@@ -167,8 +167,8 @@ impl Processes {
     }
 
     fn remove_old_logs(&self) -> io::Result<()> {
-        let mut forgotten = self.numbers()?;
-        forgotten.retain(|number| Folder::is_forgotten(&self.path(*number)));
+        let mut forgotten = self.process_ids()?;
+        forgotten.retain(|number| ProcessDir::is_forgotten(&self.path(*number)));
         // By when they were forgotten: one that ran for a year has a low number.
         forgotten.sort_by_key(|number| std::fs::metadata(self.path(*number)).and_then(|m| m.modified()).ok());
         let old = forgotten.len().saturating_sub(LOGS_KEPT);
@@ -176,7 +176,7 @@ impl Processes {
     }
 
     /// The numbers that have a folder, the lowest first.
-    fn numbers(&self) -> io::Result<Vec<u64>> {
+    fn process_ids(&self) -> io::Result<Vec<u64>> {
         let names = std::fs::read_dir(&self.dir)?.flatten().map(|entry| entry.file_name());
         let mut numbers: Vec<u64> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
         numbers.sort_unstable();
@@ -195,14 +195,14 @@ impl Processes {
 
 /// The process of a folder, alive or not. `None`: there is nothing to report.
 fn find(path: &Path) -> io::Result<Option<Arc<Process>>> {
-    let folder = Folder::open(path)?;
+    let folder = ProcessDir::open(path)?;
     let Some(launch) = folder.launch()? else { return Ok(None) };
     if let Some(system) = SystemProcess::find(&folder, &uuid_text(launch.uuid))? {
-        return Ok(Some(Process::living(launch, folder, system)));
+        return Ok(Some(Process::supervised(launch, folder, system)));
     }
-    let ending = folder.ending()?.unwrap_or_else(|| {
-        let words = folder.last_words().map(|w| format!(": {w}")).unwrap_or_default();
-        Ending::Crashed { how: format!("ended while nobody watched{words}") }
+    let ending = folder.exit_reason()?.unwrap_or_else(|| {
+        let words = folder.last_error().map(|w| format!(": {w}")).unwrap_or_default();
+        ExitReason::Crashed { how: format!("ended while nobody watched{words}") }
     });
-    Ok(Some(Process::gone(launch, folder, ending)))
+    Ok(Some(Process::exited(launch, folder, ending)))
 }

@@ -3,7 +3,7 @@
 //! No file says which process is ours: one that is written after a start is missing when the daemon dies between the two. A
 //! process of ours is the one that works in its folder and has its machine's UUID in its command line.
 
-use crate::folder::Folder;
+use crate::process_dir::ProcessDir;
 use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -32,7 +32,7 @@ impl SystemProcess {
     }
 
     /// The process that works in a folder and has `word` as an argument.
-    pub(crate) fn find(folder: &Folder, word: &str) -> io::Result<Option<Self>> {
+    pub(crate) fn find(folder: &ProcessDir, word: &str) -> io::Result<Option<Self>> {
         let own = folder.path().metadata()?;
         let own = (own.dev(), own.ino());
         for entry in std::fs::read_dir("/proc")?.flatten() {
@@ -52,7 +52,7 @@ impl SystemProcess {
     }
 
     /// Comes back when the process is gone.
-    pub(crate) async fn gone(&self) {
+    pub(crate) async fn exited(&self) {
         if let Err(e) = self.descriptor.readable().await {
             // Only a runtime that shuts down says so.
             tracing::debug!(error = %e, "a process is not watched any longer");

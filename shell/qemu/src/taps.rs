@@ -1,7 +1,7 @@
 //! The taps by which guests are on a bridge of this host. Each is made before its process and taken away when that is
 //! forgotten; what a process was started with says which are its, so that none is left behind by a daemon that ended meanwhile.
 
-use crate::links::{self, Link, run, without_address};
+use crate::links::{self, Link, disable_ipv6, run};
 use crate::unit;
 use holdfast_vm::{Launch, LaunchInterface, LaunchNetwork, mac_text};
 use std::io;
@@ -30,7 +30,7 @@ pub(crate) fn has_taps(launch: &Launch) -> bool {
 }
 
 /// Makes the taps of interfaces that a process is about to get.
-pub(crate) async fn make(interfaces: &[LaunchInterface], is_unit: bool) -> io::Result<()> {
+pub(crate) async fn create(interfaces: &[LaunchInterface], is_unit: bool) -> io::Result<()> {
     let taps = taps(interfaces);
     if taps.is_empty() {
         return Ok(());
@@ -41,14 +41,14 @@ pub(crate) async fn make(interfaces: &[LaunchInterface], is_unit: bool) -> io::R
     let owner = if is_unit { ["group", unit::GROUP] } else { ["user", &user] };
     for tap in taps {
         run(&[&["tuntap", "add", "dev", tap.name, "mode", "tap"][..], &owner].concat()).await?;
-        without_address(tap.name)?;
+        disable_ipv6(tap.name)?;
         tap.join(&links).await?;
     }
     Ok(())
 }
 
 /// Puts the taps of a process back into their bridges: one that was made anew has none.
-pub(crate) async fn put_back(launch: &Launch, links: &[Link]) -> io::Result<()> {
+pub(crate) async fn reattach(launch: &Launch, links: &[Link]) -> io::Result<()> {
     let find = |name: &str| links.iter().find(|link| link.name == name);
     let fell_off =
         |tap: &Tap<'_>| find(tap.name).is_some_and(|link| link.master.as_deref() != Some(tap.bridge));

@@ -4,12 +4,12 @@
 //! Nobody has to clean up: a unit that has ended is gone, however it ended. Source: systemd.exec(5) and systemd.service(5) of
 //! systemd 252.
 
-use crate::folder::{Folder, QEMU_LOG};
 use crate::host::PROGRAM;
+use crate::process_dir::{ProcessDir, QEMU_LOG};
 use crate::processes::StartError;
 use crate::system::SystemProcess;
 use crate::taps::has_taps;
-use holdfast_vm::{CONSOLE_LOG, DISKS_FOLDER, Launch, command_line, uuid_text};
+use holdfast_vm::{CONSOLE_LOG, DISKS_DIR, Launch, command_line, uuid_text};
 use tokio::process::Command;
 
 /// The daemon's own unit.
@@ -17,7 +17,7 @@ const DAEMON: &str = "holdfast.service";
 /// The longest name of a machine that its unit shows.
 const MAX_NAME_IN_UNIT: usize = 100;
 /// Where a process sees its folder, and beside it that of the disks' socket. The way to where these are on the host is open to root only.
-const FOLDERS_INSIDE: &str = "/mnt";
+const SANDBOX_MOUNT_DIR: &str = "/mnt";
 /// The host's name servers where systemd-resolved is between, which listens on the loopback only.
 const NAME_SERVERS: &str = "/run/systemd/resolve/resolv.conf";
 /// Keeps a process from the host's loopback.
@@ -28,7 +28,7 @@ pub(crate) const GROUP: &str = "kvm";
 const SHUTDOWN_SECONDS: u32 = 60;
 
 /// Has systemd begin a process.
-pub(crate) async fn start(launch: &Launch, folder: &Folder) -> Result<SystemProcess, StartError> {
+pub(crate) async fn start(launch: &Launch, folder: &ProcessDir) -> Result<SystemProcess, StartError> {
     folder.share()?;
     let output = Command::new("systemd-run").args(arguments(launch, folder)).output().await?;
     // A process that ended at once is known by its log.
@@ -36,25 +36,25 @@ pub(crate) async fn start(launch: &Launch, folder: &Folder) -> Result<SystemProc
         return Ok(process);
     }
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(StartError::Ended(folder.last_words().unwrap_or(said)))
+    Err(StartError::Ended(folder.last_error().unwrap_or(said)))
 }
 
 /// Sees to it that a process that was not found will not come either: systemd may have been told to start it by a daemon that
 /// ended in that moment.
-pub(crate) async fn give_up(launch: &Launch) {
+pub(crate) async fn cancel_start(launch: &Launch) {
     // It fails for a unit that is not there, as it should be.
     let _ = Command::new("systemctl").args(["stop", &name(launch)]).output().await;
 }
 
 /// Whether this host goes down, or its storage is stopped with its machines: nothing starts then, and what ends does so for that
 /// reason, whatever its guest said.
-pub async fn host_goes_down() -> bool {
+pub async fn is_host_shutting_down() -> bool {
     let jobs = Command::new("systemctl").args(["list-jobs", "--no-legend", "--plain"]).output().await;
-    jobs.is_ok_and(|output| is_last_job(&String::from_utf8_lossy(&output.stdout)))
+    jobs.is_ok_and(|output| has_shutdown_job(&String::from_utf8_lossy(&output.stdout)))
 }
 
 /// Whether one of systemd's jobs is the end of the host or of its daemon. A line: `91 shutdown.target start waiting`.
-fn is_last_job(jobs: &str) -> bool {
+fn has_shutdown_job(jobs: &str) -> bool {
     let mut jobs = jobs.lines().map(|line| line.split_whitespace().skip(1).take(2).collect::<Vec<_>>());
     jobs.any(|job| job == ["shutdown.target", "start"] || job == [DAEMON, "stop"])
 }
@@ -68,22 +68,22 @@ pub(crate) fn guards_loopback() -> bool {
 }
 
 fn name(launch: &Launch) -> String {
-    format!("holdfast-vm-{}-{}.service", plain(&launch.name), launch.process)
+    format!("holdfast-vm-{}-{}.service", sanitise_name(&launch.name), launch.process)
 }
 
 /// A machine's name as any unit may have it.
-fn plain(name: &str) -> String {
+fn sanitise_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '_' };
     name.chars().take(MAX_NAME_IN_UNIT).map(plain).collect()
 }
 
 /// The arguments of `systemd-run`.
-fn arguments(launch: &Launch, folder: &Folder) -> Vec<String> {
+fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
     let path = folder.path().display();
-    let disks = folder.path().with_file_name(DISKS_FOLDER);
+    let disks = folder.path().with_file_name(DISKS_DIR);
     let mut arguments = vec![
         format!("--unit={}", name(launch)),
-        format!("--description=Virtual machine {}", plain(&launch.name)),
+        format!("--description=Virtual machine {}", sanitise_name(&launch.name)),
         "--service-type=exec".into(),
         "--collect".into(),
         "--quiet".into(),
@@ -92,11 +92,11 @@ fn arguments(launch: &Launch, folder: &Folder) -> Vec<String> {
     let mut properties = vec![
         // A user for this unit alone, who gains no privileges, and for whom everything but a /tmp of his own is read-only.
         "DynamicUser=yes".into(),
-        format!("TemporaryFileSystem={FOLDERS_INSIDE}:ro"),
-        format!("BindPaths={path}:{FOLDERS_INSIDE}/vm"),
-        format!("BindReadOnlyPaths={}:{FOLDERS_INSIDE}/{DISKS_FOLDER}", disks.display()),
+        format!("TemporaryFileSystem={SANDBOX_MOUNT_DIR}:ro"),
+        format!("BindPaths={path}:{SANDBOX_MOUNT_DIR}/vm"),
+        format!("BindReadOnlyPaths={}:{SANDBOX_MOUNT_DIR}/{DISKS_DIR}", disks.display()),
         format!("BindReadOnlyPaths=-{NAME_SERVERS}:/etc/resolv.conf"),
-        format!("WorkingDirectory={FOLDERS_INSIDE}/vm"),
+        format!("WorkingDirectory={SANDBOX_MOUNT_DIR}/vm"),
         format!("StandardOutput=append:{path}/{QEMU_LOG}"),
         format!("StandardError=append:{path}/{QEMU_LOG}"),
         "DevicePolicy=closed".into(),
@@ -129,14 +129,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_end_of_the_host_or_of_its_daemon_is_the_last_job() {
-        assert!(is_last_job(
+    fn only_host_shutdown_and_daemon_stop_are_shutdown_jobs() {
+        assert!(has_shutdown_job(
             "231 holdfast-vm-web-7.service stop running\n154 shutdown.target start waiting\n"
         ));
-        assert!(is_last_job("  9 holdfast.service          stop waiting\n"));
-        assert!(!is_last_job(
+        assert!(has_shutdown_job("  9 holdfast.service          stop waiting\n"));
+        assert!(!has_shutdown_job(
             "9 holdfast.service restart running\n10 holdfast-vm-web-7.service stop running\n"
         ));
-        assert!(!is_last_job(""));
+        assert!(!has_shutdown_job(""));
     }
 }

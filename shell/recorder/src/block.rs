@@ -9,7 +9,7 @@ pub const BLOCK_BYTES: usize = 4096;
 const MAGIC: &[u8; 8] = b"HFRECORD";
 const VERSION: u16 = 1;
 /// The checksum covers everything behind it.
-const SUMMED_FROM: usize = 12;
+const CHECKSUM_START: usize = 12;
 const HEADER_BYTES: usize = 24;
 /// Before each record stands its length.
 const LENGTH_BYTES: usize = 2;
@@ -48,23 +48,23 @@ impl Block {
         bytes[14..16].copy_from_slice(&(self.records.len() as u16).to_le_bytes());
         bytes[16..24].copy_from_slice(&self.number.to_le_bytes());
         bytes[HEADER_BYTES..][..self.records.len()].copy_from_slice(&self.records);
-        let sum = crc32c(&bytes[SUMMED_FROM..]);
+        let sum = crc32c(&bytes[CHECKSUM_START..]);
         bytes[8..12].copy_from_slice(&sum.to_le_bytes());
         bytes
     }
 
     /// The newest whole block of a piece of a file.
     pub(crate) fn newest(file: &[u8]) -> Option<Self> {
-        let (number, records) = whole_blocks(file).pop_last()?;
+        let (number, records) = valid_blocks(file).pop_last()?;
         Some(Self { number, records: records.to_vec() })
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
-        each(&self.records)
+        decode_records(&self.records)
     }
 
     /// Its place in the order of all that was ever written.
-    pub(crate) fn age(&self) -> (u64, usize) {
+    pub(crate) fn write_order(&self) -> (u64, usize) {
         (self.number, self.records.len())
     }
 }
@@ -78,7 +78,7 @@ fn parse(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let is_ours = bytes.len() == BLOCK_BYTES
         && bytes.starts_with(MAGIC)
         && u16::from_le_bytes(number(bytes, 12)?) == VERSION
-        && u32::from_le_bytes(number(bytes, 8)?) == crc32c(&bytes[SUMMED_FROM..]);
+        && u32::from_le_bytes(number(bytes, 8)?) == crc32c(&bytes[CHECKSUM_START..]);
     if !is_ours {
         return None;
     }
@@ -87,7 +87,7 @@ fn parse(bytes: &[u8]) -> Option<(u64, &[u8])> {
 }
 
 /// The whole blocks of a file by their numbers, each as it was written last: one that is not full yet stands in the file twice.
-fn whole_blocks(file: &[u8]) -> BTreeMap<u64, &[u8]> {
+fn valid_blocks(file: &[u8]) -> BTreeMap<u64, &[u8]> {
     let mut blocks: BTreeMap<u64, &[u8]> = BTreeMap::new();
     for (number, records) in file.chunks_exact(BLOCK_BYTES).filter_map(parse) {
         let known = blocks.entry(number).or_default();
@@ -99,7 +99,7 @@ fn whole_blocks(file: &[u8]) -> BTreeMap<u64, &[u8]> {
 }
 
 /// The records of a block.
-fn each(mut records: &[u8]) -> impl Iterator<Item = Record> {
+fn decode_records(mut records: &[u8]) -> impl Iterator<Item = Record> {
     let bytes = std::iter::from_fn(move || {
         let length = usize::from(u16::from_le_bytes(number(records, 0)?));
         let record = records.get(LENGTH_BYTES..)?.get(..length)?;
@@ -112,19 +112,19 @@ fn each(mut records: &[u8]) -> impl Iterator<Item = Record> {
 
 /// Every record of a ring's file, or of a piece or a damaged copy of one, in the order in which they were written.
 pub fn records(file: &[u8]) -> impl Iterator<Item = Record> {
-    whole_blocks(file).into_values().flat_map(each)
+    valid_blocks(file).into_values().flat_map(decode_records)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Vitals, What};
+    use crate::record::{RecordData, Vitals};
 
     #[test]
     fn a_block_is_as_the_document_draws_it() {
         let vitals =
             Vitals { boot: 1, up_ms: 2, began_ms: 3, next_message: 4, load: 5, busy: 6, ..Vitals::default() };
-        let record = Record { at_ms: 7, what: What::Vitals(vitals) };
+        let record = Record { at_ms: 7, what: RecordData::Vitals(vitals) };
         let bytes = postcard::to_allocvec(&record).expect("it has a form");
         assert_eq!(bytes, [7, 0, 1, 2, 3, 4, 5, 6, 0, 0, 0, 0, 0, 0, 0, 0]);
         let mut block = Block::new(0x0102);

@@ -1,11 +1,11 @@
 //! What a ring tells of the time around a moment: its records in, facts for an account out. Pure.
 
-use crate::record::{DiskUse, Link, Peer, Record, Vitals, What};
-use holdfast_account::{KernelMessage, LinkChange, Recorded, Silence, Stretch, StuckDisk};
+use crate::record::{DiskUse, Link, Peer, Record, RecordData, Vitals};
+use holdfast_account::{KernelMessage, LinkChange, RecordedPeriod, RecorderHistory, Silence, StuckDisk};
 use std::collections::BTreeMap;
 
 /// So long before and after the moment everything is told.
-const NEAR_MS: u64 = 600_000;
+const WINDOW_MS: u64 = 600_000;
 /// Seconds that a busy host may leave out of its record.
 const GAP_MS: u64 = 5_000;
 /// A node that is not heard for so long is silent, and a disk that does not answer for so many seconds is stuck.
@@ -14,31 +14,31 @@ const STUCK_SECONDS: u32 = 3;
 /// Messages of the kernel that say that something is wrong have this level or a lower one.
 const WARNING: u8 = 4;
 /// Of each kind of fact only so many are told, the newest.
-const MOST: usize = 500;
+const MAX_FACTS: usize = 500;
 
 /// Gathers the facts. Records come in the order in which they were written.
-pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> Recorded {
+pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> RecorderHistory {
     let mut history = History::default();
     for Record { at_ms, what } in records {
         // What begins and ends is followed all the time; the rest counts near the moment.
-        let is_near = at_ms.abs_diff(around_ms) <= NEAR_MS;
+        let is_near = at_ms.abs_diff(around_ms) <= WINDOW_MS;
         match what {
-            What::Vitals(vitals) => history.second(at_ms, vitals),
-            What::Peers(peers) => peers.into_iter().for_each(|peer| history.heard(at_ms, peer)),
-            What::Link(link) => history.link(at_ms, link, is_near),
-            What::Disks(disks) if is_near => history.disks(at_ms, &disks),
-            What::Kernel(message) if is_near && message.level <= WARNING => {
+            RecordData::Vitals(vitals) => history.add_vitals(at_ms, vitals),
+            RecordData::Peers(peers) => peers.into_iter().for_each(|peer| history.add_peer(at_ms, peer)),
+            RecordData::Link(link) => history.link(at_ms, link, is_near),
+            RecordData::Disks(disks) if is_near => history.disks(at_ms, &disks),
+            RecordData::Kernel(message) if is_near && message.level <= WARNING => {
                 push(&mut history.recorded.kernel, KernelMessage { at_ms, text: message.text });
             }
-            What::Disks(_)
-            | What::Kernel(_)
-            | What::KernelLeftOut(_)
-            | What::Volumes { .. }
-            | What::Vms { .. } => {}
+            RecordData::Disks(_)
+            | RecordData::Kernel(_)
+            | RecordData::KernelLeftOut(_)
+            | RecordData::Volumes { .. }
+            | RecordData::Vms { .. } => {}
         }
     }
     let History { mut recorded, .. } = history;
-    let is_near = |at: u64| at.abs_diff(around_ms) <= NEAR_MS;
+    let is_near = |at: u64| at.abs_diff(around_ms) <= WINDOW_MS;
     recorded.silences.retain(|s| is_near(s.since_ms) || s.until_ms.is_some_and(is_near));
     recorded.disks.retain(|disk| disk.seconds >= STUCK_SECONDS);
     recorded
@@ -46,21 +46,21 @@ pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> Recorde
 
 #[derive(Default)]
 struct History {
-    recorded: Recorded,
+    recorded: RecorderHistory,
     last: Vitals,
     /// Interfaces with a carrier, and those without.
     links: BTreeMap<String, bool>,
 }
 
 fn push<T>(facts: &mut Vec<T>, fact: T) {
-    if facts.len() >= MOST {
+    if facts.len() >= MAX_FACTS {
         facts.remove(0);
     }
     facts.push(fact);
 }
 
 impl History {
-    fn second(&mut self, at_ms: u64, now: Vitals) {
+    fn add_vitals(&mut self, at_ms: u64, now: Vitals) {
         let before = std::mem::replace(&mut self.last, now);
         let goes_on = (now.boot, now.began_ms) == (before.boot, before.began_ms)
             && (now.up_ms.saturating_sub(before.up_ms) <= GAP_MS || now.lost > before.lost);
@@ -68,7 +68,7 @@ impl History {
             Some(stretch) => (stretch.to_ms, stretch.memory_free_mib) = (at_ms, now.memory_free_mib),
             None => push(
                 &mut self.recorded.stretches,
-                Stretch {
+                RecordedPeriod {
                     boot: now.boot,
                     began_ms: now.began_ms,
                     from_ms: at_ms,
@@ -79,7 +79,7 @@ impl History {
         }
     }
 
-    fn heard(&mut self, at_ms: u64, peer: Peer) {
+    fn add_peer(&mut self, at_ms: u64, peer: Peer) {
         let Some(silent_ms) = peer.silent_ms else { return };
         let heard_ms = at_ms.saturating_sub(silent_ms);
         let silences = &mut self.recorded.silences;
@@ -127,7 +127,7 @@ mod tests {
     /// A second of a daemon of that boot.
     fn second(at: u64, boot: u32, began_ms: u64) -> Record {
         let vitals = Vitals { boot, began_ms, up_ms: at * 1000, memory_free_mib: 100, ..Vitals::default() };
-        Record { at_ms: NOON + at * 1000, what: What::Vitals(vitals) }
+        Record { at_ms: NOON + at * 1000, what: RecordData::Vitals(vitals) }
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_heard_and_what_does_not_answer_is_told_once_with_its_time() {
+    fn silent_peers_and_stuck_disks_are_reported_once_with_their_times() {
         let mut records = Vec::new();
         for at in 0..20 {
             let at_ms = NOON + at * 1000;
@@ -150,7 +150,8 @@ mod tests {
             let answered = u32::from(at < 8);
             let disk = DiskUse { name: "sdb".into(), is_ours: true, answered, took_us: 0, queue: 7 };
             let link = Link { name: "eth0".into(), up: at < 9, ..Link::default() };
-            let notes = [What::Peers(vec![peer]), What::Disks(vec![disk]), What::Link(link)];
+            let notes =
+                [RecordData::Peers(vec![peer]), RecordData::Disks(vec![disk]), RecordData::Link(link)];
             records.extend(notes.map(|what| Record { at_ms, what }));
         }
         let told = history(records.into_iter(), NOON);

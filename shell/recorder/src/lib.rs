@@ -11,8 +11,8 @@
 mod block;
 mod history;
 mod kernel;
-mod last_words;
 mod proc;
+mod pstore;
 mod record;
 mod recorder;
 mod ring;
@@ -21,6 +21,8 @@ mod stats;
 
 pub use block::records;
 pub use history::history;
-pub use record::{DiskUse, Io, KernelMessage, Link, Peer, Record, Vitals, VmLoad, VmUse, VolumeUse, What};
-pub use recorder::{Recorder, Source};
-pub use stats::{Asked, MINUTE_MS, Sums, stats};
+pub use record::{
+    DiskUse, Io, KernelMessage, Link, Peer, Record, RecordData, Vitals, VmLoad, VmUse, VolumeUse,
+};
+pub use recorder::{Recorder, SampleSource};
+pub use stats::{MINUTE_MS, StatsRequest, Sums, stats};

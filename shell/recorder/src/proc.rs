@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub(crate) struct CpuTimes {
     pub(crate) idle: u64,
     /// Idle, while a task waited for a disk.
-    pub(crate) waiting: u64,
+    pub(crate) iowait: u64,
     pub(crate) all: u64,
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn cpu_times(text: &str) -> CpuTimes {
     // The last two, a guest's, are in the first two as well.
     let times: Vec<u64> = line.split_whitespace().take(8).map_while(|time| time.parse().ok()).collect();
     let of = |at: usize| times.get(at).copied().unwrap_or_default();
-    CpuTimes { idle: of(3), waiting: of(4), all: times.iter().sum() }
+    CpuTimes { idle: of(3), iowait: of(4), all: times.iter().sum() }
 }
 
 /// The load of the last minute in /proc/loadavg, in hundredths.
@@ -81,9 +81,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_linux_says_is_read() {
+    fn proc_files_are_parsed() {
         let stat = "cpu  10 1 5 80 4 0 0 0 7 0\ncpu0 10 1 5 80 4 0 0 0 7 0\n";
-        assert_eq!(cpu_times(stat), CpuTimes { idle: 80, waiting: 4, all: 100 });
+        assert_eq!(cpu_times(stat), CpuTimes { idle: 80, iowait: 4, all: 100 });
         assert_eq!(load("3.89 4.05 4.08 1/300 4711\n"), 389);
         let meminfo = "MemTotal:       16384000 kB\nMemAvailable:    8192000 kB\n";
         assert_eq!(memory_mib(meminfo, "MemAvailable"), 8000);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_reads_otherwise_is_nothing() {
+    fn malformed_input_is_parsed_as_zero() {
         for text in ["", "cpu", "cpu \n", "some total=", ":", "MemAvailable:", "\u{e9} \u{e9} \u{e9} \u{e9}"]
         {
             assert_eq!(cpu_times(text), CpuTimes::default());

@@ -9,12 +9,12 @@ pub struct Record {
     /// When, in milliseconds since 1970, by the clock that the host had then.
     pub at_ms: u64,
     /// What.
-    pub what: What,
+    pub what: RecordData,
 }
 
 /// What a note is about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum What {
+pub enum RecordData {
     /// The host as a whole.
     Vitals(Vitals),
     /// Other nodes, by their heartbeats.

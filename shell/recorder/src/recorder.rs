@@ -2,8 +2,8 @@
 //! of the host once it answers again, and no thread of the daemon's own ever waits for either.
 
 use crate::block::{BLOCK_BYTES, Block};
-use crate::last_words::{FOLDERS, last_words};
-use crate::record::{KernelMessage, Peer, Record, What};
+use crate::pstore::{PSTORE_DIRS, panic_message};
+use crate::record::{KernelMessage, Peer, Record, RecordData};
 use crate::ring::{Ring, Write};
 use crate::sampler::{Sampler, boot};
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
@@ -19,25 +19,25 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 /// The size of the ring: a day of a host with many disks and peers, several days of others.
 const RING_BYTES: u64 = 64 << 20;
 /// On a small file system it is that part of what is free, and at least so much.
-const PART_OF_ROOM: u64 = 8;
-const LEAST_BYTES: u64 = 256 << 10;
+const FREE_SPACE_DIVISOR: u64 = 8;
+const MIN_RING_BYTES: u64 = 256 << 10;
 /// Between two looks at the host.
-const EVERY: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Seconds that wait for a disk that does not answer.
-const WAITING_MOST: usize = 600;
+const MAX_QUEUED_SAMPLES: usize = 600;
 /// Between attempts to open a file that cannot be opened.
-const AGAIN: Duration = Duration::from_secs(10);
+const OPEN_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// What is read at once of a ring that is opened.
-const PIECE: usize = 1 << 20;
+const SCAN_CHUNK_BYTES: usize = 1 << 20;
 
 /// What the daemon knows that the host does not say. It is asked each second, and may not wait for anything.
-pub trait Source: Send + 'static {
+pub trait SampleSource: Send + 'static {
     /// The other nodes, as they are heard.
     fn peers(&mut self) -> Vec<Peer>;
     /// The paths of the disks that this node carries.
     fn disks(&mut self) -> Vec<PathBuf>;
     /// What else there is to note since it was asked last. Each finds room in a block.
-    fn notes(&mut self) -> Vec<What>;
+    fn take_records(&mut self) -> Vec<RecordData>;
 }
 
 /// A recorder at work, until it is dropped.
@@ -46,41 +46,43 @@ pub struct Recorder(#[expect(dead_code, reason = "its end is what the thread wai
 
 impl Recorder {
     /// Notes what becomes of this host in the file at `path`.
-    pub fn start(path: PathBuf, source: impl Source) -> io::Result<Self> {
+    pub fn start(path: PathBuf, source: impl SampleSource) -> io::Result<Self> {
         let (recorder, ended) = sync_channel(0);
-        let (notes, noted) = sync_channel(WAITING_MOST);
+        let (notes, noted) = sync_channel(MAX_QUEUED_SAMPLES);
         let (known, next_message) = sync_channel(1);
         let folder = path.parent().unwrap_or(Path::new(".")).to_owned();
-        thread::Builder::new().name("recorder-disk".into()).spawn(move || keep(&path, &noted, &known))?;
-        let look = move || look(Sampler::new(source, &folder), &ended, &notes, &next_message);
+        thread::Builder::new()
+            .name("recorder-disk".into())
+            .spawn(move || run_writer(&path, &noted, &known))?;
+        let look = move || run_sampler(Sampler::new(source, &folder), &ended, &notes, &next_message);
         thread::Builder::new().name("recorder".into()).spawn(look)?;
         Ok(Self(recorder))
     }
 }
 
-fn look<S: Source>(
+fn run_sampler<S: SampleSource>(
     mut sampler: Sampler<S>,
     ended: &Receiver<()>,
     notes: &SyncSender<Vec<Record>>,
     next_message: &Receiver<u64>,
 ) {
-    let mut due = Instant::now() + EVERY;
+    let mut due = Instant::now() + SAMPLE_INTERVAL;
     while ended.recv_timeout(due.saturating_duration_since(Instant::now())) == Err(RecvTimeoutError::Timeout)
     {
         if let Ok(next) = next_message.try_recv() {
-            sampler.hear_kernel(next);
+            sampler.start_kernel_log(next);
         }
         // With the disk behind by so much, the seconds before are worth more than this one.
         if notes.try_send(sampler.sample()).is_err() {
             sampler.lost = sampler.lost.saturating_add(1);
         }
         // A host that stood still does not make up for it.
-        due = (due + EVERY).max(Instant::now());
+        due = (due + SAMPLE_INTERVAL).max(Instant::now());
     }
 }
 
 /// Writes what comes until no more does. What is wrong is told when it begins and when it ends.
-fn keep(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64>) {
+fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64>) {
     let open = || -> io::Result<RingFile> {
         let (ring, next_message) = RingFile::open(path)?;
         // It is taken once.
@@ -89,7 +91,7 @@ fn keep(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64>) {
     };
     let (mut ring, mut tried, mut is_told) = (open(), Instant::now(), false);
     while let Ok(records) = notes.recv() {
-        if ring.is_err() && tried.elapsed() >= AGAIN {
+        if ring.is_err() && tried.elapsed() >= OPEN_RETRY_INTERVAL {
             (ring, tried) = (open(), Instant::now());
         }
         let written = match &mut ring {
@@ -123,13 +125,13 @@ impl RingFile {
             allocate(&file)?;
         }
         let length = file.metadata()?.len();
-        let (mut newest, mut piece) = (None, Vec::with_capacity(PIECE));
-        while file.by_ref().take(PIECE as u64).read_to_end(&mut piece)? > 0 {
-            newest = newest.into_iter().chain(Block::newest(&piece)).max_by_key(Block::age);
+        let (mut newest, mut piece) = (None, Vec::with_capacity(SCAN_CHUNK_BYTES));
+        while file.by_ref().take(SCAN_CHUNK_BYTES as u64).read_to_end(&mut piece)? > 0 {
+            newest = newest.into_iter().chain(Block::newest(&piece)).max_by_key(Block::write_order);
             piece.clear();
         }
         let seconds = newest.iter().flat_map(Block::records).filter_map(|record| match record.what {
-            What::Vitals(vitals) => Some((record.at_ms, vitals)),
+            RecordData::Vitals(vitals) => Some((record.at_ms, vitals)),
             _ => None,
         });
         let last = seconds.last();
@@ -142,10 +144,10 @@ impl RingFile {
         if vitals.boot == boot() {
             return Ok((opened, vitals.next_message));
         }
-        if let Some(text) = last_words(&FOLDERS, UNIX_EPOCH + Duration::from_millis(at_ms)) {
+        if let Some(text) = panic_message(&PSTORE_DIRS, UNIX_EPOCH + Duration::from_millis(at_ms)) {
             // It was said right after the last second on record.
             let message = KernelMessage { sequence: vitals.next_message, level: 0, text };
-            opened.append(&[Record { at_ms, what: What::Kernel(message) }])?;
+            opened.append(&[Record { at_ms, what: RecordData::Kernel(message) }])?;
         }
         Ok((opened, 0))
     }
@@ -166,9 +168,9 @@ impl RingFile {
 /// Gives a new file all the room that it will ever have.
 fn allocate(file: &File) -> io::Result<()> {
     let room = fstatvfs(file)?;
-    let bytes = RING_BYTES.min(room.f_bavail * room.f_frsize / PART_OF_ROOM) / BLOCK_BYTES as u64
+    let bytes = RING_BYTES.min(room.f_bavail * room.f_frsize / FREE_SPACE_DIVISOR) / BLOCK_BYTES as u64
         * BLOCK_BYTES as u64;
-    if bytes < LEAST_BYTES {
+    if bytes < MIN_RING_BYTES {
         return Err(io::Error::new(io::ErrorKind::StorageFull, "there is no room for it"));
     }
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {

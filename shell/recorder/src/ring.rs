@@ -22,7 +22,7 @@ pub(crate) struct Write {
 #[derive(Debug)]
 pub(crate) struct Ring {
     /// Blocks of the file that are no drafts.
-    places: u64,
+    slots: u64,
     block: Block,
     /// Which draft is written next: the other one has the newest records.
     draft: u64,
@@ -34,8 +34,8 @@ impl Ring {
     pub(crate) fn open(length: u64, newest: Option<&Block>) -> Option<(Self, Option<Write>)> {
         let places = (length / BLOCK_BYTES as u64).checked_sub(DRAFTS).filter(|places| *places > 0)?;
         let next = newest.map_or(0, |newest| newest.number.saturating_add(1));
-        let ring = Self { places, block: Block::new(next), draft: 0 };
-        let first = newest.map(|newest| ring.placed(newest));
+        let ring = Self { slots: places, block: Block::new(next), draft: 0 };
+        let first = newest.map(|newest| ring.final_write(newest));
         Some((ring, first))
     }
 
@@ -46,7 +46,7 @@ impl Ring {
             // Into memory, and of types that have a form in postcard: it does not fail.
             let Ok(record) = postcard::to_allocvec(record) else { continue };
             if !self.block.push(&record) && !self.block.is_empty() {
-                writes.push(self.placed(&self.block));
+                writes.push(self.final_write(&self.block));
                 self.block = Block::new(self.block.number.saturating_add(1));
                 self.block.push(&record);
             }
@@ -60,8 +60,8 @@ impl Ring {
         self.draft = (self.draft + 1) % DRAFTS;
     }
 
-    fn placed(&self, block: &Block) -> Write {
-        let place = DRAFTS + block.number % self.places;
+    fn final_write(&self, block: &Block) -> Write {
+        let place = DRAFTS + block.number % self.slots;
         Write { offset: place * BLOCK_BYTES as u64, bytes: block.bytes() }
     }
 }

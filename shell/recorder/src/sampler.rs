@@ -2,8 +2,8 @@
 
 use crate::kernel::Kernel;
 use crate::proc::{self, CpuTimes, DiskTotals};
-use crate::record::{DiskUse, Link, Record, Vitals, What};
-use crate::recorder::Source;
+use crate::record::{DiskUse, Link, Record, RecordData, Vitals};
+use crate::recorder::SampleSource;
 use rustix::fs::{FileType, fstatvfs, major, minor, stat};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +13,13 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// So many entries make one record, which has to find room in a block.
-const IN_ONE: usize = 32;
+const MAX_ENTRIES_PER_RECORD: usize = 32;
 /// Interfaces that are looked at: there is one more for each virtual machine.
-const LINKS: usize = 64;
+const MAX_LINKS: usize = 64;
 /// An interface is noted at least so often, so that its state is known when earlier notes are written over.
-const LINK_AGAIN_MS: u64 = 600_000;
+const LINK_REFRESH_MS: u64 = 600_000;
 /// One that does nothing but count errors is noted so often at most.
-const COUNTS_AGAIN_MS: u64 = 10_000;
+const COUNTER_INTERVAL_MS: u64 = 10_000;
 
 /// See the module's text.
 pub(crate) struct Sampler<S> {
@@ -33,17 +33,17 @@ pub(crate) struct Sampler<S> {
     boot: u32,
     began_ms: u64,
     pub(crate) lost: u32,
-    before: Counted,
+    before: Counters,
     /// By their names, with when they were noted.
     links: BTreeMap<String, (u64, Link)>,
     disks: BTreeMap<String, DiskTotals>,
     /// Holdfast's disks, and the devices that they are on.
-    ours: (Vec<PathBuf>, BTreeSet<String>),
+    data_disks: (Vec<PathBuf>, BTreeSet<String>),
 }
 
 /// What only counts up: a second is the difference of two.
 #[derive(Default)]
-struct Counted {
+struct Counters {
     up_ms: u64,
     cpu: CpuTimes,
     cpu_us: u64,
@@ -99,7 +99,7 @@ pub(crate) fn boot() -> u32 {
     id.get(..8).and_then(|start| u32::from_str_radix(start, 16).ok()).unwrap_or_default()
 }
 
-impl<S: Source> Sampler<S> {
+impl<S: SampleSource> Sampler<S> {
     /// Of the host whose data folder that is.
     pub(crate) fn new(source: S, folder: &Path) -> Self {
         let now = clock_ms(ClockId::Boottime);
@@ -111,10 +111,10 @@ impl<S: Source> Sampler<S> {
             boot: boot(),
             began_ms: now,
             lost: 0,
-            before: Counted::default(),
+            before: Counters::default(),
             links: BTreeMap::new(),
             disks: BTreeMap::new(),
-            ours: Default::default(),
+            data_disks: Default::default(),
         };
         // The first second has one before it.
         sampler.vitals(now);
@@ -123,7 +123,7 @@ impl<S: Source> Sampler<S> {
     }
 
     /// The kernel's messages are noted from that number on.
-    pub(crate) fn hear_kernel(&mut self, next_message: u64) {
+    pub(crate) fn start_kernel_log(&mut self, next_message: u64) {
         self.kernel = Some(Kernel::new(next_message));
     }
 
@@ -131,31 +131,35 @@ impl<S: Source> Sampler<S> {
     pub(crate) fn sample(&mut self) -> Vec<Record> {
         let (at_ms, up_ms) = (clock_ms(ClockId::Realtime), clock_ms(ClockId::Boottime));
         let mut records = self.messages(at_ms);
-        let mut notes: Vec<What> = Vec::new();
-        notes.extend(self.source.peers().chunks(IN_ONE).map(|peers| What::Peers(peers.to_vec())));
-        notes.extend(self.disks().chunks(IN_ONE).map(|disks| What::Disks(disks.to_vec())));
-        notes.extend(self.links(up_ms).into_iter().map(What::Link));
-        notes.extend(self.source.notes());
-        notes.push(What::Vitals(self.vitals(up_ms)));
+        let mut notes: Vec<RecordData> = Vec::new();
+        notes.extend(
+            self.source.peers().chunks(MAX_ENTRIES_PER_RECORD).map(|peers| RecordData::Peers(peers.to_vec())),
+        );
+        notes.extend(
+            self.disks().chunks(MAX_ENTRIES_PER_RECORD).map(|disks| RecordData::Disks(disks.to_vec())),
+        );
+        notes.extend(self.links(up_ms).into_iter().map(RecordData::Link));
+        notes.extend(self.source.take_records());
+        notes.push(RecordData::Vitals(self.vitals(up_ms)));
         records.extend(notes.into_iter().map(|what| Record { at_ms, what }));
         records
     }
 
     fn messages(&mut self, at_ms: u64) -> Vec<Record> {
         let Some(kernel) = &mut self.kernel else { return Vec::new() };
-        let (messages, left_out) = kernel.news();
+        let (messages, left_out) = kernel.poll();
         let now_ms = clock_ms(ClockId::Monotonic);
         let note = |(at_us, message)| Record {
             at_ms: at_ms.saturating_sub(now_ms.saturating_sub(at_us / 1000)),
-            what: What::Kernel(message),
+            what: RecordData::Kernel(message),
         };
-        let left_out = (left_out > 0).then_some(Record { at_ms, what: What::KernelLeftOut(left_out) });
+        let left_out = (left_out > 0).then_some(Record { at_ms, what: RecordData::KernelLeftOut(left_out) });
         messages.into_iter().map(note).chain(left_out).collect()
     }
 
     fn vitals(&mut self, up_ms: u64) -> Vitals {
         let files = &mut self.files;
-        let now = Counted {
+        let now = Counters {
             up_ms,
             cpu: proc::cpu_times(files.read("/proc/stat")),
             cpu_us: proc::stalled_us(files.read("/proc/pressure/cpu")),
@@ -174,7 +178,7 @@ impl<S: Source> Sampler<S> {
         let share = |part: u64, of: u64| (part.saturating_mul(1000) / of.max(1)).min(1000) as u16;
         let ticks = cpu.all.saturating_sub(before.cpu.all);
         let passed_us = now.up_ms.saturating_sub(before.up_ms).saturating_mul(1000);
-        let rested = (cpu.idle + cpu.waiting).saturating_sub(before.cpu.idle + before.cpu.waiting);
+        let rested = (cpu.idle + cpu.iowait).saturating_sub(before.cpu.idle + before.cpu.iowait);
         Vitals {
             boot: self.boot,
             up_ms,
@@ -182,7 +186,7 @@ impl<S: Source> Sampler<S> {
             next_message: self.kernel.as_ref().map_or(0, |kernel| kernel.next),
             load,
             busy: share(ticks.saturating_sub(rested), ticks),
-            waiting: share(cpu.waiting.saturating_sub(before.cpu.waiting), ticks),
+            waiting: share(cpu.iowait.saturating_sub(before.cpu.iowait), ticks),
             memory_free_mib,
             swap_used_mib,
             cpu_pressure: share(now.cpu_us.saturating_sub(before.cpu_us), passed_us),
@@ -196,9 +200,9 @@ impl<S: Source> Sampler<S> {
     /// Devices that had something to do.
     fn disks(&mut self) -> Vec<DiskUse> {
         let paths = self.source.disks();
-        if paths != self.ours.0 {
+        if paths != self.data_disks.0 {
             let devices = paths.iter().filter_map(|path| device_of(path)).collect();
-            self.ours = (paths, devices);
+            self.data_disks = (paths, devices);
         }
         let mut uses = Vec::new();
         for (name, now) in proc::disk_totals(self.files.read("/proc/diskstats")) {
@@ -215,7 +219,7 @@ impl<S: Source> Sampler<S> {
             let least = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
             uses.push(DiskUse {
                 name: name.to_owned(),
-                is_ours: self.ours.1.contains(name),
+                is_ours: self.data_disks.1.contains(name),
                 answered: least(answered),
                 took_us: least(took_us),
                 queue: now.queue,
@@ -228,15 +232,15 @@ impl<S: Source> Sampler<S> {
     fn links(&mut self, up_ms: u64) -> Vec<Link> {
         let counts = proc::link_counts(self.files.read("/proc/net/dev"));
         let mut news = Vec::new();
-        for (&name, &(errors, dropped)) in counts.iter().filter(|(name, _)| **name != "lo").take(LINKS) {
+        for (&name, &(errors, dropped)) in counts.iter().filter(|(name, _)| **name != "lo").take(MAX_LINKS) {
             let state = read_to_string(format!("/sys/class/net/{name}/operstate")).unwrap_or_default();
             // Interfaces that are made of software do not know, and carry all the same.
             let up = matches!(state.trim(), "up" | "unknown");
             let link = Link { name: name.to_owned(), up, errors, dropped };
             let is_due = self.links.get(name).is_none_or(|(at, before)| {
                 let passed = up_ms.saturating_sub(*at);
-                let is_new = before.up != up || passed >= COUNTS_AGAIN_MS && *before != link;
-                is_new || passed >= LINK_AGAIN_MS
+                let is_new = before.up != up || passed >= COUNTER_INTERVAL_MS && *before != link;
+                is_new || passed >= LINK_REFRESH_MS
             });
             if is_due {
                 self.links.insert(name.to_owned(), (up_ms, link.clone()));

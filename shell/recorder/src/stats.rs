@@ -1,6 +1,6 @@
 //! What a host and what it serves did, step by step through time, by what is on record: what charts are drawn of.
 
-use crate::record::{DiskUse, Io, Record, Vitals, VmLoad, What};
+use crate::record::{DiskUse, Io, Record, RecordData, Vitals, VmLoad};
 use serde::{Deserialize, Serialize};
 
 /// A minute: what is served is noted once in each.
@@ -8,7 +8,7 @@ pub const MINUTE_MS: u64 = 60_000;
 
 /// What is asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
+pub struct StatsRequest {
     /// When the first step begins, in milliseconds since 1970.
     pub from_ms: u64,
     /// How long each is: whole minutes.
@@ -47,13 +47,13 @@ pub struct Sums {
 }
 
 /// Adds up what there is of each step.
-pub fn stats(records: impl Iterator<Item = Record>, asked: &Asked) -> Vec<Sums> {
+pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec<Sums> {
     let mut steps = vec![Sums::default(); asked.steps];
     let mut last_minute = 0;
     for Record { at_ms, what } in records {
         // A minute is noted when it is over.
         let at_ms = match &what {
-            What::Volumes { minute, .. } | What::Vms { minute, .. } => {
+            RecordData::Volumes { minute, .. } | RecordData::Vms { minute, .. } => {
                 if (minute + 1) * MINUTE_MS > asked.noted_ms {
                     continue;
                 }
@@ -64,25 +64,30 @@ pub fn stats(records: impl Iterator<Item = Record>, asked: &Asked) -> Vec<Sums> 
         let step = at_ms.checked_sub(asked.from_ms).map(|since| (since / asked.step_ms.max(1)) as usize);
         let Some(step) = step.and_then(|step| steps.get_mut(step)) else { continue };
         match what {
-            What::Vitals(vitals) => step.second(&vitals),
-            What::Disks(disks) => disks.iter().filter(|disk| disk.is_ours).for_each(|disk| step.disk(disk)),
-            What::Volumes { minute, uses } => {
+            RecordData::Vitals(vitals) => step.add_vitals(&vitals),
+            RecordData::Disks(disks) => {
+                disks.iter().filter(|disk| disk.is_ours).for_each(|disk| step.disk(disk))
+            }
+            RecordData::Volumes { minute, uses } => {
                 step.minutes += u64::from(minute != last_minute);
                 last_minute = minute;
                 let counts = |volume| asked.volumes.as_ref().is_none_or(|only| only.contains(volume));
                 uses.iter().filter(|its| counts(&its.volume)).for_each(|its| step.io += its.io);
             }
-            What::Vms { uses, .. } => {
+            RecordData::Vms { uses, .. } => {
                 uses.iter().filter(|its| Some(its.vm) == asked.vm).for_each(|its| step.load += its.load);
             }
-            What::Peers(_) | What::Link(_) | What::Kernel(_) | What::KernelLeftOut(_) => {}
+            RecordData::Peers(_)
+            | RecordData::Link(_)
+            | RecordData::Kernel(_)
+            | RecordData::KernelLeftOut(_) => {}
         }
     }
     steps
 }
 
 impl Sums {
-    fn second(&mut self, vitals: &Vitals) {
+    fn add_vitals(&mut self, vitals: &Vitals) {
         self.seconds += 1;
         self.busy += u64::from(vitals.busy);
         self.waiting += u64::from(vitals.waiting);
@@ -100,7 +105,7 @@ impl Sums {
     }
 
     /// Adds what another host has of what is served in the same step. Its own state is no part of that.
-    pub fn add_served(&mut self, other: &Self) {
+    pub fn add_workload(&mut self, other: &Self) {
         self.minutes = self.minutes.max(other.minutes);
         self.io += other.io;
         self.load += other.load;
@@ -118,23 +123,23 @@ mod tests {
     fn each_step_has_what_was_done_in_it_and_none_what_is_not_asked_for() {
         let volume = |volume, reads| VolumeUse { volume, io: Io { reads, ..Io::default() } };
         let vm = |vm, cpu_ms| VmUse { vm, load: VmLoad { cpu_ms, ..VmLoad::default() } };
-        let vitals = |busy| What::Vitals(Vitals { busy, ..Vitals::default() });
+        let vitals = |busy| RecordData::Vitals(Vitals { busy, ..Vitals::default() });
         let disk = |is_ours| DiskUse { is_ours, answered: 2, took_us: 5, ..DiskUse::default() };
         let notes = [
             (0, vitals(100)),
             (1, vitals(300)),
-            (1, What::Disks(vec![disk(true), disk(false)])),
+            (1, RecordData::Disks(vec![disk(true), disk(false)])),
             // Of the first minute, in two notes, when it is over.
-            (60, What::Volumes { minute: MINUTE, uses: vec![volume(1, 10), volume(2, 100)] }),
-            (60, What::Volumes { minute: MINUTE, uses: vec![volume(3, 5)] }),
-            (60, What::Vms { minute: MINUTE, uses: vec![vm(1, 7), vm(2, 9)] }),
+            (60, RecordData::Volumes { minute: MINUTE, uses: vec![volume(1, 10), volume(2, 100)] }),
+            (60, RecordData::Volumes { minute: MINUTE, uses: vec![volume(3, 5)] }),
+            (60, RecordData::Vms { minute: MINUTE, uses: vec![vm(1, 7), vm(2, 9)] }),
             (60, vitals(500)),
-            (120, What::Volumes { minute: MINUTE + 1, uses: vec![] }),
-            (180, What::Volumes { minute: MINUTE + 2, uses: vec![volume(1, 10)] }),
+            (120, RecordData::Volumes { minute: MINUTE + 1, uses: vec![] }),
+            (180, RecordData::Volumes { minute: MINUTE + 2, uses: vec![volume(1, 10)] }),
             (900, vitals(1)),
         ];
         let records = notes.map(|(at, what)| Record { at_ms: MINUTE * 60_000 + at * 1000, what });
-        let asked = Asked {
+        let asked = StatsRequest {
             from_ms: MINUTE * 60_000,
             step_ms: 60_000,
             steps: 3,

@@ -1,26 +1,26 @@
 //! The recorder on this host, with a file of its own, also on a file system whose power is cut (package fuse3, as root).
 
 use holdfast_powercut::PowerCut;
-use holdfast_recorder::{Peer, Record, Recorder, Source, What, records};
+use holdfast_recorder::{Peer, Record, RecordData, Recorder, SampleSource, records};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 struct Node(PathBuf);
 
-impl Source for Node {
+impl SampleSource for Node {
     fn peers(&mut self) -> Vec<Peer> {
         vec![Peer { node: 2, silent_ms: Some(40), sent: 10, lost: 1 }]
     }
     fn disks(&mut self) -> Vec<PathBuf> {
         vec![self.0.clone()]
     }
-    fn notes(&mut self) -> Vec<What> {
+    fn take_records(&mut self) -> Vec<RecordData> {
         Vec::new()
     }
 }
 
 /// Waits until something is so.
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let limit = Instant::now() + Duration::from_secs(60);
     while !is_so() {
         assert!(Instant::now() < limit, "not within a minute: {what}");
@@ -31,13 +31,13 @@ fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 /// What is in the file, and how many seconds that are.
 fn recorded(file: &Path) -> (Vec<Record>, usize) {
     let all: Vec<Record> = records(&std::fs::read(file).unwrap_or_default()).collect();
-    let seconds = all.iter().filter(|record| matches!(record.what, What::Vitals(_))).count();
+    let seconds = all.iter().filter(|record| matches!(record.what, RecordData::Vitals(_))).count();
     (all, seconds)
 }
 
 /// Waits until so many seconds are in the file.
-fn seconds(file: &Path, count: usize) -> Vec<Record> {
-    until("seconds are on record", || recorded(file).1 >= count);
+fn wait_for_samples(file: &Path, count: usize) -> Vec<Record> {
+    wait_until("seconds are on record", || recorded(file).1 >= count);
     recorded(file).0
 }
 
@@ -51,7 +51,7 @@ fn a_power_cut_takes_only_the_second_that_was_being_written() {
         let file = mount.join("recorder.ring");
         let recorder = Recorder::start(file.clone(), Node(mount.clone())).expect("threads can be had");
         let count = recorded(&file).1 + 2;
-        seconds(&file, count);
+        wait_for_samples(&file, count);
         // Between a write and its flush, which is short.
         let hung = loop {
             let hung = power.hang();
@@ -77,25 +77,25 @@ fn a_host_is_recorded_also_by_the_next_daemon_and_the_file_keeps_its_size() {
     let file = folder.path().join("recorder.ring");
     let start = || Recorder::start(file.clone(), Node(folder.path().to_owned())).expect("threads can be had");
     let first = start();
-    let before = seconds(&file, 2);
+    let before = wait_for_samples(&file, 2);
     let size = std::fs::metadata(&file).expect("it is there").len();
     drop(first);
     let _second = start();
-    let after = seconds(&file, 5);
+    let after = wait_for_samples(&file, 5);
     assert_eq!(after[..before.len()], before, "what was recorded stays");
     assert_eq!(std::fs::metadata(&file).expect("it is there").len(), size);
     let began = |record: &Record| match &record.what {
-        What::Vitals(vitals) => Some((vitals.boot, vitals.began_ms)),
+        RecordData::Vitals(vitals) => Some((vitals.boot, vitals.began_ms)),
         _ => None,
     };
     let mut runs: Vec<(u32, u64)> = after.iter().filter_map(began).collect();
     runs.dedup();
     assert_eq!(runs.len(), 2, "two daemons of one boot: {runs:?}");
     assert_eq!(runs[0].0, runs[1].0);
-    let has = |is_it: fn(&What) -> bool| after.iter().any(|record| is_it(&record.what));
-    assert!(has(|what| matches!(what, What::Peers(peers) if peers[0].node == 2)));
+    let has = |is_it: fn(&RecordData) -> bool| after.iter().any(|record| is_it(&record.what));
+    assert!(has(|what| matches!(what, RecordData::Peers(peers) if peers[0].node == 2)));
     let messages = after.iter().filter_map(|record| match &record.what {
-        What::Kernel(message) => Some(message.sequence),
+        RecordData::Kernel(message) => Some(message.sequence),
         _ => None,
     });
     let messages: Vec<u64> = messages.collect();

@@ -27,7 +27,7 @@ pub fn serve(power: &PowerCut, socket: &Path) -> Result<(), PowerError> {
     loop {
         let (stream, _) = listener.accept().map_err(|e| fail("accept on", e))?;
         // A client that goes away in the middle is no reason to end.
-        if let Ok(true) = converse(power, &stream) {
+        if let Ok(true) = serve_client(power, &stream) {
             let _ = std::fs::remove_file(socket);
             return Ok(());
         }
@@ -35,7 +35,7 @@ pub fn serve(power: &PowerCut, socket: &Path) -> Result<(), PowerError> {
 }
 
 /// Answers one client; true when it said STOP.
-fn converse(power: &PowerCut, stream: &UnixStream) -> std::io::Result<bool> {
+fn serve_client(power: &PowerCut, stream: &UnixStream) -> std::io::Result<bool> {
     let mut reader = BufReader::new(stream);
     loop {
         let mut line = String::new();
@@ -43,7 +43,7 @@ fn converse(power: &PowerCut, stream: &UnixStream) -> std::io::Result<bool> {
             return Ok(false);
         }
         let stop = line.trim() == "STOP";
-        let answer = obey(power, line.trim()).unwrap_or_else(|e| format!("error {e}: {}", e.source));
+        let answer = execute(power, line.trim()).unwrap_or_else(|e| format!("error {e}: {}", e.source));
         let mut writer = stream;
         writeln!(writer, "{answer}")?;
         if stop {
@@ -52,7 +52,7 @@ fn converse(power: &PowerCut, stream: &UnixStream) -> std::io::Result<bool> {
     }
 }
 
-fn obey(power: &PowerCut, line: &str) -> Result<String, PowerError> {
+fn execute(power: &PowerCut, line: &str) -> Result<String, PowerError> {
     let (command, argument) = line.split_once(' ').unwrap_or((line, ""));
     Ok(match (command, argument) {
         ("CUT", seed) => match if seed.is_empty() { Ok(0) } else { seed.parse() } {

@@ -59,7 +59,7 @@ pub struct PowerCut {
 }
 
 /// A file system that answers nothing, as long as this is kept: whoever touches data waits for the switch.
-pub struct Hung<'a> {
+pub struct HangGuard<'a> {
     power: &'a PowerCut,
     switch: RwLockWriteGuard<'a, State>,
 }
@@ -130,7 +130,7 @@ impl Shared {
 
     /// What the drive takes its time for: that is the fault, and nobody waits for anything else here. Calls take it side by
     /// side, as those of a disk's queue do.
-    pub(crate) fn take_time(&self) {
+    pub(crate) fn inject_delay(&self) {
         match self.delay.load(Ordering::Relaxed) {
             0 => {}
             delay => std::thread::sleep(Duration::from_nanos(delay)),
@@ -212,8 +212,8 @@ impl PowerCut {
     }
 
     /// It answers nothing until what is given back is dropped, and then everything.
-    pub fn hang(&self) -> Hung<'_> {
-        Hung { power: self, switch: self.shared.state_mut() }
+    pub fn hang(&self) -> HangGuard<'_> {
+        HangGuard { power: self, switch: self.shared.state_mut() }
     }
 
     /// From here on each read, write and flush takes so much longer. Zero: as long as it takes.
@@ -244,7 +244,7 @@ impl PowerCut {
     }
 }
 
-impl Hung<'_> {
+impl HangGuard<'_> {
     /// Writes that were not flushed, and that a cut puts at stake.
     pub fn unflushed(&self) -> usize {
         self.switch.files.values().map(|drive| lock(drive).unflushed()).sum()

@@ -38,7 +38,7 @@ fn new_file(path: &Path) -> File {
 }
 
 #[test]
-fn what_was_not_flushed_is_gone_after_the_cut_and_what_was_is_there() {
+fn flushed_data_survives_a_cut_and_unflushed_data_may_not() {
     let s = setup();
     let file = new_file(&s.mount.join("f"));
     file.write_all_at(&[1; 2 * BLOCK], 0).unwrap();
@@ -210,7 +210,7 @@ fn start(mount: &Path, backing: &Path, socket: &Path) -> (Running, UnixStream) {
     }
 }
 
-fn say(stream: &UnixStream, line: &str) -> String {
+fn send_command(stream: &UnixStream, line: &str) -> String {
     let mut writer = stream;
     writeln!(writer, "{line}").unwrap();
     let mut answer = String::new();
@@ -231,19 +231,19 @@ fn the_binary_obeys_its_socket_and_takes_over_from_a_killed_one() {
     let (running, stream) = start(&mount, &backing, &socket);
     let file = new_file(&mount.join("f"));
     file.write_all_at(&[1; BLOCK], 0).unwrap();
-    assert_eq!(say(&stream, "STATUS"), "status powered=true cached=4096 durable_writes=0 flushes=0");
+    assert_eq!(send_command(&stream, "STATUS"), "status powered=true cached=4096 durable_writes=0 flushes=0");
     file.sync_data().unwrap();
-    assert!(say(&stream, "JUMP").starts_with("error"));
-    assert!(say(&stream, "CUT x").starts_with("error"));
-    assert_eq!(say(&stream, "CUT 5"), "cut kept=0 dropped=0 torn=0");
-    assert_eq!(say(&stream, "POWER"), "powered");
+    assert!(send_command(&stream, "JUMP").starts_with("error"));
+    assert!(send_command(&stream, "CUT x").starts_with("error"));
+    assert_eq!(send_command(&stream, "CUT 5"), "cut kept=0 dropped=0 torn=0");
+    assert_eq!(send_command(&stream, "POWER"), "powered");
     drop((running, stream));
 
     std::fs::remove_file(&socket).unwrap();
     let (mut running, stream) = start(&mount, &backing, &socket);
     assert_eq!(std::fs::read(mount.join("f")).unwrap(), [1; BLOCK]);
     std::fs::write(mount.join("g"), b"late").unwrap();
-    assert_eq!(say(&stream, "STOP"), "stopped");
+    assert_eq!(send_command(&stream, "STOP"), "stopped");
     assert!(running.0.wait().unwrap().success());
     assert_eq!(std::fs::read(backing.join("g")).unwrap(), b"late");
     assert!(std::fs::read_dir(&mount).unwrap().next().is_none(), "it is unmounted");

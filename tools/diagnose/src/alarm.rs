@@ -41,9 +41,9 @@ const WORDS: [(&str, Severity); 30] = [
 ];
 
 /// What takes a word back before it: `no errors`.
-const NONE: [&[u8]; 3] = [b"no ", b" 0 ", b"without "];
+const NEGATIONS: [&[u8]; 3] = [b"no ", b" 0 ", b"without "];
 /// And after it: `errors=remount-ro` is an option of a mount.
-const OPTIONS: [&[u8]; 2] = [b"=remount", b"=continue"];
+const MOUNT_OPTIONS: [&[u8]; 2] = [b"=remount", b"=continue"];
 
 /// Each word in its three cases.
 pub fn literals() -> impl Iterator<Item = String> {
@@ -55,7 +55,7 @@ pub fn literals() -> impl Iterator<Item = String> {
 
 /// How bad it is what the literal with this number tells, which ends before `end`; none when it is no word of this kind, or when what
 /// stands beside it takes it back.
-pub fn told(literal: usize, text: &[u8], end: usize) -> Option<Severity> {
+pub fn keyword_severity(literal: usize, text: &[u8], end: usize) -> Option<Severity> {
     let (word, severity) = WORDS.get(literal / 3)?;
     let (before, rest) = text.split_at(end - word.len());
     let (found, after) = rest.split_at(word.len());
@@ -64,7 +64,8 @@ pub fn told(literal: usize, text: &[u8], end: usize) -> Option<Severity> {
     }
     let after = after.strip_prefix(b"s").unwrap_or(after);
     let lower = before[before.len().saturating_sub(8)..].to_ascii_lowercase();
-    let taken_back = NONE.iter().any(|w| lower.ends_with(w)) || OPTIONS.iter().any(|w| after.starts_with(w));
+    let taken_back =
+        NEGATIONS.iter().any(|w| lower.ends_with(w)) || MOUNT_OPTIONS.iter().any(|w| after.starts_with(w));
     (!taken_back && !is_zero(after)).then_some(*severity)
 }
 
@@ -97,7 +98,7 @@ mod tests {
             let ends: Vec<usize> = line.match_indices(&literal).map(|(at, _)| at + literal.len()).collect();
             ends.into_iter().map(move |end| (number, end))
         });
-        found.filter_map(|(number, end)| told(number, line.as_bytes(), end)).max()
+        found.filter_map(|(number, end)| keyword_severity(number, line.as_bytes(), end)).max()
     }
 
     #[test]
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_taken_back_tells_nothing() {
+    fn keywords_in_a_harmless_context_are_ignored() {
         for line in [
             "finished with no errors",
             "scrub repaired 0B with 0 errors",

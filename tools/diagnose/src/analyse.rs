@@ -13,25 +13,25 @@ use holdfast_evidence::read::{Limits, Notice, NoticeKind, Progress, SourceError,
 use crate::causes::{Cause, Edge, graph, rank};
 use crate::clocks;
 use crate::computed::{self, Boot};
-use crate::decides;
 use crate::facts::{self, Fact, Proof};
 use crate::knowledge::Knowledge;
+use crate::missing_evidence;
 use crate::model::*;
 use crate::repairs::repairs;
-use crate::rules::{Role, RuleError, RuleSet, Severity};
+use crate::resolve::Resolver;
+use crate::rules::{FactRole, RuleError, RuleSet, Severity};
 use crate::scan::{FileReport, scan};
-use crate::settle::Settled;
 use crate::unknown;
-use crate::window::{When, Window, speaks};
-use crate::words::Said;
+use crate::window::{TimeArg, Window, host_has_evidence};
+use crate::words::Localised;
 
 /// What to look at.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// Only facts at or after this time.
-    pub since: Option<When>,
+    pub since: Option<TimeArg>,
     /// Only facts before this time.
-    pub until: Option<When>,
+    pub until: Option<TimeArg>,
     /// Only this host.
     pub host: Option<String>,
     /// Bounds of reading.
@@ -57,7 +57,7 @@ pub enum AnalyseError {
     },
     /// The input holds nothing that can be read as evidence.
     #[error("{detail}")]
-    Nothing {
+    NoEvidence {
         /// In words.
         detail: String,
     },
@@ -74,20 +74,20 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     })?;
     let mut files = collected.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    drop_copies(&mut files, &mut notices);
+    drop_duplicate_files(&mut files, &mut notices);
     for file in &files {
         for (kind, detail) in &file.notices {
             notices.push(Notice { path: file.path.to_string(), kind: *kind, detail: detail.clone() });
         }
     }
     notices.sort();
-    refuse_nothing(&files, &notices)?;
-    let (settled, mut all, boots) = settle(rules, &files);
+    require_evidence(&files, &notices)?;
+    let (settled, mut all, boots) = derive_facts(rules, &files);
     let window = Window::new(options, &files, &settled, &all)?;
     let before = all.len();
-    all.retain(|f| window.holds(f));
+    all.retain(|f| window.includes(f));
     let outside = before - all.len();
-    facts::number(&mut all);
+    facts::assign_ids(&mut all);
     let uncertainty = settled.hosts.values().map(|h| h.uncertainty).max().unwrap_or(2 * MICROS);
     let edges = graph(knowledge, &all, uncertainty);
     let causes = rank(knowledge, &all, &edges);
@@ -96,7 +96,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     Ok(builder.report(&causes, &edges, &notices))
 }
 
-fn refuse_nothing(files: &[FileReport], notices: &[Notice]) -> Result<(), AnalyseError> {
+fn require_evidence(files: &[FileReport], notices: &[Notice]) -> Result<(), AnalyseError> {
     if files.iter().any(|f| f.lines > 0 || !f.episodes.is_empty() || !f.wtmp.is_empty()) {
         return Ok(());
     }
@@ -110,11 +110,11 @@ fn refuse_nothing(files: &[FileReport], notices: &[Notice]) -> Result<(), Analys
         }
         format!("nothing in the input can be read as a log: {}", words.join("; "))
     };
-    Err(AnalyseError::Nothing { detail })
+    Err(AnalyseError::NoEvidence { detail })
 }
 
 /// The same file twice (a bundle inside a bundle) would count every line twice.
-fn drop_copies(files: &mut Vec<FileReport>, notices: &mut Vec<Notice>) {
+fn drop_duplicate_files(files: &mut Vec<FileReport>, notices: &mut Vec<Notice>) {
     let mut seen: BTreeMap<(u64, u64, u64), String> = BTreeMap::new();
     files.retain(|f| {
         let is_log = f.lines > 20 && f.kind == holdfast_evidence::FileKind::Log;
@@ -135,8 +135,8 @@ fn drop_copies(files: &mut Vec<FileReport>, notices: &mut Vec<Notice>) {
     });
 }
 
-fn settle(rules: &RuleSet, files: &[FileReport]) -> (Settled, Vec<Fact>, Vec<Boot>) {
-    let mut settled = Settled::new(files);
+fn derive_facts(rules: &RuleSet, files: &[FileReport]) -> (Resolver, Vec<Fact>, Vec<Boot>) {
+    let mut settled = Resolver::new(files);
     let shared = clocks::shared_events(rules, files, &settled);
     clocks::fit(&mut settled.hosts, &shared);
     let mut all = facts::from_episodes(rules, files, &settled);
@@ -151,7 +151,7 @@ fn settle(rules: &RuleSet, files: &[FileReport]) -> (Settled, Vec<Fact>, Vec<Boo
 struct Builder<'a> {
     knowledge: &'a Knowledge,
     files: &'a [FileReport],
-    settled: &'a Settled,
+    settled: &'a Resolver,
     facts: &'a [Fact],
     boots: &'a [Boot],
     window: Window,
@@ -167,7 +167,7 @@ const MAX_MISSING: usize = 40;
 impl Builder<'_> {
     fn report(&self, causes: &[Cause], edges: &[Edge], notices: &[Notice]) -> Report {
         let impacts: Vec<&Fact> =
-            self.facts.iter().filter(|f| f.role == Role::Impact && f.start.is_some()).collect();
+            self.facts.iter().filter(|f| f.role == FactRole::Impact && f.start.is_some()).collect();
         let incident_start = impacts.iter().filter_map(|f| f.start).min();
         // A reboot in order makes many new lines and no incident.
         let hurt = impacts.iter().filter(|f| f.severity > Severity::Info).filter_map(|f| f.start).min();
@@ -182,17 +182,18 @@ impl Builder<'_> {
             })
             .collect();
         let unread = said.iter().filter(|n| n.is_unread()).count() as u64;
-        let alarms = unknown::alarms(self.files, self.settled, &self.window, |host, m| self.shown(host, m));
+        let alarms =
+            unknown::alarms(self.files, self.settled, &self.window, |host, m| self.format_host_time(host, m));
         let (verdict, headline) = self.headline(first, unread, !alarms.is_empty());
         Report {
             summary: Summary {
                 verdict,
                 headline: headline.en,
                 headline_zh: headline.zh,
-                incident_start: incident_start.map(|m| self.shown_any(m)),
-                incident_end: incident_end.map(|m| self.shown_any(m)),
-                since: self.window.since.map(|m| self.shown_any(m)),
-                until: self.window.until.map(|m| self.shown_any(m)),
+                incident_start: incident_start.map(|m| self.format_cluster_time(m)),
+                incident_end: incident_end.map(|m| self.format_cluster_time(m)),
+                since: self.window.since.map(|m| self.format_cluster_time(m)),
+                until: self.window.until.map(|m| self.format_cluster_time(m)),
                 unread,
                 files: self.files.len() as u64,
                 lines: self.files.iter().map(|f| f.lines).sum(),
@@ -206,34 +207,38 @@ impl Builder<'_> {
             missing_evidence: self.missing(causes, edges, notices),
             recommendations: self.recommendations(causes),
             notices: said,
-            new_lines: unknown::new_lines(self.files, self.settled, hurt, |host, m| self.shown(host, m)),
+            new_lines: unknown::new_lines(self.files, self.settled, hurt, |host, m| {
+                self.format_host_time(host, m)
+            }),
             alarms,
         }
     }
 
-    fn headline(&self, first: Option<&Cause>, unread: u64, alarmed: bool) -> (&'static str, Said) {
+    fn headline(&self, first: Option<&Cause>, unread: u64, alarmed: bool) -> (&'static str, Localised) {
         if let Some(cause) = first {
-            return ("cause-found", Said::both(cause.title.clone(), cause.title_zh.clone()));
+            return ("cause-found", Localised::both(cause.title.clone(), cause.title_zh.clone()));
         }
-        let worst = self.facts.iter().filter(|f| decides::is_failure(f.severity, f.role)).count();
+        let worst = self.facts.iter().filter(|f| missing_evidence::is_failure(f.severity, f.role)).count();
         let text = if worst == 0 {
-            let signs = self.facts.iter().filter(|f| decides::is_sign(f.severity, f.role)).count();
+            let signs =
+                self.facts.iter().filter(|f| missing_evidence::is_warning_sign(f.severity, f.role)).count();
             let facts = (self.facts.len(), signs);
-            self.window.quiet(facts, self.outside, unread, alarmed, |m| self.shown_any(m))
+            self.window
+                .no_failure_headline(facts, self.outside, unread, alarmed, |m| self.format_cluster_time(m))
         } else {
-            Said::of("something failed, but this evidence does not carry a cause", &[])
+            Localised::new("something failed, but this evidence does not carry a cause", &[])
         };
         ("nothing-conclusive", text)
     }
 
     /// By urgency; then what the likelier cause asks for, and repairs of what stays last.
-    fn recommendations(&self, causes: &[Cause]) -> Vec<RecommendOut> {
-        let mut out: Vec<RecommendOut> = Vec::new();
+    fn recommendations(&self, causes: &[Cause]) -> Vec<RecommendationOut> {
+        let mut out: Vec<RecommendationOut> = Vec::new();
         for cause in causes.iter().filter(|c| c.consequence_of.is_none()).take(3) {
-            out.extend(cause.recommend.iter().map(|r| RecommendOut {
-                urgency: Said::of(&r.urgency, &[]),
-                owner: Said::of(&r.owner, &[]),
-                text: Said::of(&r.text, &[]),
+            out.extend(cause.recommend.iter().map(|r| RecommendationOut {
+                urgency: Localised::new(&r.urgency, &[]),
+                owner: Localised::new(&r.owner, &[]),
+                text: Localised::new(&r.text, &[]),
                 cause: cause.id.clone(),
                 facts: self.ids(&cause.roots),
             }));
@@ -244,7 +249,7 @@ impl Builder<'_> {
         out
     }
 
-    fn shown(&self, host: &str, micros: i64) -> String {
+    fn format_host_time(&self, host: &str, micros: i64) -> String {
         let zone = self.settled.hosts.get(host).map_or(holdfast_evidence::zone::Offset::UTC, |h| h.zone);
         let local = Civil::from_micros(micros + zone.micros()).display(false);
         let suffix = zone.display();
@@ -252,16 +257,20 @@ impl Builder<'_> {
     }
 
     /// In the zone of the report: for times of the whole cluster.
-    fn shown_any(&self, micros: i64) -> String {
-        self.shown(&self.window.zone_of, micros)
+    fn format_cluster_time(&self, micros: i64) -> String {
+        self.format_host_time(&self.window.zone_host, micros)
     }
 
-    fn shown_for(&self, fact: &Fact, micros: i64) -> String {
-        if fact.host == "cluster" { self.shown_any(micros) } else { self.shown(&fact.host, micros) }
+    fn format_fact_time(&self, fact: &Fact, micros: i64) -> String {
+        if fact.host == "cluster" {
+            self.format_cluster_time(micros)
+        } else {
+            self.format_host_time(&fact.host, micros)
+        }
     }
 
     fn hosts(&self) -> Vec<HostOut> {
-        let describe = |h: &crate::settle::Host| HostOut {
+        let describe = |h: &crate::resolve::BundleHost| HostOut {
             name: h.name.clone(),
             zone: h.zone.display(),
             zone_evidence: h.zone_evidence.clone(),
@@ -271,22 +280,24 @@ impl Builder<'_> {
                 .boots
                 .iter()
                 .filter(|b| b.host == h.name)
-                .map(|b| BootOut { at: self.shown(&h.name, b.at), clean: b.clean })
+                .map(|b| BootOut { at: self.format_host_time(&h.name, b.at), clean: b.clean })
                 .collect(),
         };
-        let known = |h: &&crate::settle::Host| speaks(self.files, self.settled, self.facts, &h.name);
+        let known = |h: &&crate::resolve::BundleHost| {
+            host_has_evidence(self.files, self.settled, self.facts, &h.name)
+        };
         self.settled.hosts.values().filter(known).map(describe).collect()
     }
 
-    fn timeline(&self) -> Vec<Moment> {
+    fn timeline(&self) -> Vec<TimelineEntry> {
         let floor = if self.facts.len() > MAX_MOMENTS { Severity::Warning } else { Severity::Info };
         self.facts
             .iter()
             .filter(|f| f.severity >= floor)
             .filter_map(|f| {
                 let micros = f.start?;
-                Some(Moment {
-                    at: self.shown_for(f, micros),
+                Some(TimelineEntry {
+                    at: self.format_fact_time(f, micros),
                     micros,
                     host: f.host.clone(),
                     fact: f.id.clone(),
@@ -304,8 +315,8 @@ impl Builder<'_> {
             host: f.host.clone(),
             severity: f.severity,
             role: f.role,
-            start: f.start.map(|m| self.shown_for(f, m)),
-            end: f.end.map(|m| self.shown_for(f, m)),
+            start: f.start.map(|m| self.format_fact_time(f, m)),
+            end: f.end.map(|m| self.format_fact_time(f, m)),
             start_micros: f.start,
             end_micros: f.end,
             count: f.count,
@@ -313,7 +324,7 @@ impl Builder<'_> {
             title_zh: f.title_zh.clone(),
             fields: f.fields.clone(),
             source: f.source.clone(),
-            refuted_by: Said::of(&f.refuted_by, &[]),
+            refuted_by: Localised::new(&f.refuted_by, &[]),
             evidence: f.evidence.iter().map(evidence).collect(),
         }
     }
@@ -332,12 +343,12 @@ impl Builder<'_> {
                     from: self.facts[e.from].id.clone(),
                     to: self.facts[e.to].id.clone(),
                     delay_seconds: e.delay,
-                    mechanism: Said::of(&rule.mechanism, &[]),
-                    alternative: Said::of(&rule.alternative, &[]),
+                    mechanism: Localised::new(&rule.mechanism, &[]),
+                    alternative: Localised::new(&rule.alternative, &[]),
                 }
             })
             .collect();
-        let states = self.facts.iter().filter(|f| f.role == Role::State && !c.explains.is_empty());
+        let states = self.facts.iter().filter(|f| f.role == FactRole::State && !c.explains.is_empty());
         // The same weakness on several hosts is one.
         let mut single: BTreeMap<[&str; 2], [Vec<&str>; 2]> = BTreeMap::new();
         for f in states {
@@ -347,7 +358,7 @@ impl Builder<'_> {
         }
         let single = single.iter().map(|([en, zh], [hosts, ids])| {
             let of = |title: &str| format!("{}: {title} ({})", hosts.join(", "), ids.join(" "));
-            Said::both(of(en), of(zh))
+            Localised::both(of(en), of(zh))
         });
         CauseOut {
             rank,
@@ -359,24 +370,24 @@ impl Builder<'_> {
             roots: self.ids(&c.roots),
             chain,
             explains: self.ids(&c.explains),
-            leaves_open: self.ids(&c.leaves),
+            leaves_open: self.ids(&c.unexplained),
             supports: self.ids(&c.supports),
             contradicts: self.ids(&c.contradicts),
             consequence_of: c.consequence_of.clone(),
             single_points_of_failure: single.collect(),
-            prevented_by: Said::of(&c.prevented_by, &[]),
+            prevented_by: Localised::new(&c.prevented_by, &[]),
         }
     }
 
-    fn missing(&self, causes: &[Cause], edges: &[Edge], notices: &[Notice]) -> Vec<Missing> {
+    fn missing(&self, causes: &[Cause], edges: &[Edge], notices: &[Notice]) -> Vec<MissingEvidence> {
         let known: BTreeSet<&str> = self.settled.hosts.keys().map(String::as_str).collect();
-        let mut out = decides::for_first(causes, self.facts);
-        out.extend(decides::for_unexplained(self.knowledge, self.facts, causes, edges, |f, m| {
-            self.shown_for(f, m)
+        let mut out = missing_evidence::for_top_cause(causes, self.facts);
+        out.extend(missing_evidence::for_unexplained(self.knowledge, self.facts, causes, edges, |f, m| {
+            self.format_fact_time(f, m)
         }));
-        out.extend(decides::for_boots(self.boots, |host, m| self.shown(host, m)));
-        out.extend(decides::for_peers(self.facts, &known));
-        out.extend(decides::for_files(notices));
+        out.extend(missing_evidence::for_boots(self.boots, |host, m| self.format_host_time(host, m)));
+        out.extend(missing_evidence::for_peers(self.facts, &known));
+        out.extend(missing_evidence::for_files(notices));
         let mut seen = BTreeSet::new();
         out.retain(|m| seen.insert((m.file.to_owned(), m.decides.to_owned())));
         out.truncate(MAX_MISSING);
@@ -385,21 +396,23 @@ impl Builder<'_> {
 
     fn contradictions(&self, causes: &[Cause]) -> Vec<Contradiction> {
         let mut out = Vec::new();
-        if let Some(text) = self.window.without_logs(|m| self.shown_any(m)).filter(|_| !self.facts.is_empty())
+        if let Some(text) =
+            self.window.no_logs_warning(|m| self.format_cluster_time(m)).filter(|_| !self.facts.is_empty())
         {
             out.push(Contradiction { text, facts: vec![] });
         }
         if let Some(first) = causes.first() {
             if !first.contradicts.is_empty() {
-                let text = Said::of("facts that speak against {cause}", &[("cause", &first.id)]);
+                let text = Localised::new("facts that speak against {cause}", &[("cause", &first.id)]);
                 out.push(Contradiction { text, facts: self.ids(&first.contradicts) });
             }
-            if !first.leaves.is_empty() {
-                let text = Said::of("no way leads from {cause} to these impacts", &[("cause", &first.id)]);
-                out.push(Contradiction { text, facts: self.ids(&first.leaves) });
+            if !first.unexplained.is_empty() {
+                let text =
+                    Localised::new("no way leads from {cause} to these impacts", &[("cause", &first.id)]);
+                out.push(Contradiction { text, facts: self.ids(&first.unexplained) });
             }
-            if first.thin {
-                let text = Said::of(
+            if first.thin_evidence {
+                let text = Localised::new(
                     "{cause} rests on facts of one kind alone, and others than it may be behind them",
                     &[("cause", &first.id)],
                 );
@@ -407,15 +420,15 @@ impl Builder<'_> {
             }
         }
         for f in self.facts.iter().filter(|f| f.fields.get("timing").is_some_and(|t| t == "disagrees")) {
-            let text = Said::of(
+            let text = Localised::new(
                 "on {host} the order of the fence's lines and the time limits do not agree",
                 &[("host", &f.host)],
             );
             out.push(Contradiction { text, facts: vec![f.id.clone()] });
         }
-        for name in &self.settled.twins {
+        for name in &self.settled.duplicate_names {
             out.push(Contradiction {
-                text: Said::of(
+                text: Localised::new(
                     "two machines of the bundle call themselves {name}; they are kept apart by folder",
                     &[("name", name)],
                 ),

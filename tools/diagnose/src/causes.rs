@@ -5,19 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::facts::{Fact, fits};
-use crate::knowledge::{CauseRule, EdgeRule, Knowledge, Recommend, Scope};
-use crate::rules::{Role, Severity};
+use crate::facts::{Fact, id_matches};
+use crate::knowledge::{CauseRule, EdgeRule, Knowledge, Recommendation, Scope};
+use crate::rules::{FactRole, Severity};
 use crate::words::chinese;
 
 const MICROS: i64 = 1_000_000;
 /// Causes below this score are not named.
-const NAMED: f64 = 0.3;
+const MIN_SCORE: f64 = 0.3;
 /// How much of the damage a cause is taken to explain when the evidence shows no damage at all.
-const UNSEEN: f64 = 0.5;
+const DEFAULT_COVERAGE: f64 = 0.5;
 /// What rests on facts of one kind alone is possible, and no more than that: each wrong answer that a published log got, it got
 /// from a line that other causes than the named one print too. Above this score little is added.
-const THIN: f64 = 0.4;
+const THIN_EVIDENCE_CAP: f64 = 0.4;
 /// Causing facts looked at for one effect, nearest first.
 const MAX_PARENTS: usize = 12;
 
@@ -54,19 +54,19 @@ pub struct Cause {
     /// Impacts explained.
     pub explains: Vec<usize>,
     /// Impacts that it does not explain.
-    pub leaves: Vec<usize>,
+    pub unexplained: Vec<usize>,
     /// Facts that support it beside the chain.
     pub supports: Vec<usize>,
     /// Facts that contradict it.
     pub contradicts: Vec<usize>,
     /// All that speaks for it is facts of one kind.
-    pub thin: bool,
+    pub thin_evidence: bool,
     /// The cause that it follows from.
     pub consequence_of: Option<String>,
     /// What would have prevented it.
     pub prevented_by: String,
     /// What to do.
-    pub recommend: Vec<Recommend>,
+    pub recommend: Vec<Recommendation>,
     /// What would decide it: file and how to get it.
     pub missing: Vec<(String, String)>,
 }
@@ -74,13 +74,13 @@ pub struct Cause {
 /// Finds all edges between facts.
 pub fn graph(knowledge: &Knowledge, facts: &[Fact], uncertainty: i64) -> Vec<Edge> {
     let mut edges = Vec::new();
-    let present = |pattern: &String| facts.iter().any(|f| fits(pattern, &f.rule));
+    let present = |pattern: &String| facts.iter().any(|f| id_matches(pattern, &f.rule));
     for (index, rule) in knowledge.edges.iter().enumerate() {
         if !rule.needs.is_empty() && !rule.needs.iter().any(present) || rule.unless.iter().any(present) {
             continue;
         }
         let pick = |patterns: &[String]| -> Vec<usize> {
-            (0..facts.len()).filter(|i| patterns.iter().any(|p| fits(p, &facts[*i].rule))).collect()
+            (0..facts.len()).filter(|i| patterns.iter().any(|p| id_matches(p, &facts[*i].rule))).collect()
         };
         let (from, to) = (pick(&rule.from), pick(&rule.to));
         for effect in to {
@@ -108,7 +108,7 @@ fn edge(
     if rule.scope == Scope::Host && cause.host != effect.host {
         return None;
     }
-    let decided = |f: &Fact| f.host == effect.host && rule.unless_here.iter().any(|p| fits(p, &f.rule));
+    let decided = |f: &Fact| f.host == effect.host && rule.unless_here.iter().any(|p| id_matches(p, &f.rule));
     if !rule.unless_here.is_empty() && facts.iter().any(decided) {
         return None;
     }
@@ -185,7 +185,7 @@ fn reach(
 fn is_closer(facts: &[Fact], edge: &Edge, known: &Edge) -> bool {
     let rank = |e: &Edge| {
         let (cause, effect) = (&facts[e.from], &facts[e.to]);
-        (cause.role != Role::State, cause.start <= effect.start, cause.host == effect.host)
+        (cause.role != FactRole::State, cause.start <= effect.start, cause.host == effect.host)
     };
     let (cause, other) = (&facts[edge.from], &facts[known.from]);
     rank(edge) > rank(known)
@@ -193,12 +193,12 @@ fn is_closer(facts: &[Fact], edge: &Edge, known: &Edge) -> bool {
 }
 
 /// Damage that is still there when the incident is over, such as a broken crontab.
-pub fn stays(fact: &Fact) -> bool {
-    fact.standing && fact.role == Role::Symptom && fact.severity >= Severity::Error
+pub fn is_lasting_damage(fact: &Fact) -> bool {
+    fact.standing && fact.role == FactRole::Symptom && fact.severity >= Severity::Error
 }
 
 /// Keeps the edges that lie on a way to one of `ends`.
-fn on_the_way(edges: &[Edge], ends: &[usize]) -> Vec<Edge> {
+fn edges_leading_to(edges: &[Edge], ends: &[usize]) -> Vec<Edge> {
     let mut wanted: BTreeSet<usize> = ends.iter().copied().collect();
     let mut kept: Vec<Edge> = Vec::new();
     for edge in edges.iter().rev() {
@@ -226,14 +226,14 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         let due = impacts.iter().copied().filter(|i| !(unfelt && roots.contains(i)));
         let total: f64 = due.clone().map(|i| weight(&facts[i])).sum();
         let explains: Vec<usize> = due.filter(|i| seen.contains(i)).collect();
-        if explains.is_empty() && !speaks_for_itself(rule, &roots, facts) {
+        if explains.is_empty() && !is_self_evident(rule, &roots, facts) {
             continue;
         }
         // A root that leads to nothing while others do is a bystander.
         let covered: f64 = explains.iter().map(|i| weight(&facts[*i])).sum();
-        let coverage = if total > 0.0 { covered / total } else { UNSEEN };
+        let coverage = if total > 0.0 { covered / total } else { DEFAULT_COVERAGE };
         let pick = |patterns: &[String]| -> Vec<usize> {
-            (0..facts.len()).filter(|i| patterns.iter().any(|p| fits(p, &facts[*i].rule))).collect()
+            (0..facts.len()).filter(|i| patterns.iter().any(|p| id_matches(p, &facts[*i].rule))).collect()
         };
         let (supports, contradicts) = (pick(&rule.supports), pick(&rule.contradicts));
         let kinds =
@@ -244,14 +244,18 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         let rests_on: BTreeSet<usize> = roots.iter().chain(&supports).copied().chain(steps).collect();
         let thin = is_thin(&rests_on, facts);
         let score = score.clamp(0.0, 0.99);
-        let score = if thin && score > THIN { THIN + (score - THIN) * 0.15 } else { score };
-        let damage = seen.iter().copied().filter(|i| stays(&facts[*i]) && !roots.contains(i));
+        let score = if thin && score > THIN_EVIDENCE_CAP {
+            THIN_EVIDENCE_CAP + (score - THIN_EVIDENCE_CAP) * 0.15
+        } else {
+            score
+        };
+        let damage = seen.iter().copied().filter(|i| is_lasting_damage(&facts[*i]) && !roots.contains(i));
         let ends: Vec<usize> = explains.iter().copied().chain(damage).collect();
         let leaves = impacts.iter().copied().filter(|i| !seen.contains(i)).collect();
         let missing = rule
             .missing
             .iter()
-            .filter(|m| !facts.iter().any(|f| fits(&m.unless, &f.rule)))
+            .filter(|m| !facts.iter().any(|f| id_matches(&m.unless, &f.rule)))
             .map(|m| (m.file.clone(), m.how.clone()))
             .collect();
         let recommend = rule.recommend.iter().filter(|r| applies(r, &roots, facts)).cloned().collect();
@@ -261,13 +265,13 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             title_zh: chinese(&rule.title).to_owned(),
             score,
             confidence: "",
-            chain: on_the_way(&tree, &ends),
+            chain: edges_leading_to(&tree, &ends),
             roots,
             explains,
-            leaves,
+            unexplained: leaves,
             supports,
             contradicts,
-            thin,
+            thin_evidence: thin,
             consequence_of: None,
             prevented_by: rule.prevented_by.clone(),
             recommend,
@@ -275,7 +279,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         };
         found.push((cause, seen));
     }
-    drop_second_names(&mut found, facts);
+    drop_redundant_causes(&mut found, facts);
     order(found)
 }
 
@@ -288,17 +292,17 @@ fn is_thin(rests_on: &BTreeSet<usize>, facts: &[Fact]) -> bool {
 /// What has to be explained: what users felt, or, where no line shows that, the errors on the way to it.
 fn damage(facts: &[Fact]) -> (Vec<usize>, bool) {
     let of = |is: &dyn Fn(&Fact) -> bool| (0..facts.len()).filter(|i| is(&facts[*i])).collect::<Vec<_>>();
-    let felt = of(&|f| f.role == Role::Impact);
+    let felt = of(&|f| f.role == FactRole::Impact);
     if felt.iter().any(|i| facts[*i].severity > Severity::Info) {
         return (felt, false);
     }
-    let errors = of(&|f| f.role == Role::Symptom && f.severity >= Severity::Error);
+    let errors = of(&|f| f.role == FactRole::Symptom && f.severity >= Severity::Error);
     let unfelt = !errors.is_empty();
     (felt.into_iter().chain(errors).collect(), unfelt)
 }
 
 /// A cause whose facts rest on lines that carry a better one is the same thing under a vaguer name.
-fn drop_second_names(found: &mut Vec<(Cause, BTreeSet<usize>)>, facts: &[Fact]) {
+fn drop_redundant_causes(found: &mut Vec<(Cause, BTreeSet<usize>)>, facts: &[Fact]) {
     let lines = |cause: &Cause| -> BTreeSet<(String, u64)> {
         let proofs = cause.roots.iter().filter_map(|i| facts[*i].evidence.first());
         proofs.filter(|p| p.line > 0).map(|p| (p.file.clone(), p.line)).collect()
@@ -316,23 +320,23 @@ fn drop_second_names(found: &mut Vec<(Cause, BTreeSet<usize>)>, facts: &[Fact]) 
 }
 
 /// Whether advice is for what starts the cause here.
-fn applies(advice: &Recommend, roots: &[usize], facts: &[Fact]) -> bool {
-    advice.when.is_empty() || roots.iter().any(|i| advice.when.iter().any(|p| fits(p, &facts[*i].rule)))
+fn applies(advice: &Recommendation, roots: &[usize], facts: &[Fact]) -> bool {
+    advice.when.is_empty() || roots.iter().any(|i| advice.when.iter().any(|p| id_matches(p, &facts[*i].rule)))
 }
 
 /// Whether a cause is worth naming though no way leads from it to an impact.
-fn speaks_for_itself(rule: &CauseRule, roots: &[usize], facts: &[Fact]) -> bool {
+fn is_self_evident(rule: &CauseRule, roots: &[usize], facts: &[Fact]) -> bool {
     let hosts = roots.iter().map(|i| facts[*i].host.as_str()).collect::<BTreeSet<_>>().len();
     rule.standalone
         || rule.alone_on_hosts > 0 && hosts >= rule.alone_on_hosts
-        || rule.alone.iter().any(|a| facts.iter().any(|f| a.speaks(f, facts)))
+        || rule.alone.iter().any(|a| facts.iter().any(|f| a.is_satisfied_by(f, facts)))
 }
 
 /// The facts that may start a cause, if its conditions hold.
 fn roots_of(rule: &CauseRule, facts: &[Fact]) -> Option<Vec<usize>> {
     let mut roots: Vec<usize> =
-        (0..facts.len()).filter(|i| rule.roots.iter().any(|p| fits(p, &facts[*i].rule))).collect();
-    if roots.is_empty() || !rule.all.iter().all(|p| facts.iter().any(|f| fits(p, &f.rule))) {
+        (0..facts.len()).filter(|i| rule.roots.iter().any(|p| id_matches(p, &facts[*i].rule))).collect();
+    if roots.is_empty() || !rule.all.iter().all(|p| facts.iter().any(|f| id_matches(p, &f.rule))) {
         return None;
     }
     if rule.min_hosts > 0 {
@@ -372,7 +376,7 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
             let up = above.roots.iter().any(|r| below_seen.contains(r) && !below.roots.contains(r));
             let shares =
                 below.roots.iter().all(|r| above.roots.contains(r)) && above.roots.len() > below.roots.len();
-            above.score > NAMED
+            above.score > MIN_SCORE
                 // Where no damage shows, the way from one to the other still says which came first.
                 && (!above.explains.is_empty() || below.explains.is_empty())
                 && (down && !up || shares && above.score >= below.score)
@@ -385,7 +389,7 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
     let mut causes: Vec<Cause> = found
         .into_iter()
         .map(|(c, _)| c)
-        .filter(|c| c.score >= NAMED || c.consequence_of.is_some() && c.score > 0.1)
+        .filter(|c| c.score >= MIN_SCORE || c.consequence_of.is_some() && c.score > 0.1)
         .collect();
     causes.sort_by(|a, b| {
         (a.consequence_of.is_some(), std::cmp::Reverse((a.score * 1000.0) as i64), &a.id).cmp(&(

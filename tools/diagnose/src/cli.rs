@@ -17,12 +17,12 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use holdfast_evidence::read::Progress;
 use holdfast_evidence::stamp;
-use holdfast_grammar::{NODE_OPTIONS, PROGRAM, collect_command, diagnose_command, passed_on};
+use holdfast_grammar::{NODE_OPTIONS, PROGRAM, collect_command, diagnose_command, forwarded_command};
 use indicatif::ProgressStyle;
 
 use crate::model::Report;
 use crate::report::{Lang, chinese, html, pdf, terminal};
-use crate::window::When;
+use crate::window::TimeArg;
 use crate::{Options, analyse, collect};
 
 pub use rules::lint_findings;
@@ -32,7 +32,7 @@ pub use rules::lint_findings;
 pub fn main_with(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
     if args.peek().is_some_and(|name| name == "holdfast") {
-        return run(&passed_on().get_matches_from(args));
+        return run(&forwarded_command().get_matches_from(args));
     }
     run(&diagnose_command().name(PROGRAM).subcommand(collect_command()).get_matches_from(args))
 }
@@ -112,7 +112,7 @@ fn run_diagnose(matches: &ArgMatches) -> ExitCode {
     }
 }
 
-fn time_argument(matches: &ArgMatches, name: &str) -> Result<Option<When>, String> {
+fn time_argument(matches: &ArgMatches, name: &str) -> Result<Option<TimeArg>, String> {
     let Some(text) = matches.get_one::<String>(name) else { return Ok(None) };
     let mut padded = text.clone();
     if padded.len() == 10 {
@@ -123,7 +123,7 @@ fn time_argument(matches: &ArgMatches, name: &str) -> Result<Option<When>, Strin
     let (stamp, _) = stamp::iso(padded.as_bytes())
         .ok_or_else(|| format!("--{name} {text}: not a time such as 2016-01-07T18:00:00+08:00"))?;
     let micros = stamp.civil.to_micros();
-    Ok(Some(stamp.offset.map_or(When::Local(micros), |o| When::Utc(micros - o.micros()))))
+    Ok(Some(stamp.offset.map_or(TimeArg::Local(micros), |o| TimeArg::Utc(micros - o.micros()))))
 }
 
 fn run_analysis(matches: &ArgMatches) -> ExitCode {
@@ -132,12 +132,12 @@ fn run_analysis(matches: &ArgMatches) -> ExitCode {
     }
     let mut bundles: Vec<PathBuf> =
         matches.get_many::<PathBuf>("bundle").map(|b| b.cloned().collect()).unwrap_or_default();
-    let live = match matches.get_flag("live").then(Live::new).transpose() {
+    let live = match matches.get_flag("live").then(LiveBundle::new).transpose() {
         Ok(live) => live,
         Err(e) => return fail(&e),
     };
     if let Some(live) = &live {
-        bundles.push(live.folder.join(Live::BUNDLE));
+        bundles.push(live.dir.join(LiveBundle::BUNDLE));
     }
     if bundles.is_empty() {
         return fail("give a bundle (a folder, an archive or a log), or --live; see --help");
@@ -146,35 +146,36 @@ fn run_analysis(matches: &ArgMatches) -> ExitCode {
 }
 
 /// A bundle of this host in a folder that only this user may read, and that goes with this value.
-struct Live {
-    folder: PathBuf,
+struct LiveBundle {
+    dir: PathBuf,
 }
 
-impl Live {
+impl LiveBundle {
     const BUNDLE: &str = "live.tar.gz";
 
-    fn new() -> Result<Live, String> {
+    fn new() -> Result<LiveBundle, String> {
         use std::os::unix::fs::DirBuilderExt;
         let failed = |e: std::io::Error| format!("cannot read this host: {e}");
         let folder = std::env::temp_dir().join(format!("holdfast-live-{}", std::process::id()));
         std::fs::DirBuilder::new().mode(0o700).create(&folder).map_err(failed)?;
-        let live = Live { folder };
-        let done = collect::collect(Path::new("/"), None, &live.folder.join(Live::BUNDLE)).map_err(failed)?;
+        let live = LiveBundle { dir: folder };
+        let done =
+            collect::collect(Path::new("/"), None, &live.dir.join(LiveBundle::BUNDLE)).map_err(failed)?;
         if let Some(first) = done.refused.iter().chain(&done.left_out).next() {
             let _ = writeln!(
                 std::io::stderr(),
                 "holdfast: {} things of this host could not be read or were left out, which the report names; the first: {first}",
-                done.lacks()
+                done.omission_count()
             );
         }
         Ok(live)
     }
 }
 
-impl Drop for Live {
+impl Drop for LiveBundle {
     fn drop(&mut self) {
-        if let Err(e) = std::fs::remove_dir_all(&self.folder) {
-            let _ = writeln!(std::io::stderr(), "holdfast: cannot remove {}: {e}", self.folder.display());
+        if let Err(e) = std::fs::remove_dir_all(&self.dir) {
+            let _ = writeln!(std::io::stderr(), "holdfast: cannot remove {}: {e}", self.dir.display());
         }
     }
 }
@@ -201,7 +202,7 @@ fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), Strin
     let json = || serde_json::to_string_pretty(report).map(|t| t + "\n").map_err(|e| e.to_string());
     let mut report = std::borrow::Cow::Borrowed(report);
     if lang == Lang::Zh {
-        chinese::speak(report.to_mut());
+        chinese::translate(report.to_mut());
     }
     let report = &*report;
     if let Some(path) = matches.get_one::<PathBuf>("output") {
@@ -277,7 +278,7 @@ mod tests {
         for args in
             [["holdfast", "diagnose", "x", "--node", "a"], ["holdfast", "--node", "a", "diagnose", "x"]]
         {
-            let matches = passed_on().get_matches_from(args);
+            let matches = forwarded_command().get_matches_from(args);
             let sub = matches.subcommand_matches("diagnose").unwrap();
             assert!(refuse_node_options(sub, &NODE_OPTIONS).is_err_and(|e| e.contains("--node")), "{args:?}");
         }
@@ -299,8 +300,8 @@ mod tests {
             "--until",
             "2016-01-07",
         ]);
-        assert_eq!(time_argument(&matches, "since"), Ok(Some(When::Utc(1_452_161_591 * MICROS))));
-        assert_eq!(time_argument(&matches, "until"), Ok(Some(When::Local(1_452_124_800 * MICROS))));
+        assert_eq!(time_argument(&matches, "since"), Ok(Some(TimeArg::Utc(1_452_161_591 * MICROS))));
+        assert_eq!(time_argument(&matches, "until"), Ok(Some(TimeArg::Local(1_452_124_800 * MICROS))));
         let bad = diagnose_command().get_matches_from(["diagnose", "x", "--since", "yesterday"]);
         assert!(time_argument(&bad, "since").is_err());
     }

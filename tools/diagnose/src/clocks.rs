@@ -8,18 +8,18 @@ use std::collections::BTreeMap;
 
 use holdfast_evidence::civil::MICROS;
 
+use crate::resolve::{BundleHost, Resolver};
 use crate::rules::RuleSet;
 use crate::scan::FileReport;
-use crate::settle::{Host, Settled};
 
 /// The same event in two files of a host, or said twice at once.
-const ONCE: i64 = 2 * MICROS;
+const DUPLICATE_WINDOW: i64 = 2 * MICROS;
 
 /// Events that several hosts saw: the instant on each, by a name of the event.
 pub fn shared_events(
     rules: &RuleSet,
     files: &[FileReport],
-    settled: &Settled,
+    settled: &Resolver,
 ) -> BTreeMap<String, Vec<(String, i64)>> {
     let mut seen: BTreeMap<String, BTreeMap<String, Vec<i64>>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
@@ -30,7 +30,7 @@ pub fn shared_events(
             let name = if let Some(number) = value(&rule.pair) {
                 format!("{} {number}", rule.id)
             } else if let Some(peer) = value(&rule.between) {
-                let peer = settled.unique(&file.root, peer);
+                let peer = settled.unique_name(&file.root, peer);
                 let (a, b) = if host.as_str() < peer { (host.as_str(), peer) } else { (peer, host.as_str()) };
                 format!("{} {a} {b}", rule.id)
             } else {
@@ -45,7 +45,7 @@ pub fn shared_events(
     for (name, hosts) in &mut seen {
         for (host, times) in hosts {
             times.sort_unstable();
-            times.dedup_by(|later, kept| *later - *kept < ONCE);
+            times.dedup_by(|later, kept| *later - *kept < DUPLICATE_WINDOW);
             for (n, at) in times.iter().enumerate() {
                 let event = format!("{name} {n} of {}", times.len());
                 shared.entry(event).or_default().push((host.clone(), *at));
@@ -56,7 +56,7 @@ pub fn shared_events(
 }
 
 /// Fits clocks from events that several hosts saw at once: (host, instant) for each shared key.
-pub fn fit(hosts: &mut BTreeMap<String, Host>, shared: &BTreeMap<String, Vec<(String, i64)>>) {
+pub fn fit(hosts: &mut BTreeMap<String, BundleHost>, shared: &BTreeMap<String, Vec<(String, i64)>>) {
     const MAX_PLAUSIBLE: i64 = 12 * 3600 * MICROS;
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for seen in shared.values().filter(|s| s.len() > 1) {
@@ -104,11 +104,11 @@ pub fn fit(hosts: &mut BTreeMap<String, Host>, shared: &BTreeMap<String, Vec<(St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settle::new_host;
+    use crate::resolve::new_host;
 
     /// Hosts a, b and c; what b and c say of events that a saw at 1000 s, 2000 s and so on, in seconds.
-    fn fitted(b: &[i64], c: &[i64]) -> BTreeMap<String, Host> {
-        let mut hosts: BTreeMap<String, Host> =
+    fn fitted(b: &[i64], c: &[i64]) -> BTreeMap<String, BundleHost> {
+        let mut hosts: BTreeMap<String, BundleHost> =
             ["a", "b", "c"].map(|n| (n.to_owned(), new_host(n))).into_iter().collect();
         let mut shared: BTreeMap<String, Vec<(String, i64)>> = BTreeMap::new();
         for (name, off) in [("b", b), ("c", c)] {

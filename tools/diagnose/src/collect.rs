@@ -4,7 +4,7 @@
 //! settings (in packed logs too), and says in `COLLECT.txt` what it could not read or had to cut. Of a log or journal that is too
 //! long the newest part is taken. A link is taken as a link.
 
-mod answer;
+mod capture;
 mod redact;
 
 use std::fs::{self, File};
@@ -22,9 +22,9 @@ pub const MAX_TOTAL: u64 = 1 << 30;
 /// Bytes of one file; of a longer one the end is taken.
 const MAX_FILE: u64 = 64 << 20;
 /// Bytes of one command's answer.
-const MAX_ANSWER: u64 = 32 << 20;
+const MAX_OUTPUT: u64 = 32 << 20;
 /// Time for one command.
-const COMMAND_TIME: Duration = Duration::from_secs(20);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 /// Depth of folders below a root.
 const MAX_DEPTH: usize = 6;
 
@@ -77,7 +77,7 @@ const DATA_DIR: &str = "var/lib/holdfast";
 const DATA: [&str; 2] = ["events", "daemon.log"];
 
 /// Names that are never taken. Who types a password where the name is asked for has it in `btmp`.
-const NEVER: [&str; 9] =
+const EXCLUDED_NAMES: [&str; 9] =
     ["shadow", "gshadow", "id_rsa", "id_ed25519", "authkey", ".pem", ".key", "private", "btmp"];
 
 /// What was done.
@@ -95,7 +95,7 @@ pub struct Collected {
 
 impl Collected {
     /// How many things the bundle lacks.
-    pub fn lacks(&self) -> usize {
+    pub fn omission_count(&self) -> usize {
         self.refused.len() + self.left_out.len()
     }
 }
@@ -106,7 +106,7 @@ const REFUSED: &str = "could not be read:";
 const LEFT_OUT: &str = "left out or cut:";
 
 /// What the note of a bundle says that it lacks, for whoever reads it elsewhere; with it, whether the host refused it.
-pub fn lacks<'a>(path: &str, note: &'a str) -> impl Iterator<Item = (bool, &'a str)> {
+pub fn parse_omissions<'a>(path: &str, note: &'a str) -> impl Iterator<Item = (bool, &'a str)> {
     let is_note = path.rsplit('/').next() == Some(NOTE);
     let below = |head: &mut &'a str, line: &'a str| {
         let lack = line.strip_prefix("  ");
@@ -132,28 +132,28 @@ pub fn collect(root: &Path, data: Option<&Path>, out: &Path) -> io::Result<Colle
     let mut tar = tar::Builder::new(flate2::write::GzEncoder::new(file, flate2::Compression::fast()));
     let target = fs::canonicalize(out)?;
     for tree in TREES {
-        take(&mut tar, root, &root.join(tree), host, &target, 0, &mut done)?;
+        add_path(&mut tar, root, &root.join(tree), host, &target, 0, &mut done)?;
     }
     let usual = root.join(DATA_DIR);
-    let (folder, before) = (data.unwrap_or(&usual), (done.taken, done.lacks()));
+    let (folder, before) = (data.unwrap_or(&usual), (done.taken, done.omission_count()));
     let below = format!("{host}/{DATA_DIR}");
     for part in DATA {
-        take(&mut tar, folder, &folder.join(part), &below, &target, 0, &mut done)?;
+        add_path(&mut tar, folder, &folder.join(part), &below, &target, 0, &mut done)?;
     }
-    if data.is_some() && before == (done.taken, done.lacks()) {
+    if data.is_some() && before == (done.taken, done.omission_count()) {
         done.left_out
             .push(format!("{}: no events of a node in it; is it a node's data folder?", folder.display()));
     }
     if root == Path::new("/") {
         for (name, command) in COMMANDS {
             let said = command.join(" ");
-            match answer::ask(command, MAX_ANSWER, COMMAND_TIME) {
+            match capture::run_command(command, MAX_OUTPUT, COMMAND_TIMEOUT) {
                 Ok(answer) => {
                     done.refused.extend(answer.failed.iter().map(|why| format!("{said}: {why}")));
-                    done.left_out.extend(answer.cut.iter().map(|why| format!("{said}: {why}")));
+                    done.left_out.extend(answer.truncated.iter().map(|why| format!("{said}: {why}")));
                     let clean =
                         if name == JOURNAL { redact::journal(&answer.bytes) } else { redact(&answer.bytes) };
-                    if !clean.is_empty() || answer.failed.is_none() && answer.cut.is_none() {
+                    if !clean.is_empty() || answer.failed.is_none() && answer.truncated.is_none() {
                         append(&mut tar, &format!("{host}/commands/{name}"), &clean, 0, &mut done)?;
                     }
                 }
@@ -173,7 +173,7 @@ pub fn collect(root: &Path, data: Option<&Path>, out: &Path) -> io::Result<Colle
 }
 
 /// Puts a file, or what is in a folder, into the bundle: `path`, as it is named from `root`, stands below `below` there.
-fn take<W: Write>(
+fn add_path<W: Write>(
     tar: &mut tar::Builder<W>,
     root: &Path,
     path: &Path,
@@ -193,7 +193,7 @@ fn take<W: Write>(
     };
     let shown = path.strip_prefix(root).unwrap_or(path).to_string_lossy().into_owned();
     let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    if NEVER.iter().any(|n| name.contains(n)) {
+    if EXCLUDED_NAMES.iter().any(|n| name.contains(n)) {
         done.left_out.push(format!("{shown}: may hold secrets"));
         return Ok(());
     }
@@ -212,7 +212,7 @@ fn take<W: Write>(
         let mut names: Vec<PathBuf> = entries.filter_map(|e| e.ok().map(|e| e.path())).collect();
         names.sort();
         for entry in names {
-            take(tar, root, &entry, below, own, depth + 1, done)?;
+            add_path(tar, root, &entry, below, own, depth + 1, done)?;
         }
         return Ok(());
     }
@@ -279,28 +279,29 @@ fn is_login_record(name: &str) -> bool {
 type Leaf = (String, u64, Vec<u8>);
 
 /// What was found in a packed file.
-struct Found {
+struct Extracted {
     leaves: Vec<Leaf>,
     left_out: Vec<String>,
     /// Bytes that further leaves may take.
-    room: usize,
+    remaining: usize,
 }
 
 /// What is in a packed file, each leaf without its secrets and packed again as gz.
 fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Leaf> {
-    let found = Mutex::new(Found { leaves: Vec::new(), left_out: Vec::new(), room: MAX_FILE as usize });
+    let found =
+        Mutex::new(Extracted { leaves: Vec::new(), left_out: Vec::new(), remaining: MAX_FILE as usize });
     let pack = |source: Source<'_>| {
         let mut found = found.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
         let name = source.path.rsplit('/').next().unwrap_or_default();
         if source.link.is_some() {
             return;
         }
-        if is_journal(name) || NEVER.iter().any(|n| source.path.contains(n)) {
+        if is_journal(name) || EXCLUDED_NAMES.iter().any(|n| source.path.contains(n)) {
             found.left_out.push(format!("{shown}, {}: may hold secrets", source.path));
             return;
         }
         let mtime = source.mtime.and_then(|m| u64::try_from(m).ok()).unwrap_or(mtime);
-        let into = Bounded { bytes: Vec::new(), room: found.room };
+        let into = BoundedBuffer { bytes: Vec::new(), limit: found.remaining };
         let mut packer = flate2::GzBuilder::new()
             .mtime(u32::try_from(mtime).unwrap_or(0))
             .write(into, flate2::Compression::fast());
@@ -315,7 +316,7 @@ fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Lea
         }
         // What came before an error is taken.
         if let Ok(packed) = packed {
-            found.room -= packed.bytes.len();
+            found.remaining -= packed.bytes.len();
             found.leaves.push((source.path.to_string(), mtime, packed.bytes));
         }
     };
@@ -338,14 +339,14 @@ fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Lea
 }
 
 /// Memory for one packed leaf, of what all leaves of a file may take.
-struct Bounded {
+struct BoundedBuffer {
     bytes: Vec<u8>,
-    room: usize,
+    limit: usize,
 }
 
-impl Write for Bounded {
+impl Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes.len() + bytes.len() > self.room {
+        if self.bytes.len() + bytes.len() > self.limit {
             return Err(io::Error::other(format!(
                 "what is in it packs to more than {MAX_FILE} bytes; the rest is left out"
             )));
@@ -429,9 +430,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_bundle_lacks_is_sorted_by_the_heading_it_stands_below_and_by_no_word_of_it() {
+    fn omissions_are_classified_by_heading_not_by_wording() {
         let note = "files 1\nbytes 2\ncould not be read:\n  a: Permission denied\nleft out or cut:\n  b: access denied by policy\nmore:\n  c\n";
-        let of = |path| lacks(path, note).collect::<Vec<_>>();
+        let of = |path| parse_omissions(path, note).collect::<Vec<_>>();
         assert_eq!(
             of("n7/COLLECT.txt"),
             [(true, "a: Permission denied"), (false, "b: access denied by policy")]
@@ -440,7 +441,7 @@ mod tests {
     }
 
     /// A data folder as a daemon leaves it that was killed: its last event torn, its socket and lock still there.
-    fn killed(data: &Path, node: u32) {
+    fn write_killed_node_dir(data: &Path, node: u32) {
         for folder in ["events", "run", "control"] {
             fs::create_dir_all(data.join(folder)).unwrap();
         }
@@ -466,7 +467,7 @@ mod tests {
         let (usual, other) = (root.join("var/lib/holdfast"), dir.path().join("one"));
         for (data, given) in [(&usual, None), (&other, Some(other.as_path()))] {
             fs::remove_dir_all(&usual).ok();
-            killed(data, 1);
+            write_killed_node_dir(data, 1);
             let out = dir.path().join(format!("{}.tar.gz", given.is_some()));
             let done = collect(&root, given, &out).unwrap();
             assert_eq!(done.left_out, Vec::<String>::new());
@@ -508,7 +509,7 @@ mod tests {
             )
             .unwrap();
             let data = dir.path().join(format!("data{node}"));
-            killed(&data, node as u32);
+            write_killed_node_dir(&data, node as u32);
             bundles.push(dir.path().join(format!("{node}.tar.gz")));
             collect(&root, Some(&data), &bundles[node - 1]).unwrap();
         }

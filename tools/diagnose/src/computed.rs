@@ -3,9 +3,9 @@
 //!
 //! Promise: computed from facts and scans only, with the lines they rest on.
 
+pub mod catalogue;
 mod config;
 mod fencing;
-pub mod known;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,23 +14,23 @@ use holdfast_evidence::place::rotation;
 use holdfast_evidence::wtmp::WtmpKind;
 
 use crate::facts::{Fact, Proof};
-use crate::rules::{Role, Severity};
-use crate::scan::{At, FileReport, Gap};
-use crate::settle::Settled;
-use crate::words::Said;
+use crate::resolve::Resolver;
+use crate::rules::{FactRole, Severity};
+use crate::scan::{FileReport, Gap, LogTime};
+use crate::words::Localised;
 
 /// Boots closer together than this are one boot seen by several files.
 const SAME_BOOT: i64 = 120 * MICROS;
 /// A shutdown line within this time before a boot makes it a clean one.
 const CLEAN_WINDOW: i64 = 900 * MICROS;
 /// Hosts that reset within this time did so together.
-const TOGETHER: i64 = 180 * MICROS;
+const SIMULTANEOUS_WINDOW: i64 = 180 * MICROS;
 /// A silence of a host that is worth a fact.
-const SILENCE: i64 = 90 * MICROS;
+const MIN_SILENCE: i64 = 90 * MICROS;
 /// A silence is told from a pause only by a log that is so many times as long.
-const USUAL_TIMES: i64 = 8;
+const MIN_SPAN_RATIO: i64 = 8;
 /// So many other pauses at least half as long make a silence an ordinary one.
-const ALIKE: usize = 3;
+const SIMILAR_GAPS: usize = 3;
 
 struct Draft<'a> {
     rule: &'a str,
@@ -38,15 +38,15 @@ struct Draft<'a> {
     start: Option<i64>,
     end: Option<i64>,
     severity: Severity,
-    role: Role,
-    title: Said,
+    role: FactRole,
+    title: Localised,
     evidence: Vec<Proof>,
     fields: BTreeMap<String, String>,
 }
 
 impl Draft<'_> {
     fn fact(self) -> Fact {
-        let (source, refuted_by) = known::of(self.rule).map_or(("", ""), |k| (k.source, k.refuted_by));
+        let (source, refuted_by) = catalogue::by_id(self.rule).map_or(("", ""), |k| (k.source, k.refuted_by));
         Fact {
             id: String::new(),
             rule: self.rule.to_owned(),
@@ -77,9 +77,9 @@ pub struct Boot {
     /// The last line before, if one is known.
     pub before: Option<(i64, Proof)>,
     /// Whether a log that would hold the words of an orderly shutdown goes back to before it: one of the kernel alone does not.
-    heard: bool,
+    shutdown_observable: bool,
     /// Whether the login records have an orderly shutdown before it.
-    ordered: bool,
+    wtmp_shutdown: bool,
     /// Whether it followed an orderly shutdown; `None` when nothing that would say so is left.
     pub clean: Option<bool>,
     /// Line of the boot.
@@ -90,7 +90,7 @@ pub struct Boot {
 pub fn boots(
     facts: &[Fact],
     files: &[FileReport],
-    settled: &Settled,
+    settled: &Resolver,
     rule_index: Option<usize>,
 ) -> Vec<Boot> {
     let mut found: Vec<Boot> = Vec::new();
@@ -114,8 +114,8 @@ pub fn boots(
                 host,
                 at,
                 before,
-                heard,
-                ordered: false,
+                shutdown_observable: heard,
+                wtmp_shutdown: false,
                 clean: None,
                 proof: Proof::from(&episode.first),
             });
@@ -132,8 +132,18 @@ pub fn boots(
                 offset: 0,
                 text: "wtmp: system boot".to_owned(),
             };
-            let Some(at) = settled.instant(index, &host, At::Utc(record.seconds * MICROS)) else { continue };
-            found.push(Boot { host, at, before: None, heard, ordered, clean: None, proof });
+            let Some(at) = settled.instant(index, &host, LogTime::Utc(record.seconds * MICROS)) else {
+                continue;
+            };
+            found.push(Boot {
+                host,
+                at,
+                before: None,
+                shutdown_observable: heard,
+                wtmp_shutdown: ordered,
+                clean: None,
+                proof,
+            });
         }
     }
     found.sort_by(|a, b| (&a.host, a.at, &a.proof.file).cmp(&(&b.host, b.at, &b.proof.file)));
@@ -141,8 +151,8 @@ pub fn boots(
     for boot in found {
         match boots.last_mut() {
             Some(last) if last.host == boot.host && boot.at - last.at < SAME_BOOT => {
-                last.heard |= boot.heard;
-                last.ordered |= boot.ordered;
+                last.shutdown_observable |= boot.shutdown_observable;
+                last.wtmp_shutdown |= boot.wtmp_shutdown;
                 let later = boot.before.as_ref().map(|(t, _)| *t) > last.before.as_ref().map(|(t, _)| *t);
                 // A file that logs the boot late has its own boot's lines before it; only lines before the boot count.
                 if later && boot.before.as_ref().is_some_and(|(t, _)| *t < last.at - MICROS) {
@@ -153,7 +163,7 @@ pub fn boots(
         }
     }
     for boot in &mut boots {
-        let shutdown = boot.ordered
+        let shutdown = boot.wtmp_shutdown
             || facts.iter().any(|f| {
                 f.host == boot.host
                     && (f.rule == "boot.shutdown-mark" || f.rule == "admin.reboot")
@@ -171,7 +181,7 @@ pub fn boots(
         });
         boot.clean = match shutdown {
             true => Some(true),
-            false if boot.heard || recovered || crashed && boot.before.is_some() => Some(false),
+            false if boot.shutdown_observable || recovered || crashed && boot.before.is_some() => Some(false),
             false => None,
         };
     }
@@ -194,10 +204,10 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
                 start: Some(last),
                 end: Some(boot.at),
                 severity: Severity::Critical,
-                role: Role::Impact,
+                role: FactRole::Impact,
                 title: match boot.before {
-                    Some(_) => Said::of("the host stopped without an orderly shutdown and was booting {silent} s after its last line", &[("silent", &silent)]),
-                    None => Said::of("the host booted, and no orderly shutdown stands before that", &[]),
+                    Some(_) => Localised::new("the host stopped without an orderly shutdown and was booting {silent} s after its last line", &[("silent", &silent)]),
+                    None => Localised::new("the host booted, and no orderly shutdown stands before that", &[]),
                 },
                 evidence,
                 fields: BTreeMap::from([("silent".to_owned(), silent.to_string())]),
@@ -205,8 +215,8 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
             .fact(),
         );
     }
-    out.extend(together(boots));
-    out.extend(loops(boots));
+    out.extend(simultaneous_resets(boots));
+    out.extend(boot_loops(boots));
     // Boots that were asked for are worth a fact: they explain silences and membership changes.
     let asked_for = |b: &Boot| {
         Draft {
@@ -215,8 +225,8 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
             start: Some(b.at),
             end: Some(b.at),
             severity: Severity::Info,
-            role: Role::Impact,
-            title: Said::of("the host was rebooted in order", &[]),
+            role: FactRole::Impact,
+            title: Localised::new("the host was rebooted in order", &[]),
             evidence: vec![b.proof.clone()],
             fields: BTreeMap::new(),
         }
@@ -226,7 +236,7 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
     out
 }
 
-fn together(boots: &[Boot]) -> Vec<Fact> {
+fn simultaneous_resets(boots: &[Boot]) -> Vec<Fact> {
     let unclean: Vec<&Boot> = boots.iter().filter(|b| b.clean == Some(false)).collect();
     let stop = |b: &Boot| b.before.as_ref().map_or(b.at, |(t, _)| *t);
     let mut out: Vec<Fact> = Vec::new();
@@ -236,7 +246,7 @@ fn together(boots: &[Boot]) -> Vec<Fact> {
             continue;
         }
         let group: Vec<&&Boot> =
-            unclean[i..].iter().take_while(|b| stop(b) - stop(first) <= TOGETHER).collect();
+            unclean[i..].iter().take_while(|b| stop(b) - stop(first) <= SIMULTANEOUS_WINDOW).collect();
         let hosts: BTreeSet<&str> = group.iter().map(|b| b.host.as_str()).collect();
         if hosts.len() < 2 {
             continue;
@@ -252,8 +262,8 @@ fn together(boots: &[Boot]) -> Vec<Fact> {
                 start: Some(from),
                 end: Some(to),
                 severity: Severity::Critical,
-                role: Role::Impact,
-                title: Said::of(
+                role: FactRole::Impact,
+                title: Localised::new(
                     "{n} hosts stopped within {s} s of each other: {names}",
                     &[("n", &hosts.len()), ("s", &((to - from) / MICROS)), ("names", &names)],
                 ),
@@ -269,7 +279,7 @@ fn together(boots: &[Boot]) -> Vec<Fact> {
     out
 }
 
-fn loops(boots: &[Boot]) -> Vec<Fact> {
+fn boot_loops(boots: &[Boot]) -> Vec<Fact> {
     const LOOP: usize = 3;
     const WITHIN: i64 = 1800 * MICROS;
     let mut by_host: BTreeMap<&str, Vec<&Boot>> = BTreeMap::new();
@@ -286,8 +296,8 @@ fn loops(boots: &[Boot]) -> Vec<Fact> {
                 start: Some(window[0].at),
                 end: list.last().map(|b| b.at),
                 severity: Severity::Critical,
-                role: Role::Impact,
-                title: Said::of(
+                role: FactRole::Impact,
+                title: Localised::new(
                     "a boot loop: {n} unclean boots, three of them within 30 minutes",
                     &[("n", &list.len())],
                 ),
@@ -301,7 +311,7 @@ fn loops(boots: &[Boot]) -> Vec<Fact> {
 }
 
 /// Silences, clock steps, crontabs and their like, from the scans.
-pub fn from_files(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Vec<Fact> {
+pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
     let mut out = silences(files, settled, boots);
     for (index, file) in files.iter().enumerate() {
         let host = settled.file_host[index].as_str();
@@ -314,8 +324,8 @@ pub fn from_files(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Ve
                     start: at,
                     end: at,
                     severity: Severity::Warning,
-                    role: Role::Trigger,
-                    title: Said::of(
+                    role: FactRole::Trigger,
+                    title: Localised::new(
                         "the wall clock moved by {s} s against the kernel's own count",
                         &[("s", &format!("{:+.1}", step.seconds))],
                     ),
@@ -338,17 +348,19 @@ pub fn from_files(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Ve
 
 /// Whether a living host writes into a log all the time: the system's own, with lines that name the host. A package manager's
 /// or an installer's has days between its lines, and so may a single daemon's.
-fn never_rests(file: &FileReport) -> bool {
+fn is_continuous_log(file: &FileReport) -> bool {
     let (series, _) = rotation(&file.path);
     let name = series.rsplit('/').next().unwrap_or(&series);
     !file.hosts.is_empty() && ["syslog", "messages", "journal"].iter().any(|n| name.starts_with(n))
 }
 
 /// A host is silent when every log of it that covers the time is.
-fn silences(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Vec<Fact> {
+fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
     let mut spans: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
-        if file.lines > 200 && matches!(file.span, Some((At::Utc(_) | At::Local(_) | At::Yearless(_), _))) {
+        if file.lines > 200
+            && matches!(file.span, Some((LogTime::Utc(_) | LogTime::Local(_) | LogTime::Yearless(_), _)))
+        {
             spans.entry(&settled.file_host[index]).or_default().push(index);
         }
     }
@@ -357,7 +369,7 @@ fn silences(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Vec<Fact
         let length = |i: usize| files[i].span.map_or(0, |(a, b)| b.micros() - a.micros());
         // The file that speaks most often decides what is unusual.
         let rate = |i: &usize| length(*i) / files[*i].lines.max(1) as i64;
-        let talkers = indexes.iter().filter(|i| never_rests(&files[**i]));
+        let talkers = indexes.iter().filter(|i| is_continuous_log(&files[**i]));
         let Some(best) = talkers.min_by_key(|i| (rate(i), **i)) else { continue };
         let gaps: Vec<(&Gap, i64, i64)> = files[*best]
             .gaps
@@ -374,10 +386,10 @@ fn silences(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Vec<Fact
             let (from, to, silence) = (*from, *to, *to - *from);
             // Cron's hourly line alone makes pauses of an hour usual; what came several times is usual too.
             let alike = gaps.iter().filter(|(_, f, t)| (t - f) * 2 > silence).count() - 1;
-            let long = silence >= SILENCE
+            let long = silence >= MIN_SILENCE
                 && silence > 20 * rate(best)
-                && silence < length(*best) / USUAL_TIMES
-                && alike < ALIKE;
+                && silence < length(*best) / MIN_SPAN_RATIO
+                && alike < SIMILAR_GAPS;
             let broken = indexes.iter().any(|i| i != best && covers(files, settled, *i, host, from, to));
             if !long || broken {
                 continue;
@@ -395,8 +407,8 @@ fn silences(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Vec<Fact
                     start: Some(from),
                     end: Some(to),
                     severity: Severity::Warning,
-                    role: Role::Symptom,
-                    title: Said::of(
+                    role: FactRole::Symptom,
+                    title: Localised::new(
                         "no line for {s} s without a boot: the host hung, or its log could not be written",
                         &[("s", &(silence / MICROS))],
                     ),
@@ -411,7 +423,7 @@ fn silences(files: &[FileReport], settled: &Settled, boots: &[Boot]) -> Vec<Fact
 }
 
 /// Whether another file may have lines in the interval: it covers it and has no gap over it.
-fn covers(files: &[FileReport], settled: &Settled, index: usize, host: &str, from: i64, to: i64) -> bool {
+fn covers(files: &[FileReport], settled: &Resolver, index: usize, host: &str, from: i64, to: i64) -> bool {
     let Some((a, b)) = files[index].span else { return false };
     let (Some(a), Some(b)) = (settled.instant(index, host, a), settled.instant(index, host, b)) else {
         return false;
@@ -425,7 +437,7 @@ fn covers(files: &[FileReport], settled: &Settled, index: usize, host: &str, fro
 
 /// Facts that follow from other facts: closed ports, quorum below the majority, local portals, which fence decided.
 pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
-    let mut out = fencing::decided(facts);
+    let mut out = fencing::reset_reasons(facts);
     out.extend(config::shared_initiators(facts));
     let mut done = BTreeSet::new();
     for fact in facts.iter().filter(|f| f.rule == "lich.quorum") {
@@ -439,8 +451,8 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
                     start: None,
                     end: None,
                     severity: Severity::Error,
-                    role: Role::State,
-                    title: Said::of(
+                    role: FactRole::State,
+                    title: Localised::new(
                         "the storage accepts {min} of {need} copies: less than a majority, so two sides can both go on",
                         &[("min", &min), ("need", &need)],
                     ),
@@ -468,8 +480,8 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
                     start: Some(start),
                     end: Some(until),
                     severity: Severity::Error,
-                    role: Role::Symptom,
-                    title: Said::of(
+                    role: FactRole::Symptom,
+                    title: Localised::new(
                         "the storage port stayed closed for at least {s} s",
                         &[("s", &((until - start) / MICROS))],
                     ),
@@ -488,8 +500,8 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
                     start: None,
                     end: None,
                     severity: Severity::Warning,
-                    role: Role::State,
-                    title: Said::of("the shared disk hangs on one portal of this host: a restart of the local storage process looks like a dead disk", &[]),
+                    role: FactRole::State,
+                    title: Localised::new("the shared disk hangs on one portal of this host: a restart of the local storage process looks like a dead disk", &[]),
                     evidence: fact.evidence.iter().take(1).cloned().collect(),
                     fields: BTreeMap::new(),
                 }

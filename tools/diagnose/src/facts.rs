@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use holdfast_evidence::place::rotation;
 
-use crate::rules::{Role, RuleSet, Severity, fill};
-use crate::scan::{At, FileReport, Line};
-use crate::settle::Settled;
+use crate::resolve::Resolver;
+use crate::rules::{FactRole, RuleSet, Severity, fill};
+use crate::scan::{FileReport, Line, LogTime};
 use crate::words::chinese;
 
 /// A line that proves something.
@@ -54,7 +54,7 @@ pub struct Fact {
     /// How bad.
     pub severity: Severity,
     /// Its part in a chain.
-    pub role: Role,
+    pub role: FactRole,
     /// A condition rather than an event.
     pub standing: bool,
     /// Captured values.
@@ -72,7 +72,7 @@ pub struct Fact {
 }
 
 /// Turns the episodes of all files into facts.
-pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Settled) -> Vec<Fact> {
+pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) -> Vec<Fact> {
     let mut groups: BTreeMap<(usize, String, String), Vec<(String, Fact)>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
         let (series, _) = rotation(&file.path);
@@ -102,7 +102,7 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Settled) -
                 severity: rule.severity,
                 role: rule.role,
                 standing: rule.standing
-                    || episode.first.at == At::None && file.kind != holdfast_evidence::FileKind::Log,
+                    || episode.first.at == LogTime::None && file.kind != holdfast_evidence::FileKind::Log,
                 fields: episode.fields.clone(),
                 title: fill(&rule.title, &episode.fields),
                 title_zh: fill(chinese(&rule.title), &episode.fields),
@@ -149,7 +149,7 @@ fn joins(last: &Fact, next: &Fact, gap: i64) -> bool {
 }
 
 /// Gives ids in order of time, host and rule.
-pub fn number(facts: &mut [Fact]) {
+pub fn assign_ids(facts: &mut [Fact]) {
     facts.sort_by(|a, b| {
         (a.start.is_none(), a.start, &a.host, &a.rule, &a.title).cmp(&(
             b.start.is_none(),
@@ -165,7 +165,7 @@ pub fn number(facts: &mut [Fact]) {
 }
 
 /// Whether a rule id fits a pattern such as `malware.*`.
-pub fn fits(pattern: &str, id: &str) -> bool {
+pub fn id_matches(pattern: &str, id: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => id.starts_with(prefix),
         None => pattern == id,

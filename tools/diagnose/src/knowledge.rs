@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use serde::Deserialize;
 
-use crate::facts::{Fact, fits};
+use crate::facts::{Fact, id_matches};
 use crate::rules::RuleError;
 use crate::words::chinese;
 
@@ -65,7 +65,7 @@ pub struct CauseRule {
     pub(crate) standalone: bool,
     /// Facts that speak for themselves, without a way to an impact.
     #[serde(default)]
-    pub(crate) alone: Vec<Alone>,
+    pub(crate) alone: Vec<SufficientFact>,
     /// Roots on so many hosts speak for themselves; 0 for never.
     #[serde(default)]
     pub(crate) alone_on_hosts: usize,
@@ -79,13 +79,13 @@ pub struct CauseRule {
     #[serde(default)]
     pub(crate) missing: Vec<MissingRule>,
     #[serde(default)]
-    pub(crate) recommend: Vec<Recommend>,
+    pub(crate) recommend: Vec<Recommendation>,
 }
 
 /// A fact that needs no impact to be worth naming.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Alone {
+pub(crate) struct SufficientFact {
     rule: String,
     /// Fields of which one must be a number as large as `at_least`, whatever its sign.
     #[serde(default)]
@@ -100,16 +100,16 @@ pub(crate) struct Alone {
     lines: u64,
 }
 
-impl Alone {
-    pub(crate) fn speaks(&self, fact: &Fact, facts: &[Fact]) -> bool {
-        let beside = |p: &String| facts.iter().any(|f| fits(p, &f.rule));
+impl SufficientFact {
+    pub(crate) fn is_satisfied_by(&self, fact: &Fact, facts: &[Fact]) -> bool {
+        let beside = |p: &String| facts.iter().any(|f| id_matches(p, &f.rule));
         let large = |name: &String| {
             fact.fields
                 .get(name)
                 .and_then(|v| v.parse::<f64>().ok())
                 .is_some_and(|v| v.abs() >= self.at_least)
         };
-        fits(&self.rule, &fact.rule)
+        id_matches(&self.rule, &fact.rule)
             && fact.count >= self.lines
             && (self.fields.is_empty() || self.fields.iter().any(large))
             && (self.with.is_empty() || self.with.iter().any(beside))
@@ -131,7 +131,7 @@ pub(crate) struct MissingRule {
 /// Something to do.
 #[derive(Debug, Clone, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(deny_unknown_fields)]
-pub struct Recommend {
+pub struct Recommendation {
     /// `now`, `soon` or `later`.
     pub urgency: String,
     /// Who.
@@ -146,17 +146,17 @@ pub struct Recommend {
 /// Facts of one kind, and the file that decides why they came when nothing else says so. `{host}` and `{time}` are filled in.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Family {
+pub struct FactFamily {
     pub(crate) facts: Vec<String>,
     pub(crate) file: String,
     pub(crate) decides: String,
     pub(crate) how: String,
 }
 
-impl Family {
+impl FactFamily {
     /// Whether it is for a fact of this rule.
-    pub fn fits(&self, rule: &str) -> bool {
-        self.facts.iter().any(|p| fits(p, rule))
+    pub fn includes(&self, rule: &str) -> bool {
+        self.facts.iter().any(|p| id_matches(p, rule))
     }
 }
 
@@ -166,7 +166,7 @@ pub struct Knowledge {
     /// Causes in file order.
     pub causes: Vec<CauseRule>,
     /// Families of facts in file order; the first that fits counts, and the last fits all.
-    pub families: Vec<Family>,
+    pub families: Vec<FactFamily>,
 }
 
 #[derive(Deserialize)]
@@ -176,7 +176,7 @@ struct EdgeFile {
 
 #[derive(Deserialize)]
 struct FamilyFile {
-    family: Vec<Family>,
+    family: Vec<FactFamily>,
 }
 
 #[derive(Deserialize)]
@@ -203,7 +203,7 @@ impl Knowledge {
     }
 
     /// Every text that a report may show.
-    pub fn shown(&self) -> impl Iterator<Item = &str> {
+    pub fn report_texts(&self) -> impl Iterator<Item = &str> {
         let edges = self.edges.iter().flat_map(|e| [&e.mechanism, &e.alternative]);
         let causes = self.causes.iter().flat_map(|c| {
             let missing = c.missing.iter().flat_map(|m| [&m.file, &m.how]);

@@ -26,18 +26,18 @@ struct Entry {
     gram: u32,
     literal: u16,
     /// Where in the literal it begins.
-    begins: u16,
+    offset: u16,
 }
 
 /// The literals and the tables that find them.
 pub struct Literals {
     literals: Vec<Box<[u8]>>,
     /// One bit for each hash that a gram has.
-    known: Box<[u64; (1 << HASH_BITS) / 64]>,
+    bitmap: Box<[u64; (1 << HASH_BITS) / 64]>,
     /// The bits that are set before each word of them.
-    before: Vec<u16>,
+    ranks: Vec<u16>,
     /// Where the entries of each bit that is set begin, and where the last ones end.
-    begins: Vec<u16>,
+    bucket_starts: Vec<u16>,
     /// The grams, sorted by hash.
     entries: Vec<Entry>,
 }
@@ -74,7 +74,7 @@ impl Literals {
             for begins in from..from + STRIDE {
                 let gram = gram(&bytes[begins..]);
                 known[hash(gram) / 64] |= 1 << (hash(gram) % 64);
-                entries.push(Entry { gram, literal: number as u16, begins: begins as u16 });
+                entries.push(Entry { gram, literal: number as u16, offset: begins as u16 });
             }
         }
         entries.sort_by_key(|e| hash(e.gram));
@@ -87,7 +87,7 @@ impl Literals {
         let first = |n: &usize| *n == 0 || hash(entries[n - 1].gram) != hash(entries[*n].gram);
         let begins = (0..entries.len()).filter(first).chain([entries.len()]).map(|n| n as u16).collect();
         let literals = literals.iter().map(|l| l.as_bytes().into()).collect();
-        Literals { literals, known: Box::new(known), before, begins, entries }
+        Literals { literals, bitmap: Box::new(known), ranks: before, bucket_starts: begins, entries }
     }
 
     /// Puts all that a block holds into `found`.
@@ -96,7 +96,7 @@ impl Literals {
         for (step, pair) in block.windows(GRAM).step_by(STRIDE).enumerate() {
             let gram = gram(pair);
             let hash = hash(gram);
-            if (self.known[hash / 64] >> (hash % 64)) & 1 == 1 {
+            if (self.bitmap[hash / 64] >> (hash % 64)) & 1 == 1 {
                 self.compare(block, step * STRIDE, gram, found);
             }
         }
@@ -105,12 +105,12 @@ impl Literals {
 
     fn compare(&self, block: &[u8], at: usize, gram: u32, found: &mut Vec<Candidate>) {
         let (word, bit) = (hash(gram) / 64, hash(gram) % 64);
-        let below = self.known[word] & ((1 << bit) - 1);
-        let number = usize::from(self.before[word]) + below.count_ones() as usize;
-        let entries = usize::from(self.begins[number])..usize::from(self.begins[number + 1]);
+        let below = self.bitmap[word] & ((1 << bit) - 1);
+        let number = usize::from(self.ranks[word]) + below.count_ones() as usize;
+        let entries = usize::from(self.bucket_starts[number])..usize::from(self.bucket_starts[number + 1]);
         for entry in self.entries[entries].iter().filter(|e| e.gram == gram) {
             let literal = &self.literals[usize::from(entry.literal)];
-            let Some(start) = at.checked_sub(entry.begins.into()) else { continue };
+            let Some(start) = at.checked_sub(entry.offset.into()) else { continue };
             if block[start..].starts_with(literal) {
                 found.push(Candidate { at: start + literal.len() - 1, literal: entry.literal.into() });
             }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::words::Said;
+use crate::words::Localised;
 
 /// The whole report.
 #[derive(Debug, Clone, Serialize)]
@@ -16,7 +16,7 @@ pub struct Report {
     /// Hosts.
     pub hosts: Vec<HostOut>,
     /// Facts in order of time, shortened for a lane chart.
-    pub timeline: Vec<Moment>,
+    pub timeline: Vec<TimelineEntry>,
     /// All facts.
     pub facts: Vec<FactOut>,
     /// Ranked causes.
@@ -24,15 +24,15 @@ pub struct Report {
     /// What does not fit.
     pub contradictions: Vec<Contradiction>,
     /// What would decide what stays open.
-    pub missing_evidence: Vec<Missing>,
+    pub missing_evidence: Vec<MissingEvidence>,
     /// What to do.
-    pub recommendations: Vec<RecommendOut>,
+    pub recommendations: Vec<RecommendationOut>,
     /// What could not be read as it stands.
     pub notices: Vec<NoticeOut>,
     /// Kinds of line that no rule knows and that appear only near the incident.
     pub new_lines: Vec<NewLine>,
     /// Kinds of line that no rule knows and whose words tell of trouble, the worst first, the latest of them before the others.
-    pub alarms: Vec<Alarm>,
+    pub alarms: Vec<KeywordAlarm>,
 }
 
 /// In short.
@@ -90,7 +90,7 @@ pub struct BootOut {
 
 /// A point in the timeline.
 #[derive(Debug, Clone, Serialize)]
-pub struct Moment {
+pub struct TimelineEntry {
     /// Local time of the host with its offset.
     pub at: String,
     /// UTC microseconds.
@@ -115,7 +115,7 @@ pub struct FactOut {
     /// Severity.
     pub severity: crate::rules::Severity,
     /// Role.
-    pub role: crate::rules::Role,
+    pub role: crate::rules::FactRole,
     /// From.
     pub start: Option<String>,
     /// To.
@@ -135,7 +135,7 @@ pub struct FactOut {
     /// Where the knowledge comes from.
     pub source: String,
     /// What would refute it.
-    pub refuted_by: Said,
+    pub refuted_by: Localised,
     /// Lines.
     pub evidence: Vec<EvidenceOut>,
 }
@@ -183,9 +183,9 @@ pub struct CauseOut {
     /// The cause that it follows from.
     pub consequence_of: Option<String>,
     /// Single points of failure on its way.
-    pub single_points_of_failure: Vec<Said>,
+    pub single_points_of_failure: Vec<Localised>,
     /// What would have prevented it.
-    pub prevented_by: Said,
+    pub prevented_by: Localised,
 }
 
 /// A step.
@@ -198,42 +198,42 @@ pub struct EdgeOut {
     /// Seconds between.
     pub delay_seconds: Option<f64>,
     /// How.
-    pub mechanism: Said,
+    pub mechanism: Localised,
     /// What else could have.
-    pub alternative: Said,
+    pub alternative: Localised,
 }
 
 /// Something that does not fit.
 #[derive(Debug, Clone, Serialize)]
 pub struct Contradiction {
     /// What.
-    pub text: Said,
+    pub text: Localised,
     /// Facts.
     pub facts: Vec<String>,
 }
 
 /// Something missing.
 #[derive(Debug, Clone, Serialize, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Missing {
+pub struct MissingEvidence {
     /// Which file.
-    pub file: Said,
+    pub file: Localised,
     /// What it would decide.
-    pub decides: Said,
+    pub decides: Localised,
     /// How to get it.
-    pub how: Said,
+    pub how: Localised,
     /// Facts that it would explain.
     pub facts: Vec<String>,
 }
 
 /// Something to do.
 #[derive(Debug, Clone, Serialize, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RecommendOut {
+pub struct RecommendationOut {
     /// `now`, `soon`, `later`.
-    pub urgency: Said,
+    pub urgency: Localised,
     /// Who.
-    pub owner: Said,
+    pub owner: Localised,
     /// What.
-    pub text: Said,
+    pub text: Localised,
     /// For which cause.
     pub cause: String,
     /// Facts that call for it.
@@ -275,7 +275,7 @@ pub struct NewLine {
 
 /// A kind of line that tells of trouble, and that no rule knows.
 #[derive(Debug, Clone, Serialize)]
-pub struct Alarm {
+pub struct KeywordAlarm {
     /// Host.
     pub host: String,
     /// How bad it is by its words.

@@ -3,18 +3,18 @@
 //! Promise: only from facts with a line; nothing here judges causes.
 
 use crate::facts::Fact;
-use crate::model::RecommendOut;
-use crate::words::Said;
+use crate::model::RecommendationOut;
+use crate::words::Localised;
 
 /// Repairs that facts call for.
-pub fn repairs(facts: &[Fact]) -> Vec<RecommendOut> {
+pub fn repairs(facts: &[Fact]) -> Vec<RecommendationOut> {
     facts
         .iter()
         .filter(|f| f.rule == "config.crontab-broken")
-        .map(|f| RecommendOut {
-            urgency: Said::of("now", &[]),
-            owner: Said::of("system", &[]),
-            text: Said::of(
+        .map(|f| RecommendationOut {
+            urgency: Localised::new("now", &[]),
+            owner: Localised::new("system", &[]),
+            text: Localised::new(
                 "restore the crontab on {host}: cron runs none of its entries until then ({fact})",
                 &[("host", &f.host), ("fact", &f.id)],
             ),

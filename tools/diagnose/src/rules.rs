@@ -31,7 +31,7 @@ pub enum Severity {
 /// The part a fact can play in a chain of causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Role {
+pub enum FactRole {
     /// It can start a chain.
     Trigger,
     /// A standing condition, such as a missing fence device.
@@ -53,7 +53,7 @@ pub struct Rule {
     /// How bad.
     pub severity: Severity,
     /// Its part in a chain.
-    pub role: Role,
+    pub role: FactRole,
     /// Strings of which a matching line holds at least one; the fast filter.
     #[serde(default)]
     pub literals: Vec<String>,
@@ -153,7 +153,7 @@ pub enum RuleError {
     },
     /// A literal is too short to be searched for.
     #[error("rule {id}: the literal {literal:?} has less than {SHORTEST} bytes")]
-    Short {
+    LiteralTooShort {
         /// The rule.
         id: String,
         /// The literal.
@@ -161,7 +161,7 @@ pub enum RuleError {
     },
     /// Two rules share an id.
     #[error("rule {id} stands twice")]
-    Twice {
+    DuplicateId {
         /// The rule.
         id: String,
     },
@@ -180,14 +180,14 @@ const FILES: [(&str, &str); 8] = [
 ];
 
 /// A regular expression that is built when it is first asked for.
-struct Lazy {
+struct LazyRegex {
     text: String,
     built: OnceLock<Option<Regex>>,
 }
 
-impl Lazy {
-    fn new(text: &str) -> Lazy {
-        Lazy { text: text.to_owned(), built: OnceLock::new() }
+impl LazyRegex {
+    fn new(text: &str) -> LazyRegex {
+        LazyRegex { text: text.to_owned(), built: OnceLock::new() }
     }
 
     /// None when it is no regular expression, which [`RuleSet::faults`] finds.
@@ -198,9 +198,9 @@ impl Lazy {
 
 /// The regular expressions of a rule.
 struct Patterns {
-    pattern: Option<Lazy>,
-    except: Option<Lazy>,
-    path: Option<Lazy>,
+    pattern: Option<LazyRegex>,
+    except: Option<LazyRegex>,
+    path: Option<LazyRegex>,
 }
 
 /// A file that fits a rule by its path and by what it holds.
@@ -251,17 +251,17 @@ impl RuleSet {
         let mut by_id = BTreeMap::new();
         for (index, rule) in rules.iter().enumerate() {
             if by_id.insert(rule.id.clone(), index).is_some() {
-                return Err(RuleError::Twice { id: rule.id.clone() });
+                return Err(RuleError::DuplicateId { id: rule.id.clone() });
             }
             let pattern = Some(rule.pattern.as_str()).filter(|p| !p.is_empty());
             patterns.push(Patterns {
-                pattern: pattern.map(Lazy::new),
-                except: rule.except.as_deref().map(Lazy::new),
-                path: rule.path.as_deref().map(Lazy::new),
+                pattern: pattern.map(LazyRegex::new),
+                except: rule.except.as_deref().map(LazyRegex::new),
+                path: rule.path.as_deref().map(LazyRegex::new),
             });
             for literal in &rule.literals {
                 if literal.len() < SHORTEST {
-                    return Err(RuleError::Short { id: rule.id.clone(), literal: literal.clone() });
+                    return Err(RuleError::LiteralTooShort { id: rule.id.clone(), literal: literal.clone() });
                 }
                 match literals.iter().position(|l| l == literal) {
                     Some(at) => owners[at].push(index as u16),
@@ -284,7 +284,7 @@ impl RuleSet {
             let names = path.iter().flat_map(Regex::capture_names).flatten();
             let any: BTreeMap<String, String> = names.map(|n| (n.to_owned(), "x".to_owned())).collect();
             let whole = rule.except.iter().chain([&rule.pattern]).map(|text| Regex::new(text));
-            let built = whole.chain(rule.holds.iter().map(|h| held_pattern(h, &any)));
+            let built = whole.chain(rule.holds.iter().map(|h| content_pattern(h, &any)));
             let faults = built.chain([path]).filter_map(Result::err);
             out.extend(faults.map(|e| format!("{}: {e}", rule.id)));
         }
@@ -308,12 +308,12 @@ impl RuleSet {
 
     /// How bad it is what a literal in a text tells by itself, whether or not a rule knows the line.
     pub fn alarm(candidate: &Candidate, text: &[u8]) -> Option<Severity> {
-        alarm::told(candidate.literal.checked_sub(1)?, text, candidate.at + 1)
+        alarm::keyword_severity(candidate.literal.checked_sub(1)?, text, candidate.at + 1)
     }
 
     /// Whether a rule knows a line as one that proves nothing.
-    pub fn excepts(&self, rule: usize, line: &[u8]) -> bool {
-        self.patterns[rule].except.as_ref().and_then(Lazy::get).is_some_and(|e| e.is_match(line))
+    pub fn is_exception(&self, rule: usize, line: &[u8]) -> bool {
+        self.patterns[rule].except.as_ref().and_then(LazyRegex::get).is_some_and(|e| e.is_match(line))
     }
 
     /// The rules that a literal may lead to.
@@ -322,7 +322,7 @@ impl RuleSet {
     }
 
     /// Whether one of a rule's literals stands in a line, so that its pattern is tried at all.
-    pub fn reaches(&self, rule: usize, line: &[u8]) -> bool {
+    pub fn passes_prefilter(&self, rule: usize, line: &[u8]) -> bool {
         let mut found = Vec::new();
         self.candidates(line, &mut found);
         found.iter().any(|c| self.owners(c.literal).contains(&(rule as u16)))
@@ -332,17 +332,17 @@ impl RuleSet {
     pub fn matches<'h>(&self, rule: usize, line: &'h [u8]) -> Option<Captures<'h>> {
         let patterns = &self.patterns[rule];
         let captures = patterns.pattern.as_ref()?.get()?.captures(line)?;
-        (!self.excepts(rule, line)).then_some(captures)
+        (!self.is_exception(rule, line)).then_some(captures)
     }
 
     /// The named captures of a match, for facts.
     pub fn fields(&self, rule: usize, captures: &Captures<'_>) -> BTreeMap<String, String> {
-        let pattern = self.patterns[rule].pattern.as_ref().and_then(Lazy::get);
-        pattern.map_or_else(BTreeMap::new, |p| named(p, captures))
+        let pattern = self.patterns[rule].pattern.as_ref().and_then(LazyRegex::get);
+        pattern.map_or_else(BTreeMap::new, |p| named_captures(p, captures))
     }
 
     /// Whether what a file holds decides a rule, so that its content must be kept.
-    pub fn asks_for(&self, path: &str) -> bool {
+    pub fn needs_content(&self, path: &str) -> bool {
         let mut paths = self.patterns.iter().filter_map(|p| p.path.as_ref()?.get());
         paths.any(|p| p.is_match(path.as_bytes()))
     }
@@ -351,12 +351,12 @@ impl RuleSet {
     pub fn file_matches(&self, path: &str, content: &[u8]) -> Vec<FileMatch> {
         let fits = |(rule, patterns): (usize, &Patterns)| {
             let regex = patterns.path.as_ref()?.get()?;
-            let mut fields = named(regex, &regex.captures(path.as_bytes())?);
+            let mut fields = named_captures(regex, &regex.captures(path.as_bytes())?);
             let mut lines = Vec::new();
             for held in &self.rules[rule].holds {
-                let held = held_pattern(held, &fields).ok()?;
+                let held = content_pattern(held, &fields).ok()?;
                 let captures = held.captures(content)?;
-                fields.extend(named(&held, &captures));
+                fields.extend(named_captures(&held, &captures));
                 lines.push(captures.get(0)?.range());
             }
             lines.sort_by_key(|r| r.start);
@@ -367,13 +367,13 @@ impl RuleSet {
 }
 
 /// A regular expression over the lines of a file, with the captures of its path put in.
-fn held_pattern(held: &str, fields: &BTreeMap<String, String>) -> Result<Regex, regex::Error> {
+fn content_pattern(held: &str, fields: &BTreeMap<String, String>) -> Result<Regex, regex::Error> {
     let put_in =
         |h: String, (name, v): (&String, &String)| h.replace(&format!("{{{name}}}"), &regex::escape(v));
     RegexBuilder::new(&fields.iter().fold(held.to_owned(), put_in)).multi_line(true).build()
 }
 
-fn named(regex: &Regex, captures: &Captures<'_>) -> BTreeMap<String, String> {
+fn named_captures(regex: &Regex, captures: &Captures<'_>) -> BTreeMap<String, String> {
     let value =
         |name: &str| captures.name(name).map(|m| holdfast_evidence::text::printable(m.as_bytes(), 120));
     regex.capture_names().flatten().filter_map(|n| Some((n.to_owned(), value(n)?))).collect()
@@ -398,7 +398,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_regular_expression_is_found_by_its_rule() {
+    fn an_invalid_regex_is_reported_with_its_rule_id() {
         let builtin = RuleSet::builtin().expect("the shipped rules are read");
         assert_eq!(builtin.faults(), [""; 0]);
         let changes: [fn(&mut Rule); 4] = [
@@ -428,7 +428,7 @@ mod tests {
             for line in rule.examples() {
                 let found = set.matches(index, line.as_bytes());
                 assert!(found.is_some(), "pattern of {} misses {line}", rule.id);
-                assert!(set.reaches(index, line.as_bytes()), "literals of {} miss {line}", rule.id);
+                assert!(set.passes_prefilter(index, line.as_bytes()), "literals of {} miss {line}", rule.id);
             }
             assert!(!rule.refuted_by.is_empty());
         }
@@ -449,7 +449,7 @@ mod tests {
             "eth0: flags=4163<UP,BROADCAST,RUNNING,MULTICAST>  mtu 1500",
         ] {
             for (index, rule) in set.rules.iter().enumerate() {
-                if rule.role != Role::Context {
+                if rule.role != FactRole::Context {
                     assert!(set.matches(index, line.as_bytes()).is_none(), "{} matches {line}", rule.id);
                 }
             }

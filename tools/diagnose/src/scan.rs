@@ -3,9 +3,9 @@
 //! Promise: memory per file is bounded whatever the file's length; the result depends on the content only. Times stay as the
 //! file gives them ([`At`]); years and zones are settled later, when all files are known.
 
-mod ahead;
-mod found;
 mod journal;
+mod results;
+mod search_ahead;
 mod shape;
 mod walk;
 
@@ -20,12 +20,12 @@ use holdfast_evidence::read::{Block, NoticeKind, Source, for_each_block};
 use holdfast_evidence::text::{Encoding, decode, printable};
 use holdfast_evidence::{NulMap, crontab, wtmp};
 
-pub use found::{At, ClockStep, Episode, FileReport, Gap, Line, Shape};
+pub use results::{ClockStep, Episode, FileReport, Gap, Line, LogTime, Shape};
 
 use crate::collect;
 use crate::literals::Candidate;
 use crate::rules::{RuleSet, Severity};
-use ahead::Ahead;
+use search_ahead::SearchPool;
 
 /// Longest line text kept as evidence.
 const MAX_TEXT: usize = 400;
@@ -109,14 +109,14 @@ impl Hits {
 }
 
 /// A line that was passed: its number, offset and time, and how it begins.
-type Passed = (u64, u64, At, Vec<u8>);
+type RecentLine = (u64, u64, LogTime, Vec<u8>);
 
 struct Scanner<'r> {
     rules: &'r RuleSet,
     report: FileReport,
     /// Stamp and host part of the last line, to skip parsing the next one that starts alike.
     head: Vec<u8>,
-    now: At,
+    now: LogTime,
     host: String,
     /// Lines of that host since it became the current one.
     host_lines: u64,
@@ -128,7 +128,7 @@ struct Scanner<'r> {
     last_both: Option<(i64, i64)>,
     backlog: bool,
     /// The last lines, the newest at `newest`.
-    previous: [Option<Passed>; LINES_BEFORE],
+    previous: [Option<RecentLine>; LINES_BEFORE],
     newest: usize,
     open: HashMap<(usize, String, String), usize>,
     per_rule: HashMap<usize, usize>,
@@ -173,7 +173,7 @@ impl<'r> Scanner<'r> {
                 fingerprint: 0,
             },
             head: Vec::new(),
-            now: At::None,
+            now: LogTime::None,
             host: String::new(),
             host_lines: 0,
             wraps: 0,
@@ -208,7 +208,7 @@ impl<'r> Scanner<'r> {
                     line: 1 + memchr::memchr_iter(b'\n', &content[..at.start]).count() as u64,
                     offset: at.start as u64,
                 },
-                at: At::None,
+                at: LogTime::None,
                 text: printable(content[at.clone()].trim_ascii_end(), MAX_TEXT),
             };
             let (Some(first), Some(last)) = (found.lines.first(), found.lines.last()) else { continue };
@@ -226,10 +226,10 @@ impl<'r> Scanner<'r> {
     }
 
     /// What whoever collected the bundle could not read is missing here too.
-    fn note_of_collect(&mut self, note: &[u8]) {
+    fn report_collect_omissions(&mut self, note: &[u8]) {
         const MOST: usize = 200;
         let note = String::from_utf8_lossy(note);
-        let mut lacks = collect::lacks(&self.report.path, &note);
+        let mut lacks = collect::parse_omissions(&self.report.path, &note);
         for (refused, lack) in lacks.by_ref().take(MOST) {
             let kind = if refused { NoticeKind::Unreadable } else { NoticeKind::LeftOut };
             self.report
@@ -265,11 +265,11 @@ impl<'r> Scanner<'r> {
     fn read_text(&mut self, body: &mut dyn std::io::Read, threads: usize) {
         let rules = self.rules;
         let path = &self.report.path;
-        let keep = self.report.kind != FileKind::Log || is_kept(path) || rules.asks_for(path);
+        let keep = self.report.kind != FileKind::Log || is_kept(path) || rules.needs_content(path);
         let mut elf = false;
         let mut found = Vec::new();
         let end = std::thread::scope(|scope| {
-            let mut ahead: Option<Ahead> = None;
+            let mut ahead: Option<SearchPool> = None;
             let end = for_each_block(body, |block| {
                 if block.offset == 0 && self.is_binary(block.bytes, &mut elf) {
                     return ControlFlow::Break(());
@@ -284,8 +284,8 @@ impl<'r> Scanner<'r> {
                     let room = MAX_KEPT - self.kept.len();
                     self.kept.extend_from_slice(&block.bytes[..block.bytes.len().min(room)]);
                 }
-                if threads > 1 && block.offset >= ahead::FROM_BYTES {
-                    let ahead = ahead.get_or_insert_with(|| Ahead::start(scope, rules, threads - 1));
+                if threads > 1 && block.offset >= search_ahead::FROM_BYTES {
+                    let ahead = ahead.get_or_insert_with(|| SearchPool::start(scope, rules, threads - 1));
                     if let Some(searched) = ahead.push(block) {
                         self.block(searched.block(), searched.candidates());
                     }
@@ -295,7 +295,7 @@ impl<'r> Scanner<'r> {
                 }
                 ControlFlow::Continue(())
             });
-            while let Some(searched) = ahead.as_mut().and_then(Ahead::next) {
+            while let Some(searched) = ahead.as_mut().and_then(SearchPool::next) {
                 self.block(searched.block(), searched.candidates());
             }
             end
@@ -319,7 +319,7 @@ impl<'r> Scanner<'r> {
         if keep && !self.binary {
             let kept = std::mem::take(&mut self.kept);
             self.file_rules(&kept);
-            self.note_of_collect(&kept);
+            self.report_collect_omissions(&kept);
             if matches!(self.report.kind, FileKind::SystemCrontab | FileKind::UserCrontab) {
                 self.report.crontab =
                     Some(crontab::parse(&kept, self.report.kind == FileKind::SystemCrontab));
@@ -405,11 +405,11 @@ impl<'r> Scanner<'r> {
         if hits.repeat && self.expand_repeat(line, number, offset) {
             return;
         }
-        self.judge(line, message_from, number, offset, hits);
+        self.match_line(line, message_from, number, offset, hits);
     }
 
     /// Meets a line with the rules of which it holds a literal; what no rule knows is counted by its shape.
-    fn judge(&mut self, line: &[u8], message_from: usize, number: u64, offset: u64, hits: &Hits) {
+    fn match_line(&mut self, line: &[u8], message_from: usize, number: u64, offset: u64, hits: &Hits) {
         let (mut matched, mut harmless) = (false, false);
         if !hits.rules.is_empty() {
             // The patterns are over text: a GBK line is decoded first, or `.` would stop at its first character.
@@ -417,16 +417,17 @@ impl<'r> Scanner<'r> {
             self.report.gbk |= encoding == Encoding::Gbk;
             for rule in &hits.rules {
                 matched |= self.try_rule(*rule, text.as_bytes(), number, offset);
-                harmless |= !matched && hits.alarm.is_some() && self.rules.excepts(*rule, text.as_bytes());
+                harmless |=
+                    !matched && hits.alarm.is_some() && self.rules.is_exception(*rule, text.as_bytes());
             }
         }
         if !matched {
             self.last_match = None;
             // `RX errors 0 dropped 0` is what a command answers, and no program's word about itself.
-            let says = self.now != At::None || !is_answer(&self.report.path);
+            let says = self.now != LogTime::None || !is_state_dump(&self.report.path);
             let alarm = hits.alarm.filter(|_| !harmless && says);
-            if self.report.kind == FileKind::Log && (self.now != At::None || alarm.is_some()) {
-                self.shape(&line[message_from.min(line.len())..], line, (number, offset), alarm);
+            if self.report.kind == FileKind::Log && (self.now != LogTime::None || alarm.is_some()) {
+                self.count_shape(&line[message_from.min(line.len())..], line, (number, offset), alarm);
             }
         }
         self.remember(line, number, offset);
@@ -517,8 +518,14 @@ impl<'r> Scanner<'r> {
 
     /// Counts the shape of an unknown line, its letters without digits, and once more where it tells of trouble: the usual talk of a
     /// host may fill the first list.
-    fn shape(&mut self, message: &[u8], line: &[u8], (number, offset): (u64, u64), alarm: Option<Severity>) {
-        let (state, now) = (shape::of(message), self.now);
+    fn count_shape(
+        &mut self,
+        message: &[u8],
+        line: &[u8],
+        (number, offset): (u64, u64),
+        alarm: Option<Severity>,
+    ) {
+        let (state, now) = (shape::shape_hash(message), self.now);
         let (path, host) = (&self.report.path, &self.host);
         let count = |shapes: &mut HashMap<u64, Shape>, state: u64, most: usize, text: usize| {
             if let Some(shape) = shapes.get_mut(&state) {
@@ -530,7 +537,7 @@ impl<'r> Scanner<'r> {
                 shapes.insert(state, Shape { count: 1, host: host.clone(), first, last: now });
             }
         };
-        if now != At::None {
+        if now != LogTime::None {
             count(&mut self.report.shapes, state, MAX_SHAPES, 200);
         }
         if let Some(severity) = alarm {
@@ -560,7 +567,7 @@ fn is_kept(path: &str) -> bool {
 }
 
 /// Whether a file has answers of commands, or what the kernel and packages keep in files: lines without a time are no log there.
-fn is_answer(path: &str) -> bool {
+fn is_state_dump(path: &str) -> bool {
     let below = |folder: &str| path.starts_with(folder) || path.contains(&format!("/{folder}"));
     ["commands/", "sos_commands/", "proc/", "sys/", "usr/"].into_iter().any(below) || is_kept(path)
 }

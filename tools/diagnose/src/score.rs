@@ -9,11 +9,11 @@ use std::path::Path;
 
 use holdfast_evidence::read::Progress;
 
-use crate::rules::Role;
+use crate::rules::FactRole;
 use crate::synth::{STORIES, SynthError, write};
 use crate::{AnalyseError, Options, analyse};
 
-pub use real::{Outcome, RealError, RealLog, RealScore, off_record, render_real, score_real};
+pub use real::{Outcome, RealError, RealLog, RealScore, diff_from_recorded, render_real, score_real};
 
 /// Counts of one story.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +33,7 @@ pub struct Score {
     /// True facts.
     pub truth: u64,
     /// Facts reported that are not true.
-    pub invented: u64,
+    pub false_positives: u64,
     /// The wrong first causes and the missed and invented facts, for whoever improves the rules.
     pub remarks: Vec<String>,
 }
@@ -49,7 +49,7 @@ pub enum ScoreError {
     Analyse(#[from] AnalyseError),
     /// The folder for the cases.
     #[error("cannot use the folder for the cases: {0}")]
-    Folder(#[from] std::io::Error),
+    Directory(#[from] std::io::Error),
 }
 
 /// Scores every story over `per_story` seeds below `folder`, which is left empty.
@@ -83,9 +83,9 @@ pub fn score(per_story: u32, first_seed: u64, folder: &Path) -> Result<Vec<Score
                 }
             }
             for f in &report.facts {
-                let counts = !matches!(f.role, Role::Context | Role::State);
+                let counts = !matches!(f.role, FactRole::Context | FactRole::State);
                 if counts && !truth.facts.contains(&(f.rule.clone(), f.host.clone())) {
-                    score.invented += 1;
+                    score.false_positives += 1;
                     score.remarks.push(format!("seed {seed}: invented {} on {}", f.rule, f.host));
                 }
             }
@@ -123,7 +123,7 @@ pub fn render(scores: &[Score], remarks: usize) -> String {
             ratio(u64::from(s.cause_right), u64::from(s.cases)),
             s.cause_wrong,
             ratio(s.found, s.truth),
-            ratio(s.found, s.found + s.invented)
+            ratio(s.found, s.found + s.false_positives)
         );
     };
     for s in scores {
@@ -133,7 +133,7 @@ pub fn render(scores: &[Score], remarks: usize) -> String {
         sum.cause_wrong += s.cause_wrong;
         sum.found += s.found;
         sum.truth += s.truth;
-        sum.invented += s.invented;
+        sum.false_positives += s.false_positives;
     }
     line(&sum);
     for s in scores {
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_score_below_the_target_or_a_cause_out_of_nothing_is_said() {
+    fn a_low_score_or_an_unfounded_cause_misses_the_target() {
         let of = |cases, cause_right, cause_wrong, causeless| Score {
             story: "s".to_owned(),
             cases,

@@ -9,10 +9,10 @@ use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::place::rotation;
 
 use crate::facts::Proof;
-use crate::model::{Alarm, EvidenceOut, NewLine};
+use crate::model::{EvidenceOut, KeywordAlarm, NewLine};
+use crate::resolve::Resolver;
 use crate::rules::Severity;
 use crate::scan::{FileReport, Shape};
-use crate::settle::Settled;
 use crate::window::Window;
 
 /// How long before the first impact a new kind of line counts.
@@ -25,7 +25,7 @@ const HISTORY: i64 = 1800 * MICROS;
 const MAX_SHOWN: usize = 20;
 
 /// Lines of one template on one host.
-struct Kind<'a> {
+struct LineGroup<'a> {
     /// The file and those that it was rotated to; in another one the same lines may stand again.
     series: String,
     count: u64,
@@ -37,12 +37,12 @@ struct Kind<'a> {
 /// The worst of the lines in a window that tell of trouble and that no rule knows.
 pub fn alarms(
     files: &[FileReport],
-    settled: &Settled,
+    settled: &Resolver,
     window: &Window,
     shown: impl Fn(&str, i64) -> String,
-) -> Vec<Alarm> {
+) -> Vec<KeywordAlarm> {
     let Ok(miner) = logdrain::Miner::builder().build() else { return Vec::new() };
-    let mut kinds: BTreeMap<(Severity, String, u64), Kind> = BTreeMap::new();
+    let mut kinds: BTreeMap<(Severity, String, u64), LineGroup> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
         let (series, _) = rotation(&file.path);
         for (severity, shapes) in &file.alarms {
@@ -52,11 +52,11 @@ pub fn alarms(
                 let host = settled.host_of(files, index, &shape.host);
                 let at = |at| settled.instant(index, &host, at);
                 let (first, last) = (at(shape.first.at), at(shape.last));
-                if !window.meets(&host, first, last) {
+                if !window.overlaps(&host, first, last) {
                     continue;
                 }
                 let template = miner.add(message_of(&shape.first.text)).cluster_id;
-                let kind = Kind { series: series.clone(), count: 0, first, last, shape };
+                let kind = LineGroup { series: series.clone(), count: 0, first, last, shape };
                 let kind = kinds.entry((*severity, host, template)).or_insert(kind);
                 let before = if kind.series == series { kind.count } else { 0 };
                 kind.count = kind.count.max(before + shape.count);
@@ -64,12 +64,12 @@ pub fn alarms(
             }
         }
     }
-    let mut worst: Vec<((Severity, String, u64), Kind)> = kinds.into_iter().collect();
+    let mut worst: Vec<((Severity, String, u64), LineGroup)> = kinds.into_iter().collect();
     worst.sort_by(|((a, ..), x), ((b, ..), y)| {
         let place = x.shape.first.place.cmp(&y.shape.first.place);
         b.cmp(a).then(y.last.cmp(&x.last)).then(y.count.cmp(&x.count)).then(place)
     });
-    let alarm = |((severity, host, _), kind): ((Severity, String, u64), Kind)| Alarm {
+    let alarm = |((severity, host, _), kind): ((Severity, String, u64), LineGroup)| KeywordAlarm {
         severity,
         count: kind.count,
         first: kind.first.map(|m| shown(&host, m)),
@@ -87,7 +87,7 @@ fn evidence(proof: Proof) -> EvidenceOut {
 /// New kinds of line near the first impact.
 pub fn new_lines(
     files: &[FileReport],
-    settled: &Settled,
+    settled: &Resolver,
     incident: Option<i64>,
     shown: impl Fn(&str, i64) -> String,
 ) -> Vec<NewLine> {

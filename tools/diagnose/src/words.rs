@@ -21,7 +21,7 @@ pub fn chinese(english: &str) -> &str {
 
 /// A text in both languages. It reads as English to the program; [`Said::speak`] decides what people see.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Said {
+pub struct Localised {
     /// English.
     pub en: String,
     /// Chinese.
@@ -29,30 +29,30 @@ pub struct Said {
     in_chinese: bool,
 }
 
-impl Said {
+impl Localised {
     /// A template, filled in both languages.
-    pub fn of(template: &str, fields: &[(&str, &dyn Display)]) -> Said {
+    pub fn new(template: &str, fields: &[(&str, &dyn Display)]) -> Localised {
         let put = |text: &str| {
             let put_in = |t: String, (name, v): &(&str, &dyn Display)| {
                 t.replace(&format!("{{{name}}}"), &v.to_string())
             };
             fields.iter().fold(text.to_owned(), put_in)
         };
-        Said::both(put(template), put(chinese(template)))
+        Localised::both(put(template), put(chinese(template)))
     }
 
     /// A text that is put together from others.
-    pub fn both(en: String, zh: String) -> Said {
-        Said { en, zh, in_chinese: false }
+    pub fn both(en: String, zh: String) -> Localised {
+        Localised { en, zh, in_chinese: false }
     }
 
     /// Shows the Chinese from now on.
-    pub fn speak(&mut self) {
+    pub fn switch_to_chinese(&mut self) {
         self.in_chinese = true;
     }
 }
 
-impl Deref for Said {
+impl Deref for Localised {
     type Target = str;
 
     fn deref(&self) -> &str {
@@ -60,13 +60,13 @@ impl Deref for Said {
     }
 }
 
-impl Display for Said {
+impl Display for Localised {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.in_chinese { &self.zh } else { &self.en })
     }
 }
 
-impl Serialize for Said {
+impl Serialize for Localised {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
@@ -78,19 +78,19 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::computed::known::KNOWN;
+    use crate::computed::catalogue::COMPUTED_FACTS;
     use crate::knowledge::Knowledge;
     use crate::rules::RuleSet;
 
-    /// The templates that the code fills itself: the first text after each `Said::of(`.
-    fn in_code(folder: &Path, found: &mut BTreeSet<String>) {
+    /// The templates that the code fills itself: the first text after each `Localised::new(`.
+    fn collect_templates(folder: &Path, found: &mut BTreeSet<String>) {
         for entry in std::fs::read_dir(folder).expect("the sources are there").flatten() {
             let path = entry.path();
             if path.is_dir() {
-                in_code(&path, found);
+                collect_templates(&path, found);
             } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("words.rs") {
                 let text = std::fs::read_to_string(&path).expect("a source is text");
-                for call in text.split("Said::of(").skip(1) {
+                for call in text.split("Localised::new(").skip(1) {
                     let Some(rest) = call.trim_start().strip_prefix('"') else { continue };
                     let end = rest.find('"').expect("a closed text");
                     found.insert(rest[..end].to_owned());
@@ -103,12 +103,12 @@ mod tests {
     fn every_text_that_can_be_shown_has_its_chinese_and_nothing_else_has() {
         let rules = RuleSet::builtin().expect("the rules compile");
         let knowledge = Knowledge::builtin().expect("the knowledge that comes with the program");
-        let mut english: BTreeSet<String> = knowledge.shown().map(str::to_owned).collect();
+        let mut english: BTreeSet<String> = knowledge.report_texts().map(str::to_owned).collect();
         english.extend(rules.rules.iter().flat_map(|r| [r.title.clone(), r.refuted_by.clone()]));
-        english.extend(KNOWN.iter().map(|k| k.refuted_by.to_owned()));
+        english.extend(COMPUTED_FACTS.iter().map(|k| k.refuted_by.to_owned()));
         english.extend(["strong", "likely", "possible"].map(str::to_owned));
         let knows = english.len();
-        in_code(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut english);
+        collect_templates(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut english);
         assert!(english.len() > knows + 20, "the templates in the code were not found");
         let translated: BTreeSet<String> = CHINESE.keys().cloned().collect();
         let differ: Vec<_> = english.symmetric_difference(&translated).collect();
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn chinese_is_chinese_but_for_commands_and_fills_what_the_english_fills() {
+    fn translations_are_in_chinese_and_use_the_english_placeholders() {
         for (english, chinese) in CHINESE.iter() {
             let has = chinese.chars().any(|c| ('\u{4e00}'..='\u{9fff}').contains(&c));
             let prose =
@@ -131,10 +131,10 @@ mod tests {
 
     #[test]
     fn a_text_reads_as_english_until_it_is_told_to_speak_chinese() {
-        let mut said = Said::of("that host's clock: {x}", &[("x", &3)]);
+        let mut said = Localised::new("that host's clock: {x}", &[("x", &3)]);
         said.zh = "三".to_owned();
         assert_eq!(said.to_string(), "that host's clock: 3");
-        said.speak();
+        said.switch_to_chinese();
         assert_eq!((said.to_string().as_str(), &*said), ("三", "that host's clock: 3"));
         assert_eq!(serde_json::to_string(&said).expect("a text"), "\"三\"");
     }

@@ -31,7 +31,7 @@ pub enum CronErrorKind {
 
 impl CronErrorKind {
     /// The words of cron's own log.
-    pub fn words(self) -> &'static str {
+    pub fn message(self) -> &'static str {
         match self {
             CronErrorKind::Minute => "bad minute",
             CronErrorKind::Hour => "bad hour",
@@ -180,7 +180,7 @@ fn parse_line(line: &[u8], system: bool) -> Result<Option<Entry>, (CronErrorKind
     } else {
         None
     };
-    let (_, command_at) = cursor.clone_word();
+    let (_, command_at) = cursor.peek_word();
     let command = text_of(&line[command_at..]).trim().to_owned();
     if command.is_empty() {
         return Err((CronErrorKind::Command, command_at));
@@ -195,12 +195,12 @@ struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     fn word(&mut self) -> (&'a [u8], usize) {
-        let (word, start) = self.clone_word();
+        let (word, start) = self.peek_word();
         self.at = start + word.len();
         (word, start)
     }
 
-    fn clone_word(&self) -> (&'a [u8], usize) {
+    fn peek_word(&self) -> (&'a [u8], usize) {
         let rest = &self.line[self.at..];
         let skip = rest.iter().take_while(|b| matches!(b, b' ' | b'\t')).count();
         let len = rest[skip..].iter().take_while(|b| !matches!(b, b' ' | b'\t' | b'\r')).count();
@@ -313,12 +313,12 @@ mod tests {
             ("* * * * * root x", "missing newline before EOF"),
         ] {
             let tab = parse(line.as_bytes(), true);
-            assert_eq!(tab.errors.first().map(|e| e.kind.words()), Some(words), "{line:?}");
+            assert_eq!(tab.errors.first().map(|e| e.kind.message()), Some(words), "{line:?}");
         }
     }
 
     #[test]
-    fn what_only_cronie_understands_is_not_called_broken() {
+    fn cronie_extensions_are_accepted() {
         for line in
             ["0~59 * * * * root x\n", "~ ~6 5~ * * root x\n", "-*/5 * * * * root x\n", "-@daily root x\n"]
         {

@@ -105,7 +105,7 @@ pub fn split_root(path: &str) -> (&str, &str) {
         let mut cut = path.rfind('/').map_or(0, |at| at + 1);
         while let Some(folder) = path[..cut].strip_suffix('/') {
             let from = folder.rfind('/').map_or(0, |at| at + 1);
-            if !LOG_FOLDERS.contains(&&folder[from..]) {
+            if !LOG_SUBDIRS.contains(&&folder[from..]) {
                 break;
             }
             cut = from;
@@ -115,7 +115,7 @@ pub fn split_root(path: &str) -> (&str, &str) {
 }
 
 /// Folders that programs make in `/var/log`. Those of services that may well be a host's name (`mysql`, `nginx`) are left out.
-const LOG_FOLDERS: [&str; 18] = [
+const LOG_SUBDIRS: [&str; 18] = [
     "anaconda",
     "apt",
     "audit",

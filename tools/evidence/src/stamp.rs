@@ -45,7 +45,7 @@ pub(crate) fn digits(text: &[u8]) -> (u32, usize) {
 }
 
 #[inline]
-fn two(text: &[u8], at: usize) -> Option<u8> {
+fn two_digits(text: &[u8], at: usize) -> Option<u8> {
     let (a, b) = (text[at].wrapping_sub(b'0'), text[at + 1].wrapping_sub(b'0'));
     (a <= 9 && b <= 9).then_some(a * 10 + b)
 }
@@ -55,7 +55,7 @@ fn time_of_day(text: &[u8]) -> Option<(u8, u8, u8, u32, usize)> {
     if text.len() < 8 || text[2] != b':' || text[5] != b':' {
         return None;
     }
-    let (hour, minute, second) = (two(text, 0)?, two(text, 3)?, two(text, 6)?);
+    let (hour, minute, second) = (two_digits(text, 0)?, two_digits(text, 3)?, two_digits(text, 6)?);
     let mut len = 8;
     let mut micro = 0;
     if text.len() > 9 && matches!(text[8], b'.' | b',') && text[9].is_ascii_digit() {
@@ -135,7 +135,7 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
     if n != 4 || year < 1970 {
         return None;
     }
-    let (month, day) = (two(text, 5)?, two(text, 8)?);
+    let (month, day) = (two_digits(text, 5)?, two_digits(text, 8)?);
     let (hour, minute, second, micro, len) = time_of_day(&text[11..])?;
     let civil = Civil { year: year as i32, month, day, hour, minute, second, micro };
     if !civil.is_valid() {

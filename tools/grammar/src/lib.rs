@@ -172,7 +172,7 @@ pub fn collect_command() -> Command {
 }
 
 /// The whole line as `holdfast` passes it on: options that it gives to every command may stand before the command.
-pub fn passed_on() -> Command {
+pub fn forwarded_command() -> Command {
     let global = |(id, long)| Arg::new(id).long(long).global(true).hide(true);
     let [dir, node, token_file] = NODE_OPTIONS.map(global);
     Command::new("holdfast")
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn the_commands_are_well_formed() {
-        passed_on().debug_assert();
+        forwarded_command().debug_assert();
         diagnose_command().name(PROGRAM).subcommand(collect_command()).debug_assert();
     }
 
@@ -198,7 +198,7 @@ mod tests {
             [(&["diagnose"][..], &[][..]), (&["diagnose", "rules"], &[]), (&["collect"], &["--dir"])]
         {
             let args = ["holdfast"].iter().chain(path).chain(&["--help"]);
-            let help = passed_on().try_get_matches_from(args).unwrap_err().to_string();
+            let help = forwarded_command().try_get_matches_from(args).unwrap_err().to_string();
             assert!(help.contains(&format!("Usage: holdfast {}", path.join(" "))), "{help}");
             for (_, long) in NODE_OPTIONS {
                 let option = format!("--{long}");

@@ -37,7 +37,11 @@ fn main() -> ExitCode {
     }
 }
 
-fn tell(out: &mut impl Write, steps: &[impl Display], fault: &impl Display) -> io::Result<()> {
+fn print_counterexample(
+    out: &mut impl Write,
+    steps: &[impl Display],
+    fault: &impl Display,
+) -> io::Result<()> {
     for step in steps {
         writeln!(out, "    {step}")?;
     }
@@ -50,7 +54,7 @@ fn suite(out: &mut impl Write) -> io::Result<bool> {
     for mutant in MUTANTS {
         writeln!(out, "{} (breaks {}):", mutant.name, mutant.rule)?;
         match mutant.find() {
-            Some(found) => tell(out, &found.steps, &found.fault)?,
+            Some(found) => print_counterexample(out, &found.steps, &found.fault)?,
             None => {
                 is_good = false;
                 writeln!(out, "    NOT FOUND")?;
@@ -80,7 +84,7 @@ fn walks(options: &Options, out: &mut impl Write) -> io::Result<bool> {
             Ok(taken) => steps += taken,
             Err(found) => {
                 writeln!(out, "seed {seed}:")?;
-                tell(out, &found.steps, &found.fault)?;
+                print_counterexample(out, &found.steps, &found.fault)?;
                 return Ok(false);
             }
         }
@@ -96,12 +100,12 @@ fn vm(out: &mut impl Write) -> io::Result<bool> {
     writeln!(out, "all rules: {} states", all.states)?;
     let mut is_good = all.fault.is_none();
     if let Some((steps, fault)) = &all.fault {
-        tell(out, steps, fault)?;
+        print_counterexample(out, steps, fault)?;
     }
     for (rule, without) in vm::RULES {
         writeln!(out, "{without}:")?;
         match vm::explore(Some(rule)).fault {
-            Some((steps, fault)) => tell(out, &steps, &fault)?,
+            Some((steps, fault)) => print_counterexample(out, &steps, &fault)?,
             None => {
                 is_good = false;
                 writeln!(out, "    NOT FOUND")?;

@@ -2,7 +2,7 @@
 
 use crate::segment::mutants::MUTANTS;
 use crate::segment::rules::{Bounds, Rules};
-use crate::segment::state::{EPOCHS_MOST, WRITES_MOST};
+use crate::segment::state::{MAX_EPOCHS, MAX_WRITES};
 use std::str::FromStr;
 
 pub const USAGE: &str = "\
@@ -82,8 +82,8 @@ fn options(bounds: Bounds, words: &[&str]) -> Result<Options, String> {
         match name {
             "--leases" => options.bounds.leases = true,
             "--single-copies" => options.bounds.single_copies = true,
-            "--epochs" => options.bounds.epochs = number(name, value()?, 1, EPOCHS_MOST)?,
-            "--writes" => options.bounds.writes = number(name, value()?, 0, WRITES_MOST)?,
+            "--epochs" => options.bounds.epochs = number(name, value()?, 1, MAX_EPOCHS)?,
+            "--writes" => options.bounds.writes = number(name, value()?, 0, MAX_WRITES)?,
             // More would not fit into the fingerprint of a state.
             "--crashes" => options.bounds.crashes = number(name, value()?, 0, 31)?,
             "--wipes" => options.bounds.wipes = number(name, value()?, 0, 31)?,

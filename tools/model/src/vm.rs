@@ -32,7 +32,7 @@ pub enum Rule {
     GenerationsAreNew,
     /// The target of a migration goes on only once control has noted that it does; after that the source cannot have the
     /// disk back.
-    TargetAsks,
+    TargetNeedsApproval,
 }
 
 /// The rules, and what is left when one of them is not kept.
@@ -41,11 +41,11 @@ pub const RULES: [(Rule, &str); 5] = [
     (Rule::MigrationFencesAll, "a migration fences only what is touched"),
     (Rule::OldIsRefused, "an old generation is served"),
     (Rule::GenerationsAreNew, "generations are used again"),
-    (Rule::TargetAsks, "the target of a migration goes on without asking"),
+    (Rule::TargetNeedsApproval, "the target of a migration goes on without asking"),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Life {
+enum ProcessState {
     /// It never ran.
     Off,
     /// It reads the segments one by one, as a boot does; this one is next.
@@ -59,7 +59,7 @@ enum Life {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Process {
-    life: Life,
+    life: ProcessState,
     generation: u8,
     /// The highest number that the guest believes to be on each segment.
     knows: [u8; SEGMENTS],
@@ -103,20 +103,20 @@ pub enum Step {
     /// The guest's memory goes to another process.
     Migrates { from: usize, to: usize },
     /// The target of a migration runs.
-    TargetGoesOn { process: usize },
+    TargetResumes { process: usize },
     /// The source of a migration runs again without being told to.
-    SourceGoesOn { process: usize },
+    SourceResumes { process: usize },
     /// The target does not seem to come up: control names the source again.
-    GivenBack { process: usize },
+    ReturnedToSource { process: usize },
 }
 
 /// What a guest must never see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Another one has written to its disk while it ran.
-    FoundOther { process: usize, segment: usize, left: u8, found: u8 },
+    ForeignWrite { process: usize, segment: usize, left: u8, found: u8 },
     /// No crash of one guest leaves such a disk.
-    BootsFrom { newest: [u8; SEGMENTS], acknowledged: u8 },
+    InconsistentBoot { newest: [u8; SEGMENTS], acknowledged: u8 },
 }
 
 /// What an exploration saw.
@@ -163,9 +163,9 @@ type Next = Vec<(Step, Result<State, Fault>)>;
 impl State {
     /// Process 0 runs on an empty disk.
     fn start() -> State {
-        let off = Process { life: Life::Off, generation: 0, knows: [0; SEGMENTS], sent: None };
+        let off = Process { life: ProcessState::Off, generation: 0, knows: [0; SEGMENTS], sent: None };
         let mut processes = [off; PROCESSES];
-        processes[0] = Process { life: Life::Runs, generation: 1, ..off };
+        processes[0] = Process { life: ProcessState::Runs, generation: 1, ..off };
         State {
             writer: 0,
             generation: 1,
@@ -182,32 +182,32 @@ impl State {
         if let Some(source) = self.migrates_from {
             let mut state = *self;
             state.hand_over(source, left_out);
-            state.processes[source].life = Life::Runs;
-            next.push((Step::GivenBack { process: source }, Ok(state)));
+            state.processes[source].life = ProcessState::Runs;
+            next.push((Step::ReturnedToSource { process: source }, Ok(state)));
         }
         for process in 0..PROCESSES {
             match self.processes[process].life {
-                Life::Off => {
+                ProcessState::Off => {
                     let mut state = *self;
                     state.grant(process, left_out);
-                    state.processes[process].life = Life::Boots(0);
+                    state.processes[process].life = ProcessState::Boots(0);
                     next.push((Step::TakesOver { process }, Ok(state)));
                 }
-                Life::Boots(segment) => self.boots(process, segment, left_out, &mut next),
-                Life::Runs => self.runs(process, left_out, &mut next),
-                Life::Loads => {
-                    let asks = left_out != Some(Rule::TargetAsks);
+                ProcessState::Boots(segment) => self.boots(process, segment, left_out, &mut next),
+                ProcessState::Runs => self.runs(process, left_out, &mut next),
+                ProcessState::Loads => {
+                    let asks = left_out != Some(Rule::TargetNeedsApproval);
                     if !asks || self.writer == process {
                         let mut state = *self;
-                        state.processes[process].life = Life::Runs;
+                        state.processes[process].life = ProcessState::Runs;
                         state.migrates_from = self.migrates_from.filter(|_| !asks);
-                        next.push((Step::TargetGoesOn { process }, Ok(state)));
+                        next.push((Step::TargetResumes { process }, Ok(state)));
                     }
                 }
-                Life::Stopped => {
+                ProcessState::Stopped => {
                     let mut state = *self;
-                    state.processes[process].life = Life::Runs;
-                    next.push((Step::SourceGoesOn { process }, Ok(state)));
+                    state.processes[process].life = ProcessState::Runs;
+                    next.push((Step::SourceResumes { process }, Ok(state)));
                 }
             }
             self.writes(process, left_out, &mut next);
@@ -224,12 +224,12 @@ impl State {
         let is_last = segment + 1 == SEGMENTS;
         let guest = &mut state.processes[process];
         guest.knows[segment] = self.segments[segment].newest;
-        guest.life = if is_last { Life::Runs } else { Life::Boots(segment + 1) };
+        guest.life = if is_last { ProcessState::Runs } else { ProcessState::Boots(segment + 1) };
         let (newest, acknowledged) = (guest.knows, self.acknowledged);
         // Numbers alternate between the segments: those of one crash are side by side.
         let is_one_crash = newest[0].abs_diff(newest[1]) <= 1 && newest.iter().any(|n| *n >= acknowledged);
         let is_fine = !is_last || is_one_crash;
-        let result = if is_fine { Ok(state) } else { Err(Fault::BootsFrom { newest, acknowledged }) };
+        let result = if is_fine { Ok(state) } else { Err(Fault::InconsistentBoot { newest, acknowledged }) };
         next.push((Step::Reads { process, segment }, result));
     }
 
@@ -245,11 +245,11 @@ impl State {
             state.processes[process].sent = Some(number);
             next.push((Step::Sends { process, number }, Ok(state)));
         }
-        let unused = self.processes.iter().position(|other| other.life == Life::Off);
+        let unused = self.processes.iter().position(|other| other.life == ProcessState::Off);
         if let Some(target) = unused.filter(|_| self.writer == process) {
             let mut state = *self;
-            state.processes[process].life = Life::Stopped;
-            state.processes[target] = Process { life: Life::Loads, ..guest };
+            state.processes[process].life = ProcessState::Stopped;
+            state.processes[target] = Process { life: ProcessState::Loads, ..guest };
             state.hand_over(target, left_out);
             state.migrates_from = Some(process);
             next.push((Step::Migrates { from: process, to: target }, Ok(state)));
@@ -270,7 +270,7 @@ impl State {
         state.acknowledged = state.acknowledged.max(number);
         let is_fine = left == found;
         let result =
-            if is_fine { Ok(state) } else { Err(Fault::FoundOther { process, segment, left, found }) };
+            if is_fine { Ok(state) } else { Err(Fault::ForeignWrite { process, segment, left, found }) };
         next.push((Step::Writes { process, number }, result));
     }
 
@@ -316,9 +316,11 @@ impl fmt::Display for Step {
                 write!(f, "control lets process {process} boot in the writer's place")
             }
             Step::Migrates { from, to } => write!(f, "process {from} is migrated to process {to}"),
-            Step::TargetGoesOn { process } => write!(f, "process {process} goes on as the target"),
-            Step::SourceGoesOn { process } => write!(f, "process {process} is started again by itself"),
-            Step::GivenBack { process } => write!(f, "control gives the disk back to process {process}"),
+            Step::TargetResumes { process } => write!(f, "process {process} goes on as the target"),
+            Step::SourceResumes { process } => write!(f, "process {process} is started again by itself"),
+            Step::ReturnedToSource { process } => {
+                write!(f, "control gives the disk back to process {process}")
+            }
         }
     }
 }
@@ -326,10 +328,10 @@ impl fmt::Display for Step {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Fault::FoundOther { process, segment, left, found } => {
+            Fault::ForeignWrite { process, segment, left, found } => {
                 write!(f, "process {process} left write {left} on segment {segment} and finds write {found}")
             }
-            Fault::BootsFrom { newest, acknowledged } => {
+            Fault::InconsistentBoot { newest, acknowledged } => {
                 write!(f, "a guest boots from writes {newest:?}, and write {acknowledged} was acknowledged")
             }
         }

@@ -75,7 +75,7 @@ impl Set {
             high_availability: (ha || no_ha).then_some(ha),
         };
         let name = self.name;
-        show(context, &context.ask(|c| async move { c.change_vm(&name, &request).await })?)
+        show(context, &context.call(|c| async move { c.change_vm(&name, &request).await })?)
     }
 }
 
@@ -132,14 +132,14 @@ impl Disk {
         let vm = match self {
             Disk::Add { name, volume, size, copies, pool } => {
                 let request = AddVmDisk { volume, size, copies, pool };
-                context.ask(|c| async move { c.add_vm_disk(&name, &request).await })?
+                context.call(|c| async move { c.add_vm_disk(&name, &request).await })?
             }
             Disk::Rm { name, volume, delete, yes } => {
                 if delete {
                     let what = format!("This deletes volume {volume} and what it holds.");
-                    crate::volume::confirmed(yes, &volume, &what)?;
+                    crate::volume::require_confirmation(yes, &volume, &what)?;
                 }
-                context.ask(|c| async move { c.remove_vm_disk(&name, &volume, delete).await })?
+                context.call(|c| async move { c.remove_vm_disk(&name, &volume, delete).await })?
             }
         };
         show(context, &vm)
@@ -181,10 +181,10 @@ impl Interface {
         let vm = match self {
             Interface::Add { name, network, mac } => {
                 let request = CreateInterface { network, mac, model: InterfaceModel::Virtio };
-                context.ask(|c| async move { c.add_vm_interface(&name, &request).await })?
+                context.call(|c| async move { c.add_vm_interface(&name, &request).await })?
             }
             Interface::Rm { name, mac } => {
-                context.ask(|c| async move { c.remove_vm_interface(&name, &mac).await })?
+                context.call(|c| async move { c.remove_vm_interface(&name, &mac).await })?
             }
         };
         show(context, &vm)

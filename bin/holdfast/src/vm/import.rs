@@ -5,7 +5,7 @@
 //!
 //! Source: https://libvirt.org/formatdomain.html
 
-use super::say;
+use super::print_state;
 use crate::failure::Failure;
 use crate::{output, task, value};
 use clap::Args;
@@ -54,7 +54,7 @@ impl Import {
                 output::line(&format!("Not taken over: {what}."))?;
             }
         }
-        say(&client.vm(&request.name).await?, json)
+        print_state(&client.vm(&request.name).await?, json)
     }
 }
 
@@ -93,7 +93,7 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
     }
     let number = |name| child(domain, name).and_then(|node| node.text()?.trim().parse::<u64>().ok());
     let request = CreateVm {
-        name: plain_name(child(domain, "name").and_then(|name| name.text()).unwrap_or_default()),
+        name: sanitise_name(child(domain, "name").and_then(|name| name.text()).unwrap_or_default()),
         uuid: child(domain, "uuid").and_then(|uuid| uuid.text()).map(|uuid| uuid.trim().to_owned()),
         cpus: Some(number("vcpu").and_then(|count| count.try_into().ok()).unwrap_or(1)),
         memory: Some(memory(domain).ok_or("it does not say how much memory it has")?),
@@ -115,7 +115,7 @@ fn child<'a, 'd>(of: Node<'a, 'd>, name: &'a str) -> Option<Node<'a, 'd>> {
 }
 
 /// A name as machines have it here.
-fn plain_name(name: &str) -> String {
+fn sanitise_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     name.trim().chars().map(plain).collect::<String>().trim_matches('-').to_owned()
 }
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_taken_over_is_said_with_the_way_round() {
+    fn import_errors_suggest_a_workaround() {
         let on_ceph =
             WINDOWS.replace("<source file='/srv/erp.qcow2'/>", "<source protocol='rbd' name='a/b'/>");
         for (text, networks, why) in [

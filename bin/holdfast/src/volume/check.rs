@@ -12,7 +12,7 @@ const TOO_BUSY: &str = "written too often to be compared: run it again when the 
 /// Runs it.
 pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
-    let task = context.wait(async {
+    let task = context.block_on(async {
         let task = client.check_volume(name).await?;
         task::follow(&client, task.id, context.json()).await
     })?;

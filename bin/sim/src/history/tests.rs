@@ -76,7 +76,7 @@ fn an_unanswered_comparison_may_have_written_which_makes_another_one_fail() {
 }
 
 #[test]
-fn writes_that_nobody_saw_are_told_apart_by_nobody() {
+fn unobserved_writes_are_interchangeable() {
     let many: Vec<String> = (10..34).map(|n| format!("w{n}")).collect();
     let mut steps: Vec<&str> = vec!["w1", "0"];
     steps.extend(many.iter().map(String::as_str));
@@ -91,7 +91,7 @@ fn writes_that_nobody_saw_are_told_apart_by_nobody() {
 }
 
 #[test]
-fn who_gives_up_says_so() {
+fn the_checker_reports_when_it_gives_up() {
     let mut history = History::default();
     let write = |value| Action::Write(value);
     // Each is read once, so that all are told apart: there are too many orders.

@@ -2,11 +2,11 @@
 
 use super::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
-    ApiToken, ClusterMap, CommandError, MAX_ANSWER_BYTES, MAX_API_TOKENS, MAX_REQUESTS, REQUEST_SECONDS,
-    Request, RequestKey, SingleResult, UnixSeconds,
+    ApiToken, ClusterMap, CommandError, IdempotentRequest, MAX_ANSWER_BYTES, MAX_API_TOKENS, MAX_REQUESTS,
+    REQUEST_RETENTION_SECONDS, RequestKey, SingleResult, UnixSeconds,
 };
 use alloc::string::ToString;
-use holdfast_alarm::{Change, Missing};
+use holdfast_alarm::{AlarmChange, EntryNotFound};
 use holdfast_types::Growing;
 
 pub(super) fn create_token(map: &mut ClusterMap, token: Growing<ApiToken>) -> Outcome {
@@ -37,7 +37,11 @@ pub(super) fn token_used(map: &mut ClusterMap, name: &str, at: UnixSeconds) -> O
     Ok((SingleResult::Done, changed))
 }
 
-pub(super) fn begin_request(map: &mut ClusterMap, key: RequestKey, new: Growing<Request>) -> Outcome {
+pub(super) fn begin_request(
+    map: &mut ClusterMap,
+    key: RequestKey,
+    new: Growing<IdempotentRequest>,
+) -> Outcome {
     if let Some(known) = map.requests.get(&key) {
         return match known.attempt == new.attempt {
             true => Ok((SingleResult::Done, Changed::No)),
@@ -45,7 +49,7 @@ pub(super) fn begin_request(map: &mut ClusterMap, key: RequestKey, new: Growing<
         };
     }
     let now = new.began;
-    map.requests.retain(|_, request| now.0 < request.began.0 + REQUEST_SECONDS);
+    map.requests.retain(|_, request| now.0 < request.began.0 + REQUEST_RETENTION_SECONDS);
     if map.requests.len() >= MAX_REQUESTS
         && let Some(oldest) = map.requests.iter().min_by_key(|(_, r)| r.began).map(|(key, _)| *key)
     {
@@ -55,7 +59,7 @@ pub(super) fn begin_request(map: &mut ClusterMap, key: RequestKey, new: Growing<
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-pub(super) fn end_request(map: &mut ClusterMap, key: RequestKey, answer: &Request) -> Outcome {
+pub(super) fn end_request(map: &mut ClusterMap, key: RequestKey, answer: &IdempotentRequest) -> Outcome {
     if answer.body.len() > MAX_ANSWER_BYTES {
         let (what, bytes) = ("answer".into(), answer.body.len());
         return Err(CommandError::TooLong { what, bytes, max: MAX_ANSWER_BYTES });
@@ -83,17 +87,19 @@ pub(super) fn check_version(map: &ClusterMap, version: u64) -> Result<(), Comman
 }
 
 /// The longest text that says who began something.
-pub(super) fn check_who(who: &str) -> Result<(), CommandError> {
+pub(super) fn check_requester(who: &str) -> Result<(), CommandError> {
     check_text("name of who asks", who, crate::MAX_NAME_CHARS * 4)
 }
 
 /// What the book says itself is all that there is to check.
-pub(super) fn alarm(map: &mut ClusterMap, change: &Change) -> Outcome {
+pub(super) fn alarm(map: &mut ClusterMap, change: &AlarmChange) -> Outcome {
     let mut book = map.alarms.clone().unwrap_or_default();
     match book.make_mut().apply(change.clone()) {
         Ok(true) => map.alarms = Some(book),
         Ok(false) => return Ok((SingleResult::Done, Changed::No)),
-        Err(Missing { what, name }) => return Err(CommandError::NoSuchName { what: what.into(), name }),
+        Err(EntryNotFound { what, name }) => {
+            return Err(CommandError::NoSuchName { what: what.into(), name });
+        }
     }
     Ok((SingleResult::Done, Changed::Yes))
 }

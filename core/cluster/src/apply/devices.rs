@@ -3,7 +3,7 @@
 //! A guest has a say in what is taken from it. So a device that is to go stays the machine's until its host says that the guest has
 //! let it go, or until the process has ended.
 
-use super::vms::{change as change_vm, check, create_volume, find, give};
+use super::vms::{change as change_vm, check, create_volume, find, set_writer};
 use super::{Changed, Outcome, networks};
 use crate::{
     AddedDisk, Board, ClusterMap, CommandError, Definition, Interface, MAX_VM_CDROMS, MAX_VM_CPUS,
@@ -16,7 +16,7 @@ use holdfast_types::{Growing, ProcessId, VmId, VolumeId};
 
 pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outcome {
     let vm = find(map, id)?;
-    let VmChange { cpus, memory_mib, cdroms, boot, priority, stays } = change.clone();
+    let VmChange { cpus, memory_mib, cdroms, boot, priority, pinned: stays } = change.clone();
     let has = vm.definition.board();
     let now = vm.next.clone().unwrap_or_else(|| has.clone());
     let next = Board {
@@ -33,7 +33,7 @@ pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
         None => its.definition.make_mut().set_board(next),
     }
     its.priority = priority.unwrap_or(its.priority);
-    its.stays = stays.unwrap_or(its.stays);
+    its.pinned = stays.unwrap_or(its.pinned);
     let is_news = changed != *vm;
     map.vms.insert(id, changed);
     Ok((SingleResult::Done, if is_news { Changed::Yes } else { Changed::No }))
@@ -45,15 +45,17 @@ pub(super) fn check_board(map: &ClusterMap, board: &Board) -> Result<(), Command
     check("CD-ROMs", board.cdroms.len() as u64, 0, MAX_VM_CDROMS as u64)?;
     board.cdroms.iter().try_for_each(|name| match map.images.get(name) {
         None => Err(CommandError::NoSuchName { what: "image".into(), name: name.clone() }),
-        Some(image) if image.made_by.is_some() => Err(CommandError::ImageUnfinished { name: name.clone() }),
+        Some(image) if image.creation_task.is_some() => {
+            Err(CommandError::ImageUnfinished { name: name.clone() })
+        }
         Some(_) => Ok(()),
     })
 }
 
 /// The machine, if its devices can change now.
-fn steady(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, CommandError> {
+fn find_reconfigurable(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, CommandError> {
     let vm = find(map, id)?;
-    match (vm.made_by, vm.migration) {
+    match (vm.creation_task, vm.migration) {
         (Some(_), _) => Err(CommandError::VmUnfinished { name: vm.name.clone() }),
         (_, Some(_)) => Err(CommandError::VmMigrates { name: vm.name.clone() }),
         _ => Ok(vm),
@@ -61,7 +63,7 @@ fn steady(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, CommandError> {
 }
 
 pub(super) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outcome {
-    let vm = steady(map, id)?;
+    let vm = find_reconfigurable(map, id)?;
     let disks = &vm.definition.disks;
     check("disks", disks.len() as u64 + 1, 1, MAX_VM_DISKS as u64)?;
     let place = free_place(disks.iter().map(|disk| disk.place), MAX_VM_DISKS);
@@ -70,7 +72,7 @@ pub(super) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
         None => create_volume(map, &disk.new, disk.created)?,
         Some(volume) => unused(map, volume)?,
     };
-    give(map, volume, process);
+    set_writer(map, volume, process);
     change_vm(map, id, |vm| {
         let disk = VmDisk { volume, place, ..VmDisk::default() };
         vm.definition.make_mut().disks.push(disk.into());
@@ -87,7 +89,7 @@ fn unused(map: &ClusterMap, volume: VolumeId) -> Result<VolumeId, CommandError> 
 }
 
 pub(super) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<Interface>) -> Outcome {
-    let vm = steady(map, id)?;
+    let vm = find_reconfigurable(map, id)?;
     let interfaces = &vm.definition.interfaces;
     check("network interfaces", interfaces.len() as u64 + 1, 0, MAX_VM_INTERFACES as u64)?;
     if interfaces.iter().any(|its| its.mac == interface.mac) {
@@ -98,7 +100,7 @@ pub(super) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
     }
     let place = free_place(interfaces.iter().map(|interface| interface.place), MAX_VM_INTERFACES);
     change_vm(map, id, |vm| {
-        let interface = Interface { place, leaves: false, ..Interface::clone(&interface) };
+        let interface = Interface { place, detaching: false, ..Interface::clone(&interface) };
         vm.definition.make_mut().interfaces.push(interface.into());
     });
     Ok((SingleResult::Done, Changed::Yes))
@@ -111,7 +113,7 @@ fn free_place(places: impl Iterator<Item = u8>, most: usize) -> u8 {
 }
 
 pub(super) fn remove(map: &mut ClusterMap, id: VmId, device: VmDevice) -> Outcome {
-    let vm = steady(map, id)?;
+    let vm = find_reconfigurable(map, id)?;
     if !vm.has_device(device) {
         let what = match device {
             VmDevice::Disk(volume) => match map.volumes.get(&volume) {
@@ -123,30 +125,30 @@ pub(super) fn remove(map: &mut ClusterMap, id: VmId, device: VmDevice) -> Outcom
         return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
     }
     if let VmDevice::Disk(volume) = device {
-        let stay = vm.definition.disks.iter().filter(|disk| disk.volume != volume && !disk.leaves).count();
+        let stay = vm.definition.disks.iter().filter(|disk| disk.volume != volume && !disk.detaching).count();
         check("disks", stay as u64, 1, MAX_VM_DISKS as u64)?;
     }
     let runs = vm.run.is_some();
-    change_vm(map, id, |vm| mark(vm, device));
+    change_vm(map, id, |vm| mark_for_removal(vm, device));
     if !runs {
-        take_away(map, id, |its| its == device);
+        detach_marked(map, id, |its| its == device);
     }
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-pub(super) fn gone(map: &mut ClusterMap, id: VmId, device: VmDevice, process: ProcessId) -> Outcome {
+pub(super) fn unplugged(map: &mut ClusterMap, id: VmId, device: VmDevice, process: ProcessId) -> Outcome {
     let is_its =
         |vm: &&Growing<Vm>| vm.run.is_some_and(|run| run.process == process) && vm.has_device(device);
     if map.vms.get(&id).filter(is_its).is_none() {
         return Ok((SingleResult::Done, Changed::No));
     }
-    take_away(map, id, |its| its == device);
+    detach_marked(map, id, |its| its == device);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
 /// A process has ended: what was to go with it goes, and what was to come comes.
-pub(super) fn settle(map: &mut ClusterMap, id: VmId) {
-    take_away(map, id, |_| true);
+pub(super) fn apply_pending_changes(map: &mut ClusterMap, id: VmId) {
+    detach_marked(map, id, |_| true);
     let has_next = map.vms.get(&id).is_some_and(|vm| vm.next.is_some());
     if has_next {
         change_vm(map, id, |vm| {
@@ -156,31 +158,31 @@ pub(super) fn settle(map: &mut ClusterMap, id: VmId) {
     }
 }
 
-fn mark(vm: &mut Vm, device: VmDevice) {
+fn mark_for_removal(vm: &mut Vm, device: VmDevice) {
     let Definition { disks, interfaces, .. } = vm.definition.make_mut();
     match device {
         VmDevice::Disk(volume) => {
             let disk = disks.iter_mut().find(|disk| disk.volume == volume);
-            disk.into_iter().for_each(|disk| disk.make_mut().leaves = true);
+            disk.into_iter().for_each(|disk| disk.make_mut().detaching = true);
         }
         VmDevice::Interface(mac) => {
             let interface = interfaces.iter_mut().find(|interface| interface.mac == mac);
-            interface.into_iter().for_each(|interface| interface.make_mut().leaves = true);
+            interface.into_iter().for_each(|interface| interface.make_mut().detaching = true);
         }
     }
 }
 
 /// Takes away the devices that are to go, as far as they are meant. Their volumes stay, and whoever opens one may write to it.
-fn take_away(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> bool) {
+fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> bool) {
     let Some(vm) = map.vms.get(&id) else { return };
-    let disk_goes = |disk: &VmDisk| disk.leaves && is_meant(VmDevice::Disk(disk.volume));
-    let interface_goes = |i: &Interface| i.leaves && is_meant(VmDevice::Interface(i.mac));
+    let disk_goes = |disk: &VmDisk| disk.detaching && is_meant(VmDevice::Disk(disk.volume));
+    let interface_goes = |i: &Interface| i.detaching && is_meant(VmDevice::Interface(i.mac));
     let Definition { disks, interfaces, .. } = &*vm.definition;
     let volumes: Vec<VolumeId> = disks.iter().filter(|d| disk_goes(d)).map(|disk| disk.volume).collect();
     if volumes.is_empty() && !interfaces.iter().any(|i| interface_goes(i)) {
         return;
     }
-    volumes.iter().for_each(|volume| give(map, *volume, None));
+    volumes.iter().for_each(|volume| set_writer(map, *volume, None));
     change_vm(map, id, |vm| {
         let Definition { disks, interfaces, .. } = vm.definition.make_mut();
         // The others stay where they are plugged in.

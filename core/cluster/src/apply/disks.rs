@@ -1,7 +1,7 @@
 //! Disks: added, opened, failed, missing, empty again, removed. A disk in a new incarnation stays a member of its
 //! segments, as a copy to be resynced; it is in no S until a grant lists it (replication.md H5, H20, H21).
 
-use super::nodes::{carried, forget_tombstones};
+use super::nodes::{count_segments_with_copy, forget_tombstones};
 use super::{Changed, Outcome, check_limit, check_path};
 use crate::{ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, SingleResult};
 use alloc::{string::String, sync::Arc};
@@ -59,9 +59,9 @@ pub(super) fn opened(map: &mut ClusterMap, disk: DiskId, expect_nonce: u64, new_
     let as_it_was = d.boot_nonce == expect_nonce && d.state != DiskState::Failed;
     d.boot_nonce = new_nonce;
     if as_it_was {
-        d.state = room_state(d);
+        d.state = state_by_free_space(d);
     } else {
-        start_anew(map, disk);
+        start_next_incarnation(map, disk);
     }
     Ok((SingleResult::DiskIncarnation(map.disks[&disk].incarnation), Changed::Yes))
 }
@@ -81,7 +81,7 @@ pub(super) fn new_incarnation(
         };
     }
     d.boot_nonce = boot_nonce;
-    start_anew(map, disk);
+    start_next_incarnation(map, disk);
     Ok((SingleResult::DiskIncarnation(map.disks[&disk].incarnation), Changed::Yes))
 }
 
@@ -102,7 +102,7 @@ pub(super) fn silent(
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     let state = match (d.state, silent) {
         (DiskState::Ok | DiskState::Full, true) => DiskState::Silent,
-        (DiskState::Silent, false) => room_state(d),
+        (DiskState::Silent, false) => state_by_free_space(d),
         (other, _) => other,
     };
     set_state(map, disk, incarnation, state)
@@ -124,7 +124,7 @@ pub(super) fn free(map: &mut ClusterMap, disk: DiskId, size: u64, free: u64) -> 
     d.size = size;
     d.free = free.min(size);
     if d.serves() {
-        d.state = room_state(d);
+        d.state = state_by_free_space(d);
     }
     let changed = if before == (d.size, d.free, d.state) { Changed::No } else { Changed::Yes };
     Ok((SingleResult::Done, changed))
@@ -135,10 +135,10 @@ pub(super) fn free(map: &mut ClusterMap, disk: DiskId, size: u64, free: u64) -> 
 pub(super) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     let lost = matches!(d.state, DiskState::Failed | DiskState::Missing);
-    if !lost && map.nodes.get(&d.node).is_some_and(|n| n.state.answers()) {
+    if !lost && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive()) {
         return Err(CommandError::DiskServes { disk });
     }
-    match carried(map, |copy| copy.disk == disk) {
+    match count_segments_with_copy(map, |copy| copy.disk == disk) {
         0 => {}
         copies => return Err(CommandError::DiskInUse { disk, copies }),
     }
@@ -147,7 +147,7 @@ pub(super) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-fn room_state(disk: &Disk) -> DiskState {
+fn state_by_free_space(disk: &Disk) -> DiskState {
     if disk.is_nearly_full(disk.free) { DiskState::Full } else { DiskState::Ok }
 }
 
@@ -169,7 +169,7 @@ fn set_state(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, s
 }
 
 /// The disk is in its next incarnation, empty: its copies are members again, in no S.
-fn start_anew(map: &mut ClusterMap, disk: DiskId) {
+fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
     // The caller found the disk.
     let d = map.disks.get_mut(&disk).expect("the disk is in the map");
     d.incarnation.0 += 1;

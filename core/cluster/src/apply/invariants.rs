@@ -27,7 +27,7 @@ pub(crate) fn check(map: &ClusterMap) {
         assert!(disk.state == DiskState::Failed || disk.incarnation.0 > 0, "incarnations count from one");
     }
     for node in map.nodes.values() {
-        assert!(node.incarnation.0 <= node.runs, "no run that was not given out");
+        assert!(node.incarnation.0 <= node.highest_incarnation, "no run that was not given out");
         assert!(node.id.0 < map.next_node, "numbers are never reused");
     }
 }

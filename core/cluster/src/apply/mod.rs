@@ -23,7 +23,7 @@ mod volumes;
 
 use crate::{
     ClusterMap, CommandError, CommandOf, CommandResult, FenceTarget, MAX_BATCH, MAX_NAME_CHARS,
-    MAX_TEXT_BYTES, NameFault, SessionKey, Single, SingleResult,
+    MAX_TEXT_BYTES, NameFault, SessionKey, SingleCommand, SingleResult,
 };
 use alloc::{string::ToString, vec::Vec};
 use holdfast_types::ClusterId;
@@ -39,7 +39,7 @@ enum Changed {
 }
 
 /// Applies one command. A refused command leaves the map as it was.
-pub fn apply<B: Into<Vec<Single>>>(
+pub fn apply<B: Into<Vec<SingleCommand>>>(
     map: &mut ClusterMap,
     command: CommandOf<B>,
 ) -> Result<CommandResult, CommandError> {
@@ -55,7 +55,7 @@ pub fn apply<B: Into<Vec<Single>>>(
     answer
 }
 
-fn apply_batch(map: &mut ClusterMap, commands: Vec<Single>) -> Result<CommandResult, CommandError> {
+fn apply_batch(map: &mut ClusterMap, commands: Vec<SingleCommand>) -> Result<CommandResult, CommandError> {
     if commands.len() > MAX_BATCH {
         return Err(CommandError::LimitReached { what: "commands to a batch".into(), limit: MAX_BATCH });
     }
@@ -133,10 +133,10 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::Salvage { volume } => lost::salvage(map, volume),
         CommandOf::DiskLost { disk, accept_loss } => lost::disk(map, disk, accept_loss),
         CommandOf::RaiseFormat { to } => Ok(nodes::raise_format(map, to)),
-        CommandOf::HostFacts { node, facts } => vms::host_facts(map, node, facts),
+        CommandOf::SetHostCapabilities { node, facts } => vms::host_facts(map, node, facts),
         CommandOf::CreateVm(new) => vms::create(map, &new),
         CommandOf::DeleteVm { vm } => vms::delete(map, vm),
-        CommandOf::WantVm { vm, wanted, now } => vms::want(map, vm, wanted, now),
+        CommandOf::SetVmDesiredState { vm, wanted, now } => vms::set_desired_state(map, vm, wanted, now),
         CommandOf::StartVm { vm, expect, node, now } => vms::start(map, vm, expect, node, now),
         CommandOf::VmEnded { vm, process, ended } => vms::ended(map, vm, process, &ended),
         CommandOf::CreateImage(new) => tasks::create_image(map, &new),
@@ -147,7 +147,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         }
         CommandOf::SwitchVm { vm, process } => migration::switch(map, vm, process),
         CommandOf::VmLoaded { vm, process, now } => migration::loaded(map, vm, process, now),
-        CommandOf::Maintain { node, on, now } => nodes::maintain(map, node, on, now),
+        CommandOf::SetMaintenance { node, on, now } => nodes::maintain(map, node, on, now),
         CommandOf::DisarmHa { until } => Ok(vms::disarm(map, until)),
         CommandOf::CreateNetwork(new) => networks::create(map, new),
         CommandOf::DeleteNetwork { name } => networks::delete(map, &name),
@@ -155,7 +155,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::AddVmDisk { vm, disk } => devices::add_disk(map, vm, &disk),
         CommandOf::AddVmInterface { vm, interface } => devices::add_interface(map, vm, interface),
         CommandOf::RemoveVmDevice { vm, device } => devices::remove(map, vm, device),
-        CommandOf::VmDeviceGone { vm, device, process } => devices::gone(map, vm, device, process),
+        CommandOf::VmDeviceGone { vm, device, process } => devices::unplugged(map, vm, device, process),
         CommandOf::CreateApiToken(token) => access::create_token(map, token),
         CommandOf::DeleteApiToken { name } => access::delete_token(map, &name),
         CommandOf::ApiTokenUsed { name, at } => access::token_used(map, &name, at),

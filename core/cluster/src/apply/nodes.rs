@@ -69,7 +69,16 @@ pub(super) fn admit(map: &mut ClusterMap, NewNode { name, address, key }: NewNod
     let id = NodeId(map.next_node);
     map.next_node += 1;
     let incarnation = ProcessIncarnation(0);
-    let node = Node { id, name, address, incarnation, state: NodeState::Down, boot_nonce: 0, runs: 0, key };
+    let node = Node {
+        id,
+        name,
+        address,
+        incarnation,
+        state: NodeState::Down,
+        boot_nonce: 0,
+        highest_incarnation: 0,
+        key,
+    };
     map.nodes.insert(id, node);
     id
 }
@@ -80,8 +89,8 @@ pub(super) fn started(map: &mut ClusterMap, node: NodeId, boot_nonce: u64, addre
     if n.incarnation != ProcessIncarnation(0) && n.boot_nonce == boot_nonce {
         return Ok((SingleResult::Incarnation(n.incarnation), Changed::No));
     }
-    n.runs += 1;
-    n.incarnation = ProcessIncarnation(n.runs);
+    n.highest_incarnation += 1;
+    n.incarnation = ProcessIncarnation(n.highest_incarnation);
     n.boot_nonce = boot_nonce;
     n.state = NodeState::Up;
     n.address = address;
@@ -94,8 +103,8 @@ pub(super) fn gateway_renewed(
     incarnation: ProcessIncarnation,
 ) -> Outcome {
     let n = current(map, node, incarnation)?;
-    n.runs += 1;
-    let given = ProcessIncarnation(n.runs);
+    n.highest_incarnation += 1;
+    let given = ProcessIncarnation(n.highest_incarnation);
     Ok((SingleResult::Incarnation(given), Changed::Yes))
 }
 
@@ -105,8 +114,8 @@ pub(super) fn down(map: &mut ClusterMap, node: NodeId, incarnation: ProcessIncar
     let n = current(map, node, incarnation)?;
     // One that was asked to stop, or that says itself that it has: nothing is wrong with it.
     let planned = matches!(n.state, NodeState::Stopping | NodeState::Stopped);
-    if n.state.answers() {
-        n.runs += 1;
+    if n.state.is_responsive() {
+        n.highest_incarnation += 1;
     }
     set_state(map, node, incarnation, if planned { NodeState::Stopped } else { NodeState::Down })
 }
@@ -130,10 +139,10 @@ pub(super) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
         return Ok((SingleResult::Done, Changed::No));
     }
     let state = map.nodes.get(&node).ok_or(CommandError::NoSuchNode(node))?.state;
-    if state.answers() {
+    if state.is_responsive() {
         return Err(CommandError::NodeAnswers { node });
     }
-    match carried(map, |copy| copy.node == node) {
+    match count_segments_with_copy(map, |copy| copy.node == node) {
         0 => {}
         copies => return Err(CommandError::NodeInUse { node, copies }),
     }
@@ -160,7 +169,7 @@ pub(super) fn maintain(map: &mut ClusterMap, node: NodeId, on: bool, now: UnixSe
 }
 
 /// How many segments have such a copy, be it a member or only in one of the two S.
-pub(super) fn carried(map: &ClusterMap, is_such: impl Fn(&ReplicaRef) -> bool) -> usize {
+pub(super) fn count_segments_with_copy(map: &ClusterMap, is_such: impl Fn(&ReplicaRef) -> bool) -> usize {
     let has_one =
         |s: &&Arc<SegmentInfo>| s.members.iter().chain(&s.active.set).chain(&s.granted.set).any(&is_such);
     map.segments.values().filter(has_one).count()

@@ -16,7 +16,7 @@ pub(super) fn apply(map: &mut ClusterMap, command: SegmentCommand) -> (SingleRes
         Decision::Refuse => SegmentCommandResult::Refused,
         Decision::Stale(granted) => SegmentCommandResult::Stale { granted },
         Decision::Accept => {
-            carry_out(map, command);
+            execute(map, command);
             return (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
         }
     };
@@ -105,7 +105,7 @@ fn set_allowed(
     }
 }
 
-fn carry_out(map: &mut ClusterMap, command: SegmentCommand) {
+fn execute(map: &mut ClusterMap, command: SegmentCommand) {
     match command {
         SegmentCommand::Grant { segment, owner, owner_incarnation, set, .. } => {
             // `decide` found the segment.

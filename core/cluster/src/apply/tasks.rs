@@ -9,13 +9,13 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use holdfast_types::VmId;
 
-fn check_room(map: &ClusterMap) -> Result<(), CommandError> {
+fn check_task_limit(map: &ClusterMap) -> Result<(), CommandError> {
     check_limit("tasks", map.tasks.values().filter(|t| t.ended.is_none()).count(), MAX_TASKS)
 }
 
 pub(super) fn begin(map: &mut ClusterMap, new: &NewTask, now: UnixSeconds) -> Result<TaskId, CommandError> {
-    check_room(map)?;
-    access::check_who(&new.who)?;
+    check_task_limit(map)?;
+    access::check_requester(&new.who)?;
     map.last_task += 1;
     let id = TaskId(map.last_task);
     let NewTask { what, node, run, who, work } = new.clone();
@@ -42,23 +42,24 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     let has_failed = !error.is_empty();
     let task = task.make_mut();
     (task.ended, task.error) = (Some(now), error);
-    let made: Vec<VmId> = map.vms.values().filter(|vm| vm.made_by == Some(id)).map(|vm| vm.id).collect();
+    let made: Vec<VmId> =
+        map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
     for vm in made {
         match has_failed {
             true => vms::delete_with_disks(map, vm),
-            false => map.vms.get_mut(&vm).into_iter().for_each(|vm| is_made(vm.make_mut())),
+            false => map.vms.get_mut(&vm).into_iter().for_each(|vm| finish_creation(vm.make_mut())),
         }
     }
     if has_failed {
         migration::task_failed(map, id, now);
     }
-    let image = map.images.values().find(|image| image.made_by == Some(id));
+    let image = map.images.values().find(|image| image.creation_task == Some(id));
     if let Some((name, volume)) = image.map(|image| (image.name.clone(), image.volume)) {
         match has_failed {
             true => drop(remove_image(map, &name)),
             false => {
-                map.images.get_mut(&name).into_iter().for_each(|image| image.make_mut().made_by = None);
-                vms::seal(map, volume);
+                map.images.get_mut(&name).into_iter().for_each(|image| image.make_mut().creation_task = None);
+                vms::make_read_only(map, volume);
             }
         }
     }
@@ -67,8 +68,8 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
 }
 
 /// Its disks are there, the one with its seed among them.
-fn is_made(vm: &mut Vm) {
-    vm.made_by = None;
+fn finish_creation(vm: &mut Vm) {
+    vm.creation_task = None;
     vm.seed = String::new();
 }
 
@@ -85,11 +86,12 @@ pub(super) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
         return Err(CommandError::NameTaken { what: "image".into(), name: new.name.clone() });
     }
     check_limit("images", map.images.len(), MAX_IMAGES)?;
-    check_room(map)?;
+    check_task_limit(map)?;
     let volume = vms::create_volume(map, &new.disk, new.created)?;
     let task = begin(map, &new.task, new.created)?;
     let NewImage { name, source, format, checksum, created, .. } = new.clone();
-    let image = Image { name: name.clone(), volume, made_by: Some(task), source, format, checksum, created };
+    let image =
+        Image { name: name.clone(), volume, creation_task: Some(task), source, format, checksum, created };
     map.images.insert(name, image.into());
     Ok((SingleResult::Task(task), Changed::Yes))
 }
@@ -98,7 +100,7 @@ pub(super) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
     let image = map.images.get(name);
     let image =
         image.ok_or_else(|| CommandError::NoSuchName { what: "image".into(), name: name.to_string() })?;
-    if image.made_by.is_some() {
+    if image.creation_task.is_some() {
         return Err(CommandError::ImageUnfinished { name: name.to_string() });
     }
     let next = |vm: &Vm| vm.next.as_ref().map(|next| next.cdroms.clone()).unwrap_or_default();

@@ -18,7 +18,7 @@ fn run(map: &mut ClusterMap, command: Command) -> Result<CommandResult, CommandE
     if answer.is_err() {
         assert_eq!(*map, before, "a refused command changes nothing: {command:?}");
     }
-    if command.is_repeatable() && answer.is_ok() && !matches!(command, Command::GatewayRenewed { .. }) {
+    if command.is_idempotent() && answer.is_ok() && !matches!(command, Command::GatewayRenewed { .. }) {
         let after = map.clone();
         assert_eq!(apply(map, command.clone()), answer, "a repeat gets the same answer: {command:?}");
         assert_eq!(*map, after, "a repeat changes nothing: {command:?}");
@@ -142,7 +142,7 @@ fn names_are_checked_and_the_message_says_what_is_allowed() {
 }
 
 #[test]
-fn each_start_of_a_node_is_a_new_run_and_a_late_word_about_an_old_one_is_void() {
+fn each_node_start_is_a_new_incarnation_and_stale_reports_are_rejected() {
     let mut map = cluster(1);
     let run_of = |n| CommandResult::Incarnation(ProcessIncarnation(n));
     assert_eq!(ok(&mut map, started(1, 9)), run_of(2));
@@ -192,7 +192,7 @@ fn a_failed_disk_comes_back_only_in_a_new_incarnation() {
 }
 
 #[test]
-fn what_is_on_a_silent_disk_is_there_and_cannot_be_reached() {
+fn copies_on_a_silent_disk_are_intact_but_unreachable() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let (disk, incarnation) = (DiskId(1), DiskIncarnation(1));
@@ -454,7 +454,7 @@ fn a_token_admits_one_node_once() {
 }
 
 #[test]
-fn an_admin_token_that_is_replaced_takes_the_join_tokens_with_it_that_are_open() {
+fn rotating_the_admin_token_revokes_unused_join_tokens() {
     let mut map = cluster(1);
     let [spent, open, admin] = [1, 2, 3].map(|n| TokenHash([n; 32]));
     for hash in [spent, open] {
@@ -471,8 +471,11 @@ fn an_admin_token_that_is_replaced_takes_the_join_tokens_with_it_that_are_open()
 #[test]
 fn a_batch_succeeds_command_by_command() {
     let mut map = cluster(1);
-    let started =
-        |node, boot_nonce| Single::NodeStarted { node: NodeId(node), boot_nonce, address: "10.0.0.1".into() };
+    let started = |node, boot_nonce| SingleCommand::NodeStarted {
+        node: NodeId(node),
+        boot_nonce,
+        address: "10.0.0.1".into(),
+    };
     let batch = Command::Batch(vec![started(1, 5), started(9, 5)]);
     let CommandResult::Batch(results) = ok(&mut map, batch) else { panic!("a batch answers as one") };
     assert_eq!(results[0], Ok(SingleResult::Incarnation(ProcessIncarnation(2))));
@@ -485,7 +488,7 @@ fn down(map: &mut ClusterMap, node: NodeId) {
 }
 
 #[test]
-fn a_node_that_answers_or_has_copies_stays_and_another_goes_with_its_disks_for_good() {
+fn only_a_down_node_without_copies_can_be_removed() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 2));
     let members = info(&map, 0).members;
@@ -514,7 +517,7 @@ fn a_node_that_answers_or_has_copies_stays_and_another_goes_with_its_disks_for_g
 }
 
 #[test]
-fn a_disk_that_serves_or_has_copies_stays_and_a_lost_one_without_goes() {
+fn only_a_lost_disk_without_copies_can_be_removed() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 2));
     let members = info(&map, 0).members;

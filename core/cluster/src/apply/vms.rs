@@ -4,15 +4,15 @@
 use super::volumes::{self, NewVolume};
 use super::{Changed, Outcome, check_limit, check_name, check_text, devices, migration, networks, tasks};
 use crate::{
-    CALM_SECONDS, ClusterMap, CommandError, Definition, Ended, Ending, Format, Host, MAX_SEED_BYTES,
-    MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_SATA_DISKS, MAX_VMS, NewDisk, NewVm, RESTART_SECONDS, Run,
-    SingleResult, UnixSeconds, Vm, VmDisk, Wanted, Writer,
+    CRASH_RESET_SECONDS, ClusterMap, CommandError, Definition, DesiredState, Format, HostCapabilities,
+    MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_SATA_DISKS, MAX_VMS, NewDisk, NewVm,
+    RESTART_WINDOW_SECONDS, SingleResult, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun, VolumeWriter,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use holdfast_types::{Generation, Growing, NodeId, ProcessId, VmId, VolumeId};
 
-pub(super) fn host_facts(map: &mut ClusterMap, node: NodeId, facts: Growing<Host>) -> Outcome {
+pub(super) fn host_facts(map: &mut ClusterMap, node: NodeId, facts: Growing<HostCapabilities>) -> Outcome {
     if !map.nodes.contains_key(&node) {
         return Err(CommandError::NoSuchNode(node));
     }
@@ -58,8 +58,8 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         uuid: new.uuid,
         definition,
         wanted: new.wanted,
-        stays: new.stays,
-        made_by,
+        pinned: new.pinned,
+        creation_task: made_by,
         created: new.created,
         seed: new.seed.clone(),
         priority: new.priority,
@@ -116,15 +116,21 @@ pub(super) fn delete_with_disks(map: &mut ClusterMap, id: VmId) {
     }
 }
 
-pub(super) fn want(map: &mut ClusterMap, id: VmId, wanted: Wanted, now: UnixSeconds) -> Outcome {
+pub(super) fn set_desired_state(
+    map: &mut ClusterMap,
+    id: VmId,
+    wanted: DesiredState,
+    now: UnixSeconds,
+) -> Outcome {
     let vm = find(map, id)?;
     // Whoever does not run has nothing to shut down.
-    let wanted = if wanted == Wanted::ShutDown && vm.run.is_none() { Wanted::Stopped } else { wanted };
+    let wanted =
+        if wanted == DesiredState::ShutDown && vm.run.is_none() { DesiredState::Stopped } else { wanted };
     if vm.wanted == wanted {
         return Ok((SingleResult::Done, Changed::No));
     }
     change(map, id, |vm| {
-        if wanted == Wanted::Running && vm.run.is_some() {
+        if wanted == DesiredState::Running && vm.run.is_some() {
             vm.restart = now;
         }
         vm.wanted = wanted;
@@ -147,21 +153,24 @@ pub(super) fn start(
     now: UnixSeconds,
 ) -> Outcome {
     let vm = find(map, id)?;
-    if vm.run.map(|run| run.process) != expect || vm.wanted != Wanted::Running || vm.made_by.is_some() {
+    if vm.run.map(|run| run.process) != expect
+        || vm.wanted != DesiredState::Running
+        || vm.creation_task.is_some()
+    {
         return Err(CommandError::StaleVm { name: vm.name.clone() });
     }
     if !map.nodes.contains_key(&node) {
         return Err(CommandError::NoSuchNode(node));
     }
-    migration::give_up(map, id, "the machine was started anew meanwhile", now);
-    devices::settle(map, id);
+    migration::abort(map, id, "the machine was started anew meanwhile", now);
+    devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
-    let generation = give_disks(map, id, Some(process));
+    let generation = assign_disks(map, id, Some(process));
     // An earlier build, which does not know the field, has to come to the same map.
     let host = map.hosts.get(&node).filter(|_| map.format >= Format::MIGRATION);
     let hardware = host.map(|host| hardware(&host.qemu)).unwrap_or_default();
     change(map, id, |vm| {
-        vm.run = Some(Run { process, node, generation, since: now, loads: false });
+        vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
         vm.hardware = hardware;
     });
     Ok((SingleResult::Done, Changed::Yes))
@@ -172,54 +181,54 @@ fn hardware(qemu: &str) -> String {
     qemu.split('.').take(2).collect::<Vec<_>>().join(".")
 }
 
-pub(super) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &Ended) -> Outcome {
+pub(super) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Outcome {
     let Some(vm) = map.vms.get(&id) else { return Ok((SingleResult::Done, Changed::No)) };
     let Some(run) = vm.run.filter(|run| run.process == process) else {
         // The other end of a move; or it was superseded, or this was said before.
         return Ok((SingleResult::Done, migration::other_ended(map, id, process, ended)));
     };
-    if migration::goes_back(map, id, ended) {
+    if migration::try_roll_back(map, id, ended) {
         return Ok((SingleResult::Done, Changed::Yes));
     }
-    migration::give_up(map, id, "the machine has ended", ended.at);
-    give_disks(map, id, None);
+    migration::abort(map, id, "the machine has ended", ended.at);
+    assign_disks(map, id, None);
     change(map, id, |vm| {
         let crashes_before = vm.ended.as_ref().map_or(0, |before| before.crashes);
-        let was_calm = ended.at.0.saturating_sub(run.since.0) >= CALM_SECONDS;
+        let was_calm = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
         let mut ended = ended.clone();
         ended.crashes = match ended.ending {
-            Ending::Crashed | Ending::Refused if was_calm => 1,
-            Ending::Crashed | Ending::Refused => crashes_before + 1,
-            Ending::Stopped | Ending::ShutDown => 0,
+            VmExitKind::Crashed | VmExitKind::Refused if was_calm => 1,
+            VmExitKind::Crashed | VmExitKind::Refused => crashes_before + 1,
+            VmExitKind::Stopped | VmExitKind::ShutDown => 0,
         };
-        let is_restart = ended.at.0 <= vm.restart.0 + RESTART_SECONDS;
-        if vm.wanted == Wanted::ShutDown || ended.ending == Ending::ShutDown && !is_restart {
-            vm.wanted = Wanted::Stopped;
+        let is_restart = ended.at.0 <= vm.restart.0 + RESTART_WINDOW_SECONDS;
+        if vm.wanted == DesiredState::ShutDown || ended.ending == VmExitKind::ShutDown && !is_restart {
+            vm.wanted = DesiredState::Stopped;
         }
         vm.restart = UnixSeconds(0);
         (vm.run, vm.ended) = (None, Some(ended));
     });
-    devices::settle(map, id);
+    devices::apply_pending_changes(map, id);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
 /// Nobody may write to the volume from now on.
-pub(super) fn seal(map: &mut ClusterMap, volume: VolumeId) {
-    give(map, volume, Some(ProcessId::NOBODY));
+pub(super) fn make_read_only(map: &mut ClusterMap, volume: VolumeId) {
+    set_writer(map, volume, Some(ProcessId::NOBODY));
 }
 
 /// Somebody else may write to a volume from now on, under a new generation.
-pub(super) fn give(map: &mut ClusterMap, volume: VolumeId, process: Option<ProcessId>) {
+pub(super) fn set_writer(map: &mut ClusterMap, volume: VolumeId, process: Option<ProcessId>) {
     let generation = Generation(map.version + 1);
-    map.writers.insert(volume, Writer { generation, process, next: None }.into());
+    map.writers.insert(volume, VolumeWriter { generation, process, next: None }.into());
 }
 
 /// Somebody else may write to all disks of a machine from now on, under a new generation.
-pub(super) fn give_disks(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) -> Generation {
+pub(super) fn assign_disks(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) -> Generation {
     let generation = Generation(map.version + 1);
     let vm = map.vms.get(&id);
     let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.definition.volumes()).collect();
-    disks.into_iter().for_each(|volume| give(map, volume, process));
+    disks.into_iter().for_each(|volume| set_writer(map, volume, process));
     generation
 }
 

@@ -46,7 +46,7 @@ pub(super) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
         return Err(CommandError::NoSuchName { what: "pool".into(), name: new.pool });
     }
     let id = VolumeId(map.next_volume);
-    check_room(map, &new.pool, new.copies, new.size, None)?;
+    check_capacity(map, &new.pool, new.copies, new.size, None)?;
     let plan = plan_segments(map, &new.pool, new.copies, segment_count(new.size))?;
     map.next_volume += 1;
     let unique_id = unique_id(map.cluster, id);
@@ -67,7 +67,7 @@ pub(super) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
     }
     let have = segment_count(v.size);
     let copies = v.copies;
-    check_room(map, &v.pool, copies, size, Some(volume))?;
+    check_capacity(map, &v.pool, copies, size, Some(volume))?;
     let plan = plan_segments(map, &v.pool, copies, segment_count(size) - have)?;
     add_segments(map, volume, copies, have, plan);
     if let Some(v) = map.volumes.get_mut(&volume) {
@@ -148,7 +148,7 @@ const fn min_copies(copies: u8) -> u8 {
 
 /// Volumes are thin, so a pool may promise more than it has, but not without a bound. Of what is too large for any pool
 /// the pool's bound is told all the same: who only heard the other one would be refused twice.
-fn check_room(
+fn check_capacity(
     map: &ClusterMap,
     pool: &str,
     copies: u8,

@@ -67,10 +67,10 @@ pub fn activate(map: &mut ClusterMap) {
 }
 
 pub fn segment(map: &mut ClusterMap, command: SegmentCommand) -> SegmentCommandResult {
-    propose(map, Single::Segment(command))
+    propose(map, SingleCommand::Segment(command))
 }
 
-pub fn propose(map: &mut ClusterMap, command: Single) -> SegmentCommandResult {
+pub fn propose(map: &mut ClusterMap, command: SingleCommand) -> SegmentCommandResult {
     match apply(map, command).expect("it is a segment's command") {
         CommandResult::Segment(result) => result,
         other => panic!("{other:?}"),

@@ -6,11 +6,12 @@ mod clusters;
 
 pub use clusters::{cluster, new_node};
 use holdfast_cluster::*;
-use holdfast_director::{Decision, Outcome, STUCK_AFTER, Seen, Terms};
+use holdfast_director::{ACTIVATION_TIMEOUT, Decision, DecisionOutcome, LeaderTimeouts, NodeObservation};
 use holdfast_types::{Duration, NodeId, Time};
 use std::collections::BTreeMap;
 
-pub const TERMS: Terms = Terms { stuck_after: STUCK_AFTER, replace_after: Duration::from_secs(600) };
+pub const TERMS: LeaderTimeouts =
+    LeaderTimeouts { stuck_after: ACTIVATION_TIMEOUT, replace_after: Duration::from_secs(600) };
 
 pub const CLOCK: UnixSeconds = UnixSeconds(1000);
 
@@ -19,22 +20,23 @@ pub fn at(seconds: u64) -> Time {
 }
 
 /// Every node answers, and knows that format.
-pub fn all_alive(map: &ClusterMap, knows: Format) -> BTreeMap<NodeId, Seen> {
-    let alive = |run| Seen { liveness: Liveness::Alive, run, knows };
+pub fn all_alive(map: &ClusterMap, knows: Format) -> BTreeMap<NodeId, NodeObservation> {
+    let alive = |run| NodeObservation { liveness: Liveness::Alive, run, max_format: knows };
     map.nodes.values().map(|n| (n.id, alive(n.incarnation))).collect()
 }
 
-pub fn carry_out(map: &mut ClusterMap, decision: &Decision) -> Outcome {
+pub fn apply_decision(map: &mut ClusterMap, decision: &Decision) -> DecisionOutcome {
     let result = apply(map, Command::Batch(decision.commands.clone())).expect("a batch");
     decision.outcome(&result)
 }
 
 /// Makes machines that are to run, on hosts of 1000 MiB.
 pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
-    let facts = Host { cpus: 4, memory_mib: 1000, qemu: "7.2".into(), ..Host::default() };
-    carry(map, Command::RaiseFormat { to: Format::KNOWN });
+    let facts =
+        HostCapabilities { cpus: 4, memory_mib: 1000, qemu: "7.2".into(), ..HostCapabilities::default() };
+    must_apply(map, Command::RaiseFormat { to: Format::KNOWN });
     for node in map.nodes.keys().copied().collect::<Vec<_>>() {
-        carry(map, Command::HostFacts { node, facts: facts.clone().into() });
+        must_apply(map, Command::SetHostCapabilities { node, facts: facts.clone().into() });
     }
     for name in names {
         let disk = NewDisk {
@@ -46,14 +48,14 @@ pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
         };
         let definition = Definition { cpus: 1, memory_mib, ..Definition::default() }.into();
         let uuid = name.bytes().fold(0, |sum, byte| sum << 8 | u128::from(byte));
-        let (name, disks, wanted) = ((*name).into(), vec![disk.into()], Wanted::Running);
-        carry(
+        let (name, disks, wanted) = ((*name).into(), vec![disk.into()], DesiredState::Running);
+        must_apply(
             map,
             Command::CreateVm(NewVm { name, uuid, definition, disks, wanted, ..NewVm::default() }.into()),
         );
     }
 }
 
-pub fn carry(map: &mut ClusterMap, command: Command) {
+pub fn must_apply(map: &mut ClusterMap, command: Command) {
     apply(map, command).expect("it is allowed");
 }

@@ -33,9 +33,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(10);
 const RESEND_AFTER: Duration = Duration::from_secs(5);
 /// The widest span between the lowest unanswered number and the highest one sent, per segment. Owners keep no
 /// more of a gateway's repeats than their window, which is wider.
-const SPAN: u64 = 512;
+const WRITE_SEQ_WINDOW: u64 = 512;
 /// Reads have numbers from here on. No owner remembers them.
-const READS: u64 = 1 << 63;
+const READ_SEQ_BASE: u64 = 1 << 63;
 
 /// Where a segment's requests go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct Route {
 
 /// What the gateway wants done.
 #[derive(Debug)]
-pub enum Action {
+pub enum GatewayOutput {
     /// Send to the owner.
     Send {
         /// The owner's node.
@@ -93,7 +93,7 @@ pub struct Gateway {
 
 /// Who asks something of a volume.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked {
+pub struct Origin {
     /// The session.
     pub session: SessionId,
     /// Its name for the request.
@@ -140,14 +140,14 @@ struct Part {
     sent: Option<(Route, Time)>,
     not_before: Time,
     /// A write that its initiator gave up: if no owner can have it, none gets it.
-    given_up: bool,
+    abandoned: bool,
 }
 
 impl Part {
     /// Leaves of a write a read in the same place, whose answer tells that the segment is served.
-    fn forget_write(&mut self) {
+    fn replace_with_read(&mut self) {
         let (offset, _) = self.op.span();
-        (self.op, self.given_up) = (SegmentOp::Read { offset, len: SECTOR_BYTES as u32 }, false);
+        (self.op, self.abandoned) = (SegmentOp::Read { offset, len: SECTOR_BYTES as u32 }, false);
         (self.sent, self.not_before) = (None, Time(0));
     }
 }
@@ -155,18 +155,18 @@ impl Part {
 impl Queue {
     /// The next number for a part.
     fn number(&mut self, read: bool) -> u64 {
-        let (base, count) = if read { (READS, &mut self.reads) } else { (0, &mut self.next_seq) };
+        let (base, count) = if read { (READ_SEQ_BASE, &mut self.reads) } else { (0, &mut self.next_seq) };
         *count += 1;
         base + *count
     }
 
     /// Takes a part's number back: nothing is in the log under it, nor ever will be. The part goes on under another one.
-    fn put_back(&mut self, id: RequestId) {
+    fn requeue(&mut self, id: RequestId) {
         let Some(mut part) = self.parts.remove(&id) else { return };
         self.unsent.remove(&id);
         (part.sent, part.not_before) = (None, Time(0));
-        if part.given_up {
-            part.forget_write();
+        if part.abandoned {
+            part.replace_with_read();
         }
         self.waiting.push_back(part);
     }
@@ -204,9 +204,9 @@ impl Gateway {
     }
 
     /// This run's number is void: nothing more is sent under it.
-    pub fn run_ended(&mut self, out: &mut Vec<Action>) {
+    pub fn end_incarnation(&mut self, out: &mut Vec<GatewayOutput>) {
         if core::mem::take(&mut self.started) {
-            out.push(Action::Renew);
+            out.push(GatewayOutput::Renew);
         }
     }
 
@@ -216,7 +216,7 @@ impl Gateway {
     }
 
     /// They go on.
-    pub fn release(&mut self, now: Time, session: SessionId, out: &mut Vec<Action>) {
+    pub fn release(&mut self, now: Time, session: SessionId, out: &mut Vec<GatewayOutput>) {
         if self.held.remove(&session) {
             self.send_all(now, out);
         }
@@ -229,7 +229,7 @@ impl Gateway {
         now: Time,
         session: SessionId,
         generation: Option<Generation>,
-        out: &mut Vec<Action>,
+        out: &mut Vec<GatewayOutput>,
     ) {
         let had = self.processes.entry(session).or_default();
         let Some(generation) = generation.filter(|given| given > had) else {
@@ -262,20 +262,20 @@ impl Gateway {
     pub fn submit(
         &mut self,
         now: Time,
-        from: Asked,
+        from: Origin,
         volume: (VolumeId, Option<u64>),
         request: BlockRequest,
         key: impl Fn(SegmentId) -> Option<SegmentKey>,
-        out: &mut Vec<Action>,
+        out: &mut Vec<GatewayOutput>,
     ) {
-        let Asked { session, tag, generation } = from;
+        let Origin { session, tag, generation } = from;
         let generation = self.processes.get(&session).copied().unwrap_or(generation);
         let flush = request == BlockRequest::Flush;
-        let io = Io::of(&request);
+        let io = Io::from_request(&request);
         let write = io.is_some_and(|io| !io.is_read);
         let pieces = match volume.1.ok_or(BlockError::Gone).and_then(|size| split::split(request, size)) {
             Ok(pieces) => pieces,
-            Err(error) => return out.push(Action::Complete { session, tag, result: Err(error) }),
+            Err(error) => return out.push(GatewayOutput::Complete { session, tag, result: Err(error) }),
         };
         let number = self.next_request;
         self.next_request += 1;
@@ -288,7 +288,7 @@ impl Gateway {
             flushes.write_began(number);
         }
         if pieces.is_empty() {
-            return out.push(Action::Complete { session, tag, result: split::join(Vec::new()) });
+            return out.push(GatewayOutput::Complete { session, tag, result: split::join(Vec::new()) });
         }
         let left = pieces.len();
         let results = alloc::vec![None; left];
@@ -305,7 +305,7 @@ impl Gateway {
                         op: piece.op,
                         sent: None,
                         not_before: Time(0),
-                        given_up: false,
+                        abandoned: false,
                     };
                     self.queues.entry(key).or_default().waiting.push_back(part);
                     self.send(now, key, out);
@@ -318,7 +318,7 @@ impl Gateway {
     /// The initiator gave a request up, and goes on, over another node even, when that is answered: a write must have
     /// ended by then, or never land (replication.md H13). One that was sent may be on its way for as long as packets get lost;
     /// what became of it only an owner knows, and is asked as for any other. One that was not sent never is.
-    pub fn give_up(&mut self, now: Time, session: SessionId, tag: u64, out: &mut Vec<Action>) {
+    pub fn abandon(&mut self, now: Time, session: SessionId, tag: u64, out: &mut Vec<GatewayOutput>) {
         let mut requests = self.requests.iter_mut();
         let Some((&number, request)) = requests.find(|(_, r)| (r.session, r.tag) == (session, tag)) else {
             return;
@@ -330,21 +330,21 @@ impl Gateway {
             flushes.write_ended(number);
         }
         for queue in self.queues.values_mut() {
-            queue.parts.values_mut().filter(|p| p.request == number).for_each(|p| p.given_up = true);
-            queue.waiting.iter_mut().filter(|p| p.request == number).for_each(Part::forget_write);
+            queue.parts.values_mut().filter(|p| p.request == number).for_each(|p| p.abandoned = true);
+            queue.waiting.iter_mut().filter(|p| p.request == number).for_each(Part::replace_with_read);
         }
         self.complete_flushes(session, out);
         self.send_all(now, out);
     }
 
     /// Takes an owner's answer.
-    pub fn reply(&mut self, now: Time, reply: SegmentReply, out: &mut Vec<Action>) {
+    pub fn reply(&mut self, now: Time, reply: SegmentReply, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&reply.segment) else { return };
         let again = match reply.result {
             SegmentResult::Ok(ok) => Ok(Ok(ok)),
             SegmentResult::Failed(BlockError::Fenced) => {
                 let moved = queue.parts.get(&reply.id).map(|part| part.session);
-                return out.extend(moved.map(Action::Moved));
+                return out.extend(moved.map(GatewayOutput::Moved));
             }
             SegmentResult::Failed(error) => {
                 // The part has gone to a later owner since, which may carry it out: its answer counts.
@@ -362,7 +362,7 @@ impl Gateway {
                     Some(session) if self.processes.contains_key(&session) => {
                         // What it asks waits until its disks are its own again, or it ends.
                         self.held.insert(session);
-                        queue.put_back(reply.id);
+                        queue.requeue(reply.id);
                         return self.send(now, reply.segment, out);
                     }
                     Some(_) => Ok(Err(BlockError::InUse)),
@@ -372,9 +372,9 @@ impl Gateway {
             SegmentResult::Fenced => {
                 // It is not in the log and never will be under this id. It goes on under the new run's id once
                 // control gave one, if its session is still there then.
-                queue.put_back(reply.id);
+                queue.requeue(reply.id);
                 if reply.id.gateway == self.id {
-                    self.run_ended(out);
+                    self.end_incarnation(out);
                 }
                 return self.send(now, reply.segment, out);
             }
@@ -397,7 +397,7 @@ impl Gateway {
     }
 
     /// The segment's requests go another way from now on.
-    pub fn route(&mut self, now: Time, segment: SegmentKey, route: Route, out: &mut Vec<Action>) {
+    pub fn route(&mut self, now: Time, segment: SegmentKey, route: Route, out: &mut Vec<GatewayOutput>) {
         let queue = self.queues.entry(segment).or_default();
         if queue.route != Some(route) {
             queue.route = Some(route);
@@ -408,7 +408,7 @@ impl Gateway {
     }
 
     /// The segment does not exist any more in that incarnation.
-    pub fn gone(&mut self, now: Time, segment: SegmentKey, out: &mut Vec<Action>) {
+    pub fn segment_removed(&mut self, now: Time, segment: SegmentKey, out: &mut Vec<GatewayOutput>) {
         // One that only became smaller counts anew.
         self.traffic.remove(&segment.segment.volume);
         let Some(queue) = self.queues.remove(&segment) else { return };
@@ -418,7 +418,7 @@ impl Gateway {
     }
 
     /// The link to a node came up or went down. What was sent over a link that is lost is sent again.
-    pub fn link(&mut self, now: Time, node: NodeId, up: bool, out: &mut Vec<Action>) {
+    pub fn link(&mut self, now: Time, node: NodeId, up: bool, out: &mut Vec<GatewayOutput>) {
         if up {
             self.links.insert(node);
         } else {
@@ -429,7 +429,7 @@ impl Gateway {
 
     /// A node's answers come over another connection than before: what was sent to it may have been answered over that
     /// and be lost. It counts as not sent, and is sent again once it can be.
-    pub fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Vec<Action>) {
+    pub fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Vec<GatewayOutput>) {
         for queue in self.queues.values_mut() {
             let lost = |p: &Part| p.sent.is_some_and(|(route, _)| route.owner == node);
             queue.unsent.extend(queue.parts.iter().filter(|(_, p)| lost(p)).map(|(id, _)| *id));
@@ -441,7 +441,7 @@ impl Gateway {
 
     /// A session ended: its requests are not repeated and not answered any more. A write of it that an owner has
     /// already may still take effect, but never after a later request of this gateway to the same segment.
-    pub fn session_closed(&mut self, now: Time, session: SessionId, out: &mut Vec<Action>) {
+    pub fn session_closed(&mut self, now: Time, session: SessionId, out: &mut Vec<GatewayOutput>) {
         self.flushes.remove(&session);
         self.held.remove(&session);
         self.processes.remove(&session);
@@ -457,7 +457,7 @@ impl Gateway {
     }
 
     /// Sends again what waited long enough.
-    pub fn timer(&mut self, now: Time, out: &mut Vec<Action>) {
+    pub fn timer(&mut self, now: Time, out: &mut Vec<GatewayOutput>) {
         self.wake = None;
         let mut next: Option<Time> = None;
         for queue in self.queues.values_mut() {
@@ -495,7 +495,7 @@ impl Gateway {
     }
 
     /// Sends everything that is to be sent.
-    pub fn send_all(&mut self, now: Time, out: &mut Vec<Action>) {
+    pub fn send_all(&mut self, now: Time, out: &mut Vec<GatewayOutput>) {
         let keys: Vec<SegmentKey> = self.queues.keys().copied().collect();
         for key in keys {
             self.send(now, key, out);
@@ -503,24 +503,26 @@ impl Gateway {
     }
 
     /// Numbers what waits, as far as the span allows, and sends every part that is to be sent.
-    fn send(&mut self, now: Time, key: SegmentKey, out: &mut Vec<Action>) {
+    fn send(&mut self, now: Time, key: SegmentKey, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&key) else { return };
         if !self.started {
             return;
         }
-        let given_up = |id: &RequestId| queue.parts.get(id).is_some_and(|p| p.given_up && p.sent.is_none());
+        let given_up = |id: &RequestId| queue.parts.get(id).is_some_and(|p| p.abandoned && p.sent.is_none());
         for id in queue.unsent.extract_if(.., given_up).collect::<Vec<_>>() {
-            queue.put_back(id);
+            queue.requeue(id);
         }
         let id = self.id;
         let lowest = |queue: &Queue| {
             let first = queue.parts.range(RequestId { gateway: id, seq: 0 }..).next();
-            first.filter(|(r, _)| r.gateway == id && r.seq < READS).map_or(queue.next_seq + 1, |(r, _)| r.seq)
+            first
+                .filter(|(r, _)| r.gateway == id && r.seq < READ_SEQ_BASE)
+                .map_or(queue.next_seq + 1, |(r, _)| r.seq)
         };
         // A write under this run's number says that none from before is repeated (holdfast_replication::repeats).
-        let earlier = queue.parts.keys().take_while(|r| r.gateway != id).any(|r| r.seq < READS);
+        let earlier = queue.parts.keys().take_while(|r| r.gateway != id).any(|r| r.seq < READ_SEQ_BASE);
         while !queue.waiting.is_empty() {
-            let in_span = queue.next_seq + 1 - lowest(queue).min(queue.next_seq + 1) < SPAN;
+            let in_span = queue.next_seq + 1 - lowest(queue).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
             // Parts of held sessions stay where they are; the others keep their order.
             let free = |p: &Part| self.held.is_empty() || !self.held.contains(&p.session);
             let only_reads =
@@ -553,7 +555,7 @@ impl Gateway {
                 segment: key,
                 op: part.op.clone(),
             };
-            out.push(Action::Send { to: route.owner, request });
+            out.push(GatewayOutput::Send { to: route.owner, request });
             wake = Some((now + RESEND_AFTER).min(wake.unwrap_or(Time::NEVER)));
             false
         });
@@ -572,7 +574,7 @@ impl Gateway {
         number: u64,
         index: usize,
         result: BlockResult,
-        out: &mut Vec<Action>,
+        out: &mut Vec<GatewayOutput>,
     ) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         if request.results[index].replace(result).is_some() {
@@ -587,7 +589,7 @@ impl Gateway {
         if let Some(io) = request.io.filter(|_| result.is_ok()) {
             io.count(now.since(request.began), request.volume, &mut self.traffic);
         }
-        out.push(Action::Complete { session: request.session, tag: request.tag, result });
+        out.push(GatewayOutput::Complete { session: request.session, tag: request.tag, result });
         if request.write {
             if let Some(flushes) = self.flushes.get_mut(&request.session) {
                 flushes.write_ended(number);
@@ -596,10 +598,10 @@ impl Gateway {
         }
     }
 
-    fn complete_flushes(&mut self, session: SessionId, out: &mut Vec<Action>) {
+    fn complete_flushes(&mut self, session: SessionId, out: &mut Vec<GatewayOutput>) {
         let Some(flushes) = self.flushes.get_mut(&session) else { return };
         while let Some(tag) = flushes.take_complete() {
-            out.push(Action::Complete { session, tag, result: Ok(holdfast_types::BlockReply::Done) });
+            out.push(GatewayOutput::Complete { session, tag, result: Ok(holdfast_types::BlockReply::Done) });
         }
     }
 }

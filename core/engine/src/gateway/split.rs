@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_outside_or_on_no_sector_is_refused() {
+    fn out_of_range_and_unaligned_requests_are_refused() {
         let size = 1 << 20;
         assert_eq!(split(BlockRequest::Read { offset: size, len: 512 }, size), Err(BlockError::OutOfRange));
         assert_eq!(

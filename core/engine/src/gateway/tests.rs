@@ -26,30 +26,30 @@ fn started() -> Gateway {
     gateway
 }
 
-fn asked(session: SessionId, tag: u64) -> Asked {
-    Asked { session, tag, generation: Generation::NONE }
+fn origin(session: SessionId, tag: u64) -> Origin {
+    Origin { session, tag, generation: Generation::NONE }
 }
 
-fn submit(gateway: &mut Gateway, tag: u64, request: BlockRequest) -> Vec<Action> {
+fn submit(gateway: &mut Gateway, tag: u64, request: BlockRequest) -> Vec<GatewayOutput> {
     let mut out = Vec::new();
     let find = |s: SegmentId| Some(key(s.index));
-    gateway.submit(Time(0), asked(SESSION, tag), (VOLUME, Some(1 << 31)), request, find, &mut out);
+    gateway.submit(Time(0), origin(SESSION, tag), (VOLUME, Some(1 << 31)), request, find, &mut out);
     out
 }
 
-fn write(gateway: &mut Gateway, tag: u64) -> Vec<Action> {
+fn write(gateway: &mut Gateway, tag: u64) -> Vec<GatewayOutput> {
     submit(gateway, tag, BlockRequest::Write { offset: 0, data: vec![Bytes::from_static(&[1; 512])] })
 }
 
-fn sent(actions: &[Action]) -> Vec<(u16, u64, u64)> {
-    let one = |a: &Action| match a {
-        Action::Send { to, request } => Some((to.0, request.id.seq, request.low)),
-        Action::Complete { .. } | Action::Renew | Action::Moved(_) => None,
+fn sent(actions: &[GatewayOutput]) -> Vec<(u16, u64, u64)> {
+    let one = |a: &GatewayOutput| match a {
+        GatewayOutput::Send { to, request } => Some((to.0, request.id.seq, request.low)),
+        GatewayOutput::Complete { .. } | GatewayOutput::Renew | GatewayOutput::Moved(_) => None,
     };
     actions.iter().filter_map(one).collect()
 }
 
-fn answer(gateway: &mut Gateway, seq: u64, result: SegmentResult) -> Vec<Action> {
+fn answer(gateway: &mut Gateway, seq: u64, result: SegmentResult) -> Vec<GatewayOutput> {
     let id = RequestId { gateway: gateway.id, seq };
     let mut out = Vec::new();
     let reply = SegmentReply { id, segment: key(0), epoch: Epoch(1), result };
@@ -65,7 +65,7 @@ fn a_request_without_an_owner_waits_and_then_goes() {
     gateway.route(Time(1), key(0), route(2, 1), &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
     let out = answer(&mut gateway, 1, SegmentResult::Ok(BlockReply::Done));
-    assert!(matches!(out[..], [Action::Complete { tag: 9, result: Ok(BlockReply::Done), .. }]));
+    assert!(matches!(out[..], [GatewayOutput::Complete { tag: 9, result: Ok(BlockReply::Done), .. }]));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_lost_link_sends_again_when_it_is_back() {
 }
 
 #[test]
-fn an_owner_whose_answers_come_another_way_is_asked_again() {
+fn requests_are_resent_when_the_owner_reconnects() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -128,17 +128,17 @@ fn a_fenced_run_goes_on_under_its_new_id() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
-    assert!(matches!(answer(&mut gateway, 1, SegmentResult::Fenced)[..], [Action::Renew]));
+    assert!(matches!(answer(&mut gateway, 1, SegmentResult::Fenced)[..], [GatewayOutput::Renew]));
     let mut out = Vec::new();
     gateway.renew(ProcessIncarnation(8));
     gateway.send_all(Time(1), &mut out);
-    let [Action::Send { request, .. }] = &out[..] else { panic!("{out:?}") };
+    let [GatewayOutput::Send { request, .. }] = &out[..] else { panic!("{out:?}") };
     assert_eq!(request.id.gateway.incarnation, ProcessIncarnation(8));
 }
 
 /// The owner forgets the earlier run by the first write of the new one.
 #[test]
-fn a_new_runs_writes_wait_until_those_of_the_run_before_are_answered() {
+fn writes_of_a_new_incarnation_wait_for_those_of_the_previous_one() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -162,12 +162,12 @@ fn a_session_whose_initiator_went_elsewhere_ends_without_an_answer_and_the_run_g
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
     let out = answer(&mut gateway, 1, SegmentResult::Failed(BlockError::Fenced));
-    assert!(matches!(out[..], [Action::Moved(SESSION)]), "{out:?}");
+    assert!(matches!(out[..], [GatewayOutput::Moved(SESSION)]), "{out:?}");
     gateway.session_closed(Time(1), SESSION, &mut Vec::new());
     let mut out = Vec::new();
     let request = BlockRequest::Write { offset: 0, data: vec![Bytes::from_static(&[1; 512])] };
     let (other, find) = (SessionId(2), |s: SegmentId| Some(key(s.index)));
-    gateway.submit(Time(1), asked(other, 1), (VOLUME, Some(1 << 31)), request, find, &mut out);
+    gateway.submit(Time(1), origin(other, 1), (VOLUME, Some(1 << 31)), request, find, &mut out);
     assert_eq!(sent(&out), [(2, 2, 2)], "under the same run, and nothing of the old session");
 }
 
@@ -176,9 +176,9 @@ fn a_run_that_ended_sends_nothing_and_asks_for_another_number_once() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     let mut out = Vec::new();
-    gateway.run_ended(&mut out);
-    gateway.run_ended(&mut out);
-    assert!(matches!(out[..], [Action::Renew]), "{out:?}");
+    gateway.end_incarnation(&mut out);
+    gateway.end_incarnation(&mut out);
+    assert!(matches!(out[..], [GatewayOutput::Renew]), "{out:?}");
     assert!(write(&mut gateway, 1).is_empty());
 }
 
@@ -192,8 +192,10 @@ fn a_flush_is_answered_after_the_writes_before_it() {
     let tags: Vec<u64> = out
         .iter()
         .map(|a| match a {
-            Action::Complete { tag, .. } => *tag,
-            Action::Send { .. } | Action::Renew | Action::Moved(_) => panic!("nothing to send"),
+            GatewayOutput::Complete { tag, .. } => *tag,
+            GatewayOutput::Send { .. } | GatewayOutput::Renew | GatewayOutput::Moved(_) => {
+                panic!("nothing to send")
+            }
         })
         .collect();
     assert_eq!(tags, [1, 2]);
@@ -203,8 +205,8 @@ fn a_flush_is_answered_after_the_writes_before_it() {
 fn the_span_of_numbers_is_bounded() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
-    let sent_now: usize = (0..SPAN + 50).map(|tag| write(&mut gateway, tag).len()).sum();
-    assert_eq!(sent_now as u64, SPAN);
+    let sent_now: usize = (0..WRITE_SEQ_WINDOW + 50).map(|tag| write(&mut gateway, tag).len()).sum();
+    assert_eq!(sent_now as u64, WRITE_SEQ_WINDOW);
     let out = answer(&mut gateway, 1, SegmentResult::Ok(BlockReply::Done));
     assert_eq!(sent(&out).len(), 1);
 }
@@ -225,8 +227,8 @@ fn a_deleted_volume_answers_gone() {
     let mut gateway = started();
     write(&mut gateway, 1);
     let mut out = Vec::new();
-    gateway.gone(Time(0), key(0), &mut out);
-    assert!(matches!(out[..], [Action::Complete { tag: 1, result: Err(BlockError::Gone), .. }]));
+    gateway.segment_removed(Time(0), key(0), &mut out);
+    assert!(matches!(out[..], [GatewayOutput::Complete { tag: 1, result: Err(BlockError::Gone), .. }]));
 }
 
 #[test]
@@ -239,13 +241,13 @@ fn a_held_session_waits_and_lets_others_pass() {
     let request = BlockRequest::Read { offset: 0, len: 512 };
     gateway.submit(
         Time(0),
-        asked(SessionId(2), 1),
+        origin(SessionId(2), 1),
         (VOLUME, Some(1 << 31)),
         request,
         |s| Some(key(s.index)),
         &mut out,
     );
-    assert_eq!(sent(&out), [(2, READS + 1, 1)]);
+    assert_eq!(sent(&out), [(2, READ_SEQ_BASE + 1, 1)]);
     out.clear();
     gateway.release(Time(1), SESSION, &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
@@ -255,11 +257,11 @@ fn a_held_session_waits_and_lets_others_pass() {
 fn reads_pass_any_number_of_writes_that_wait() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
-    (0..SPAN + 50).for_each(|tag| drop(write(&mut gateway, tag)));
+    (0..WRITE_SEQ_WINDOW + 50).for_each(|tag| drop(write(&mut gateway, tag)));
     let read = |gateway: &mut Gateway, tag| submit(gateway, tag, BlockRequest::Read { offset: 0, len: 512 });
-    for n in 1..2 * SPAN {
-        assert_eq!(sent(&read(&mut gateway, 1000 + n)), [(2, READS + n, 1)]);
-        let out = answer(&mut gateway, READS + n, SegmentResult::Ok(BlockReply::Data(Vec::new())));
+    for n in 1..2 * WRITE_SEQ_WINDOW {
+        assert_eq!(sent(&read(&mut gateway, 1000 + n)), [(2, READ_SEQ_BASE + n, 1)]);
+        let out = answer(&mut gateway, READ_SEQ_BASE + n, SegmentResult::Ok(BlockReply::Data(Vec::new())));
         assert_eq!(out.len(), 1, "{out:?}");
     }
 }
@@ -278,21 +280,21 @@ fn a_failure_counts_only_when_no_later_owner_was_asked_since() {
     write(&mut gateway, 2);
     let out = answer(&mut gateway, 2, no_space());
     assert!(
-        matches!(out[..], [Action::Complete { tag: 2, result: Err(BlockError::NoSpace), .. }]),
+        matches!(out[..], [GatewayOutput::Complete { tag: 2, result: Err(BlockError::NoSpace), .. }]),
         "{out:?}"
     );
     assert_eq!(sent(&write(&mut gateway, 3)), [(2, 3, 3)]);
 }
 
 #[test]
-fn a_write_that_was_given_up_is_asked_about_until_an_owner_tells_what_became_of_it() {
+fn an_abandoned_write_is_retried_until_its_outcome_is_known() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
     assert!(submit(&mut gateway, 2, BlockRequest::Flush).is_empty());
     let mut out = Vec::new();
-    gateway.give_up(Time(1), SESSION, 1, &mut out);
-    assert!(matches!(out[..], [Action::Complete { tag: 2, .. }]), "no flush waits for it: {out:?}");
+    gateway.abandon(Time(1), SESSION, 1, &mut out);
+    assert!(matches!(out[..], [GatewayOutput::Complete { tag: 2, .. }]), "no flush waits for it: {out:?}");
     out.clear();
     gateway.peer_up(Time(1), NodeId(2), &mut out);
     assert_eq!(
@@ -305,11 +307,11 @@ fn a_write_that_was_given_up_is_asked_about_until_an_owner_tells_what_became_of_
     gateway.route(Time(2), key(0), route(3, 2), &mut out);
     assert_eq!(sent(&out), [(3, 1, 1)]);
     let out = answer(&mut gateway, 1, SegmentResult::Ok(BlockReply::Done));
-    assert!(matches!(out[..], [Action::Complete { tag: 1, .. }]), "it has ended: {out:?}");
+    assert!(matches!(out[..], [GatewayOutput::Complete { tag: 1, .. }]), "it has ended: {out:?}");
 }
 
 #[test]
-fn a_write_that_was_given_up_before_it_was_sent_never_is() {
+fn an_abandoned_unsent_write_is_never_sent() {
     for routed in [false, true] {
         let mut gateway = started();
         if routed {
@@ -318,12 +320,18 @@ fn a_write_that_was_given_up_before_it_was_sent_never_is() {
         }
         write(&mut gateway, 1);
         let mut out = Vec::new();
-        gateway.give_up(Time(1), SESSION, 1, &mut out);
+        gateway.abandon(Time(1), SESSION, 1, &mut out);
         gateway.route(Time(2), key(0), route(3, 2), &mut out);
-        let [Action::Send { to: NodeId(3), request }] = &out[..] else { panic!("{out:?}") };
-        assert_eq!((request.id.seq, &request.op), (READS + 1, &SegmentOp::Read { offset: 0, len: 512 }));
-        let out = answer(&mut gateway, READS + 1, SegmentResult::Ok(BlockReply::Data(Vec::new())));
-        assert!(matches!(out[..], [Action::Complete { tag: 1, .. }]), "the segment is served: {out:?}");
+        let [GatewayOutput::Send { to: NodeId(3), request }] = &out[..] else { panic!("{out:?}") };
+        assert_eq!(
+            (request.id.seq, &request.op),
+            (READ_SEQ_BASE + 1, &SegmentOp::Read { offset: 0, len: 512 })
+        );
+        let out = answer(&mut gateway, READ_SEQ_BASE + 1, SegmentResult::Ok(BlockReply::Data(Vec::new())));
+        assert!(
+            matches!(out[..], [GatewayOutput::Complete { tag: 1, .. }]),
+            "the segment is served: {out:?}"
+        );
     }
 }
 
@@ -332,24 +340,24 @@ fn a_write_that_was_given_up_does_not_go_on_under_the_next_run() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
-    gateway.give_up(Time(1), SESSION, 1, &mut Vec::new());
+    gateway.abandon(Time(1), SESSION, 1, &mut Vec::new());
     answer(&mut gateway, 1, SegmentResult::Fenced);
     gateway.renew(ProcessIncarnation(9));
     let mut out = Vec::new();
     gateway.send_all(Time(2), &mut out);
-    let [Action::Send { request, .. }] = &out[..] else { panic!("{out:?}") };
+    let [GatewayOutput::Send { request, .. }] = &out[..] else { panic!("{out:?}") };
     assert!(request.op.is_read(), "{request:?}");
 }
 
-fn generations(actions: &[Action]) -> Vec<u64> {
-    let one = |a: &Action| match a {
-        Action::Send { request, .. } => Some(request.generation.0),
+fn generations(actions: &[GatewayOutput]) -> Vec<u64> {
+    let one = |a: &GatewayOutput| match a {
+        GatewayOutput::Send { request, .. } => Some(request.generation.0),
         _ => None,
     };
     actions.iter().filter_map(one).collect()
 }
 
-fn admit(gateway: &mut Gateway, generation: Option<u64>) -> Vec<Action> {
+fn admit(gateway: &mut Gateway, generation: Option<u64>) -> Vec<GatewayOutput> {
     let mut out = Vec::new();
     gateway.admit(Time(1), SESSION, generation.map(Generation), &mut out);
     out
@@ -375,7 +383,7 @@ fn a_process_is_served_only_while_its_machines_disks_are_its_own() {
 }
 
 #[test]
-fn a_process_that_a_machine_moves_to_reads_and_its_writes_wait() {
+fn a_migration_target_can_read_and_its_writes_wait() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     admit(&mut gateway, None);
@@ -396,20 +404,20 @@ fn a_refusal_that_comes_after_the_disks_were_given_back_is_passed_over() {
     assert_eq!(generations(&admit(&mut gateway, Some(9))), [9], "asked again");
     assert!(answer(&mut gateway, 1, SegmentResult::Superseded { by: Generation(8) }).is_empty());
     let done = answer(&mut gateway, 1, SegmentResult::Ok(BlockReply::Done));
-    assert!(matches!(done[..], [Action::Complete { tag: 1, result: Ok(_), .. }]));
+    assert!(matches!(done[..], [GatewayOutput::Complete { tag: 1, result: Ok(_), .. }]));
 }
 
 #[test]
-fn whoever_is_no_process_hears_that_a_machine_has_the_disk_since() {
+fn a_superseded_write_from_a_non_vm_client_fails_with_in_use() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
     let done = answer(&mut gateway, 1, SegmentResult::Superseded { by: Generation(8) });
-    assert!(matches!(done[..], [Action::Complete { result: Err(BlockError::InUse), .. }]), "{done:?}");
+    assert!(matches!(done[..], [GatewayOutput::Complete { result: Err(BlockError::InUse), .. }]), "{done:?}");
 }
 
 #[test]
-fn what_a_volume_had_to_do_is_counted_once_it_is_answered() {
+fn traffic_is_counted_when_a_request_succeeds() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -423,7 +431,7 @@ fn what_a_volume_had_to_do_is_counted_once_it_is_answered() {
     let ms = |ms: u64| Duration::from_millis(ms);
     gateway.reply(Time(0) + ms(3), reply(1, SegmentResult::Ok(BlockReply::Done)), &mut Vec::new());
     let failed = SegmentResult::Failed(BlockError::Gone);
-    gateway.reply(Time(0) + ms(4), reply(READS + 1, failed), &mut Vec::new());
+    gateway.reply(Time(0) + ms(4), reply(READ_SEQ_BASE + 1, failed), &mut Vec::new());
     let writes = traffic::Traffic { requests: 1, bytes: 512, time: ms(3) };
     let counted = VolumeTraffic { writes, ..VolumeTraffic::default() };
     assert_eq!(gateway.traffic().collect::<Vec<_>>(), [(VOLUME, counted)]);

@@ -31,7 +31,7 @@ pub(super) struct Io {
 }
 
 impl Io {
-    pub(super) fn of(request: &BlockRequest) -> Option<Self> {
+    pub(super) fn from_request(request: &BlockRequest) -> Option<Self> {
         let (is_read, bytes) = match request {
             BlockRequest::Read { len, .. } => (true, u64::from(*len)),
             BlockRequest::Write { data, .. } => (false, data.iter().map(|piece| piece.len() as u64).sum()),

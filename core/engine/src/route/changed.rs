@@ -10,7 +10,7 @@ use holdfast_types::{NodeId, ReplicaRef, SegmentInfo, SegmentKey};
 
 /// What of a map is to be acted upon.
 #[derive(Debug, Default)]
-pub(crate) struct Changed {
+pub(crate) struct MapDiff {
     /// All there is: copies that are not listed in it are ended.
     pub(crate) is_everything: bool,
     pub(crate) infos: Vec<Arc<SegmentInfo>>,
@@ -20,7 +20,7 @@ pub(crate) struct Changed {
     pub(crate) freed: Vec<SegmentKey>,
 }
 
-impl Changed {
+impl MapDiff {
     pub(crate) fn everything(map: &ClusterMap, gone: Vec<SegmentKey>) -> Self {
         let infos = map.segments.values().cloned().collect();
         Self { is_everything: true, infos, gone, freed: map.tombstones.keys().copied().collect() }
@@ -28,7 +28,7 @@ impl Changed {
 
     /// What is in `map` and was not in `before`.
     pub(crate) fn since(before: &ClusterMap, map: &ClusterMap, node: NodeId) -> Self {
-        let mut changed = Changed::default();
+        let mut changed = MapDiff::default();
         let mut old = before.segments.iter().peekable();
         for (id, info) in &map.segments {
             changed.gone.extend(iter::from_fn(|| old.next_if(|(o, _)| *o < id)).map(|(_, was)| was.key));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     fn changed(before: &ClusterMap, after: &ClusterMap) -> (Vec<u32>, Vec<SegmentKey>, Vec<SegmentKey>) {
-        let changed = Changed::since(before, after, ME);
+        let changed = MapDiff::since(before, after, ME);
         assert!(!changed.is_everything);
         let infos = changed.infos.iter().map(|info| info.key.segment.index).collect();
         (infos, changed.gone, changed.freed)
@@ -143,7 +143,7 @@ mod tests {
         let everything = |change: &dyn Fn(&mut ClusterMap)| {
             let mut after = before.clone();
             change(&mut after);
-            let changed = Changed::since(&before, &after, ME);
+            let changed = MapDiff::since(&before, &after, ME);
             assert_eq!(changed.infos.len(), if changed.is_everything { 5 } else { 0 });
             changed.is_everything
         };
@@ -159,7 +159,7 @@ mod tests {
             incarnation: ProcessIncarnation(1),
             state: NodeState::Up,
             boot_nonce: 1,
-            runs: 1,
+            highest_incarnation: 1,
             key: KeyHash([0; 32]),
         };
         assert!(everything(&|map| drop(map.nodes.insert(node.id, node.clone()))));

@@ -2,9 +2,9 @@
 
 use crate::Engine;
 use crate::Work;
-use crate::gateway::{Action, Gateway};
+use crate::gateway::{Gateway, GatewayOutput};
 use crate::io::{EngineEvent, Output, Outputs};
-use crate::timers::Machine;
+use crate::timers::TimerKey;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
@@ -18,20 +18,20 @@ use holdfast_types::{
 /// The machines of this node's copies.
 #[derive(Default)]
 pub struct Copies {
-    pub(crate) owners: BTreeMap<SegmentKey, Owned>,
+    pub(crate) owners: BTreeMap<SegmentKey, OwnedSegment>,
     pub(crate) replicas: BTreeMap<(SegmentKey, DiskId), Replica>,
     /// Owners that were called since the last pump.
     pub(crate) touched: BTreeSet<SegmentKey>,
     /// What all owners keep for copies that are behind.
     retained_bytes: usize,
     /// What all of them have under way for their resyncs.
-    under_way: usize,
+    resync_ops_in_flight: usize,
     /// When something came last that a client waits for, of whatever segment.
-    pub(crate) clients_at: Option<Time>,
+    pub(crate) last_client_activity: Option<Time>,
     /// What those that are gone counted: counters never fall.
     past: CopyTimes,
     /// Replicas that are gone numbered their orders below this.
-    pub(crate) ended_at: u64,
+    pub(crate) first_unused_number: u64,
 }
 
 /// What the copies of this node counted since the process began.
@@ -53,17 +53,17 @@ impl Copies {
         let ended = self.replicas.extract_if(among, |copy, _| which(copy));
         let note = |(copy, replica): (_, Replica)| {
             self.past.records.add(&replica.times());
-            self.ended_at = self.ended_at.max(replica.next_number());
+            self.first_unused_number = self.first_unused_number.max(replica.next_number());
             copy
         };
         ended.map(note).collect()
     }
 
     /// Ends the machine of an owner.
-    pub(crate) fn end_owner(&mut self, segment: SegmentKey) -> Option<Owned> {
+    pub(crate) fn end_owner(&mut self, segment: SegmentKey) -> Option<OwnedSegment> {
         let owned = self.owners.remove(&segment)?;
         self.retained_bytes -= owned.owner.retained_bytes();
-        self.under_way -= owned.owner.under_way();
+        self.resync_ops_in_flight -= owned.owner.resync_ops_in_flight();
         self.past.writes.add(&owned.owner.times());
         Some(owned)
     }
@@ -78,7 +78,7 @@ impl Copies {
 }
 
 /// A segment that this node owns.
-pub(crate) struct Owned {
+pub(crate) struct OwnedSegment {
     pub(crate) owner: Owner,
     pub(crate) epoch: Epoch,
     /// The disk with this node's own copy.
@@ -102,15 +102,15 @@ impl Engine {
     ) {
         let Some(owned) = self.copies.owners.get_mut(&segment) else { return };
         let mut orders = Vec::new();
-        owned.owner.note_clients(self.copies.clients_at);
+        owned.owner.note_client_activity(self.copies.last_client_activity);
         let others = self.copies.retained_bytes - owned.owner.retained_bytes();
         owned.owner.retain_at_most(self.config.owner.retained_bytes.saturating_sub(others));
-        let others_under_way = self.copies.under_way - owned.owner.under_way();
-        owned.owner.note_under_way(others_under_way);
+        let others_under_way = self.copies.resync_ops_in_flight - owned.owner.resync_ops_in_flight();
+        owned.owner.note_other_resync_ops(others_under_way);
         call(&mut owned.owner, &mut orders);
         self.copies.retained_bytes = others + owned.owner.retained_bytes();
-        self.copies.under_way = others_under_way + owned.owner.under_way();
-        self.timers.set(Machine::Owner(segment), owned.owner.next_timer());
+        self.copies.resync_ops_in_flight = others_under_way + owned.owner.resync_ops_in_flight();
+        self.timers.set(TimerKey::Owner(segment), owned.owner.next_timer());
         self.copies.touched.insert(segment);
         for order in orders {
             self.owner_output(now, segment, order, out);
@@ -139,9 +139,9 @@ impl Engine {
                 self.proposals.insert(proposal, (segment, owned.epoch, number));
                 out.push(Output::Propose { number: proposal, command });
             }
-            OwnerOutput::PassOn { nodes } => {
+            OwnerOutput::RequestTakeover { nodes } => {
                 let Some(info) = self.map.segments.get(&segment.segment) else { return };
-                let may = self.may_own(info).filter(|n| nodes.contains(n));
+                let may = self.owner_candidates(info).filter(|n| nodes.contains(n));
                 let to = may.min_by_key(|n| self.has_slow_disk(info, *n));
                 let Some(node) = to.and_then(|n| self.map.nodes.get(&n)) else { return };
                 let (id, incarnation) = (node.id, node.incarnation);
@@ -179,7 +179,7 @@ impl Engine {
         let Some(replica) = self.copies.replicas.get_mut(&copy) else { return };
         let mut orders = Vec::new();
         call(replica, &mut orders);
-        self.timers.set(Machine::Replica(copy.0, copy.1), replica.next_timer());
+        self.timers.set(TimerKey::Replica(copy.0, copy.1), replica.next_timer());
         for order in orders {
             match order {
                 ReplicaOutput::Send { to, message } => self.send(to, Message::Replication(message), out),
@@ -241,7 +241,7 @@ impl Engine {
     }
 
     /// Whether this node has told control that it ends.
-    fn ends(&self) -> bool {
+    fn is_stopping(&self) -> bool {
         self.map.nodes.get(&self.config.node).is_some_and(|n| n.state == NodeState::Stopped)
     }
 
@@ -249,18 +249,18 @@ impl Engine {
     pub(crate) fn with_gateway(
         &mut self,
         out: &mut Outputs,
-        call: impl FnOnce(&mut Gateway, &mut Vec<Action>),
+        call: impl FnOnce(&mut Gateway, &mut Vec<GatewayOutput>),
     ) {
         let mut actions = Vec::new();
         call(&mut self.gateway, &mut actions);
         for action in actions {
             match action {
                 // A node that is about to end is fenced for good: what it has still goes on at another one.
-                Action::Renew if self.ends() => {}
-                Action::Renew => out.push(Output::RenewGateway),
-                Action::Moved(session) => self.work.push_back(Work::Moved(session)),
-                Action::Send { to, request } => self.send(to, Message::Request(request), out),
-                Action::Complete { session, tag, result } => {
+                GatewayOutput::Renew if self.is_stopping() => {}
+                GatewayOutput::Renew => out.push(Output::RenewGateway),
+                GatewayOutput::Moved(session) => self.work.push_back(Work::Moved(session)),
+                GatewayOutput::Send { to, request } => self.send(to, Message::Request(request), out),
+                GatewayOutput::Complete { session, tag, result } => {
                     self.work.push_back(Work::Complete { session, tag, result });
                 }
             }
@@ -307,7 +307,7 @@ impl Engine {
         for segment in owned {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
             let key = |n: &NodeId| (self.has_slow_disk(info, *n), load.get(n).copied().unwrap_or(0), *n);
-            let to = self.may_own(info).min_by_key(key);
+            let to = self.owner_candidates(info).min_by_key(key);
             let Some(to) = to else { continue };
             let Some(incarnation) = self.map.nodes.get(&to).map(|n| n.incarnation) else { continue };
             *load.entry(to).or_default() += 1;

@@ -3,7 +3,7 @@
 
 use crate::Engine;
 use crate::io::{DiskOpen, EngineEvent, Output, Outputs};
-use crate::timers::Machine;
+use crate::timers::TimerKey;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_cluster::DiskState;
@@ -21,12 +21,12 @@ pub struct Disks {
 /// A disk.
 pub(crate) struct Slot {
     pub(crate) store: Store,
-    pub(crate) phase: Phase,
+    pub(crate) phase: DiskPhase,
 }
 
 /// How far a disk is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum DiskPhase {
     /// Its store reads or writes its own metadata.
     Opening,
     /// Open; control has to accept this opening before its copies count.
@@ -60,7 +60,7 @@ impl Engine {
             DiskOpen::Format(identity) => Store::format(now, size, identity, config, &mut orders),
         };
         self.copies.end_replicas(.., |(_, d)| *d == disk);
-        self.disks.slots.insert(disk, Slot { store, phase: Phase::Opening });
+        self.disks.slots.insert(disk, Slot { store, phase: DiskPhase::Opening });
         self.disks.touched.insert(disk);
         self.store_outputs(now, disk, orders, out);
     }
@@ -81,7 +81,7 @@ impl Engine {
         let Some(slot) = self.disks.slots.get_mut(&disk) else { return };
         let mut orders = Vec::new();
         call(&mut slot.store, &mut orders);
-        self.timers.set(Machine::Store(disk), slot.store.next_timer());
+        self.timers.set(TimerKey::Store(disk), slot.store.next_timer());
         self.disks.touched.insert(disk);
         self.store_outputs(now, disk, orders, out);
     }
@@ -96,7 +96,7 @@ impl Engine {
                 StoreOutput::Opened(report) => {
                     if let Some(slot) = self.disks.slots.get_mut(&disk) {
                         let identity = report.identity;
-                        slot.phase = Phase::Opened {
+                        slot.phase = DiskPhase::Opened {
                             incarnation: identity.incarnation,
                             boot_nonce: identity.boot_nonce,
                         };
@@ -106,7 +106,7 @@ impl Engine {
                 }
                 StoreOutput::OpenFailed(error) => {
                     if let Some(slot) = self.disks.slots.get_mut(&disk) {
-                        slot.phase = Phase::Refused;
+                        slot.phase = DiskPhase::Refused;
                     }
                     out.push(Output::DiskRefused { disk, error });
                 }
@@ -152,13 +152,13 @@ impl Engine {
 
     /// Whether every store has written back what was committed when [`crate::Input::Checkpoint`] came.
     pub fn is_checkpointed(&self) -> bool {
-        self.disks.slots.values().all(|s| s.phase == Phase::Refused || s.store.is_checkpointed())
+        self.disks.slots.values().all(|s| s.phase == DiskPhase::Refused || s.store.is_checkpointed())
     }
 
     /// Whether the copies on this disk count: it is open, and control has accepted this opening of it and does not take it for
     /// lost.
     pub(crate) fn disk_in_use(&self, disk: DiskId) -> Option<DiskIncarnation> {
-        let Phase::Opened { incarnation, boot_nonce } = self.disks.slots.get(&disk)?.phase else {
+        let DiskPhase::Opened { incarnation, boot_nonce } = self.disks.slots.get(&disk)?.phase else {
             return None;
         };
         let entry = self.map.disks.get(&disk)?;
@@ -168,7 +168,7 @@ impl Engine {
     }
 
     /// Each disk with how far it is and what it holds.
-    pub fn disk_usage(&self) -> Vec<(DiskId, Phase, Usage)> {
+    pub fn disk_usage(&self) -> Vec<(DiskId, DiskPhase, Usage)> {
         self.disks.slots.iter().map(|(disk, s)| (*disk, s.phase, s.store.usage())).collect()
     }
 

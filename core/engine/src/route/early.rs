@@ -6,7 +6,7 @@
 //! A node that was never let into its cluster has no such moment in sight: there a login is answered that way.
 
 use crate::Engine;
-use crate::io::{Opening, Output, Outputs};
+use crate::io::{ConnectionInfo, Output, Outputs};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -14,23 +14,23 @@ use holdfast_types::{CloseReason, ConnectionId, Time};
 
 /// So many may wait. With more, the one that has waited longest is turned away: it is the likeliest to be gone,
 /// which cannot be seen while nothing is read from it.
-const WAITING_MOST: usize = 256;
+const MAX_EARLY_CONNECTIONS: usize = 256;
 
 /// Connections that wait, in the order in which they came.
 #[derive(Default)]
-pub struct Early {
+pub struct EarlyConnections {
     waiting: BTreeMap<ConnectionId, Waiting>,
 }
 
 struct Waiting {
-    opening: Opening,
+    opening: ConnectionInfo,
     /// What came before the shell stopped reading.
     bytes: Vec<Bytes>,
 }
 
-impl Early {
+impl EarlyConnections {
     /// Keeps what an initiator sent. False: it is not one of these.
-    pub(crate) fn keep(&mut self, connection: ConnectionId, bytes: &Bytes) -> bool {
+    pub(crate) fn buffer(&mut self, connection: ConnectionId, bytes: &Bytes) -> bool {
         let waiting = self.waiting.get_mut(&connection);
         waiting.map(|w| w.bytes.push(bytes.clone())).is_some()
     }
@@ -52,7 +52,7 @@ impl Engine {
         &mut self,
         now: Time,
         connection: ConnectionId,
-        opening: Opening,
+        opening: ConnectionInfo,
         out: &mut Outputs,
     ) {
         if self.can_answer() {
@@ -60,7 +60,7 @@ impl Engine {
         }
         let waiting = &mut self.early.waiting;
         waiting.insert(connection, Waiting { opening, bytes: Vec::new() });
-        if waiting.len() > WAITING_MOST
+        if waiting.len() > MAX_EARLY_CONNECTIONS
             && let Some((connection, _)) = waiting.pop_first()
         {
             out.push(Output::SessionClose { connection, reason: CloseReason::NotReady });
@@ -99,7 +99,7 @@ pub(crate) mod tests {
     use holdfast_store::StoreConfig;
     use holdfast_types::{NodeId, ProcessIncarnation, VolumeId};
 
-    pub(crate) const ASKS: ConnectionId = ConnectionId(1);
+    pub(crate) const CLIENT: ConnectionId = ConnectionId(1);
     /// NBD_OPT_GO for the export "demo" after the client's flags.
     const GO: &[u8] = b"\0\0\0\x03IHAVEOPT\0\0\0\x07\0\0\0\x0a\0\0\0\x04demo\0\0";
     const GREETING: &[u8] = b"NBDMAGICIHAVEOPT\0\x03";
@@ -133,7 +133,7 @@ pub(crate) mod tests {
     }
 
     /// What the engine says to one connection, and whether it ends it.
-    pub(crate) fn said(engine: &mut Engine, inputs: Vec<Input>, to: ConnectionId) -> (Vec<u8>, bool) {
+    pub(crate) fn feed(engine: &mut Engine, inputs: Vec<Input>, to: ConnectionId) -> (Vec<u8>, bool) {
         let mut out = Outputs::new();
         inputs.into_iter().for_each(|input| engine.handle(Time(1), input, &mut out));
         let (mut bytes, mut closed) = (Vec::new(), false);
@@ -148,21 +148,25 @@ pub(crate) mod tests {
     }
 
     fn opened(connection: ConnectionId) -> Input {
-        let opening =
-            Opening { kind: FrontEndKind::Nbd, for_vms: false, portal: String::new(), entropy: [0; 32] };
+        let opening = ConnectionInfo {
+            kind: FrontEndKind::Nbd,
+            for_vms: false,
+            portal: String::new(),
+            entropy: [0; 32],
+        };
         Input::SessionOpened { connection, opening }
     }
 
-    pub(crate) fn asks_as(connection: ConnectionId) -> Vec<Input> {
+    pub(crate) fn login_on(connection: ConnectionId) -> Vec<Input> {
         vec![opened(connection), Input::SessionBytes { connection, bytes: Bytes::from_static(GO) }]
     }
 
-    fn asks() -> Vec<Input> {
-        asks_as(ASKS)
+    fn login() -> Vec<Input> {
+        login_on(CLIENT)
     }
 
     /// The type of the first reply to the option.
-    pub(crate) fn answer(bytes: &[u8]) -> u32 {
+    pub(crate) fn reply_type(bytes: &[u8]) -> u32 {
         let reply = bytes.strip_prefix(GREETING).unwrap_or(bytes);
         u32::from_be_bytes(reply[12..16].try_into().expect("four bytes"))
     }
@@ -170,48 +174,48 @@ pub(crate) mod tests {
     #[test]
     fn a_client_that_is_there_before_the_map_waits_for_control_and_is_served() {
         let mut engine = engine();
-        assert_eq!(said(&mut engine, asks(), ASKS), (vec![], false));
-        assert!(!engine.wants_input(ASKS), "no more is read from it");
+        assert_eq!(feed(&mut engine, login(), CLIENT), (vec![], false));
+        assert!(!engine.wants_input(CLIENT), "no more is read from it");
         // What a restarted node remembers may lack a volume that was made meanwhile.
-        assert_eq!(said(&mut engine, vec![map(&[])], ASKS), (vec![], false));
+        assert_eq!(feed(&mut engine, vec![map(&[])], CLIENT), (vec![], false));
         let inputs = vec![map(&["demo"]), Input::Started(ProcessIncarnation(2))];
-        let (bytes, closed) = said(&mut engine, inputs, ASKS);
-        assert!(answer(&bytes) == 3 && !closed, "NBD_REP_INFO, not {bytes:?}");
-        assert!(engine.wants_input(ASKS));
+        let (bytes, closed) = feed(&mut engine, inputs, CLIENT);
+        assert!(reply_type(&bytes) == 3 && !closed, "NBD_REP_INFO, not {bytes:?}");
+        assert!(engine.wants_input(CLIENT));
     }
 
     #[test]
     fn a_volume_that_the_map_does_not_name_is_refused_once_there_is_a_map() {
         let mut engine = engine();
-        said(&mut engine, asks(), ASKS);
-        let looked = Input::LookedForMap { found: true };
+        feed(&mut engine, login(), CLIENT);
+        let looked = Input::MapRefreshDone { found: true };
         let inputs = vec![map(&["other"]), Input::Started(ProcessIncarnation(2)), looked];
-        assert_eq!(answer(&said(&mut engine, inputs, ASKS).0), 1 << 31 | 6, "NBD_REP_ERR_UNKNOWN");
+        assert_eq!(reply_type(&feed(&mut engine, inputs, CLIENT).0), 1 << 31 | 6, "NBD_REP_ERR_UNKNOWN");
     }
 
     #[test]
     fn a_node_that_never_joined_says_so_and_serves_once_it_has() {
         let mut engine = engine();
-        said(&mut engine, asks(), ASKS);
-        let (bytes, _) = said(&mut engine, vec![Input::NotJoined], ASKS);
-        assert_eq!(answer(&bytes), 1 << 31 | 2, "NBD_REP_ERR_POLICY");
+        feed(&mut engine, login(), CLIENT);
+        let (bytes, _) = feed(&mut engine, vec![Input::NotJoined], CLIENT);
+        assert_eq!(reply_type(&bytes), 1 << 31 | 2, "NBD_REP_ERR_POLICY");
         assert!(bytes.ends_with(holdfast_types::NOT_JOINED.as_bytes()));
-        said(&mut engine, vec![map(&["demo"]), Input::Started(ProcessIncarnation(1))], ASKS);
+        feed(&mut engine, vec![map(&["demo"]), Input::Started(ProcessIncarnation(1))], CLIENT);
         let next = ConnectionId(2);
         let bytes = Bytes::from_static(GO);
         let inputs = vec![opened(next), Input::SessionBytes { connection: next, bytes }];
-        assert_eq!(answer(&said(&mut engine, inputs, next).0), 3);
+        assert_eq!(reply_type(&feed(&mut engine, inputs, next).0), 3);
     }
 
     #[test]
-    fn so_many_may_wait_and_the_one_that_waited_longest_goes_first() {
+    fn the_oldest_waiting_connection_is_closed_at_the_limit() {
         let mut engine = engine();
-        let some = (1..=WAITING_MOST as u64).map(|n| opened(ConnectionId(n))).collect();
-        assert!(!said(&mut engine, some, ConnectionId(1)).1);
-        let one_more = opened(ConnectionId(WAITING_MOST as u64 + 1));
-        assert!(said(&mut engine, vec![one_more], ConnectionId(1)).1);
-        assert_eq!(engine.early.waiting.len(), WAITING_MOST);
-        said(&mut engine, vec![Input::SessionClosed(ConnectionId(2))], ConnectionId(2));
-        assert_eq!(engine.early.waiting.len(), WAITING_MOST - 1);
+        let some = (1..=MAX_EARLY_CONNECTIONS as u64).map(|n| opened(ConnectionId(n))).collect();
+        assert!(!feed(&mut engine, some, ConnectionId(1)).1);
+        let one_more = opened(ConnectionId(MAX_EARLY_CONNECTIONS as u64 + 1));
+        assert!(feed(&mut engine, vec![one_more], ConnectionId(1)).1);
+        assert_eq!(engine.early.waiting.len(), MAX_EARLY_CONNECTIONS);
+        feed(&mut engine, vec![Input::SessionClosed(ConnectionId(2))], ConnectionId(2));
+        assert_eq!(engine.early.waiting.len(), MAX_EARLY_CONNECTIONS - 1);
     }
 }

@@ -13,17 +13,17 @@ use holdfast_types::{Duration, GrantReason, NodeId, SegmentKey, Time};
 
 const WINDOW: Duration = Duration::from_secs(1);
 /// Fewer requests than this in a window say nothing.
-const LEAST_REQUESTS: u64 = 16;
+const MIN_REQUESTS: u64 = 16;
 /// The share of requests, in percent, that must come from one node.
 const SHARE_PERCENT: u64 = 90;
 /// Windows in a row that must agree.
 const WINDOWS_TO_MOVE: u32 = 2;
 /// How long a segment stays after a proposed move.
-const REST: Duration = Duration::from_secs(10);
+const COOLDOWN: Duration = Duration::from_secs(10);
 
 /// Where the requests of each owned segment come from.
 #[derive(Debug, Default)]
-pub struct Follow {
+pub struct IoSourceTracker {
     segments: BTreeMap<SegmentKey, Counts>,
     window_ends: Option<Time>,
 }
@@ -32,10 +32,10 @@ pub struct Follow {
 struct Counts {
     by_node: BTreeMap<NodeId, u64>,
     candidate: Option<(NodeId, u32)>,
-    rest_until: Time,
+    cooldown_until: Time,
 }
 
-impl Follow {
+impl IoSourceTracker {
     /// A request for a segment came from a node.
     pub fn note(&mut self, now: Time, segment: SegmentKey, from: NodeId) {
         *self.segments.entry(segment).or_default().by_node.entry(from).or_insert(0) += 1;
@@ -61,16 +61,16 @@ impl Follow {
             let most = counts.by_node.iter().max_by_key(|(_, n)| **n).map(|(node, n)| (*node, *n));
             counts.by_node.clear();
             busy |= total > 0;
-            let clear = most.filter(|(_, n)| total >= LEAST_REQUESTS && n * 100 >= total * SHARE_PERCENT);
+            let clear = most.filter(|(_, n)| total >= MIN_REQUESTS && n * 100 >= total * SHARE_PERCENT);
             counts.candidate = clear.map(|(node, _)| match counts.candidate {
                 Some((same, windows)) if same == node => (node, windows + 1),
                 _ => (node, 1),
             });
             if let Some((node, windows)) = counts.candidate
                 && windows >= WINDOWS_TO_MOVE
-                && now >= counts.rest_until
+                && now >= counts.cooldown_until
             {
-                counts.rest_until = now + REST;
+                counts.cooldown_until = now + COOLDOWN;
                 moves.push((*segment, node));
             }
         }
@@ -83,7 +83,7 @@ impl Engine {
     pub(crate) fn follow_timer(&mut self, now: Time, out: &mut Outputs) {
         for (segment, node) in self.follow.end_window(now) {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
-            if !self.may_own(info).any(|n| n == node) || self.has_slow_disk(info, node) {
+            if !self.owner_candidates(info).any(|n| n == node) || self.has_slow_disk(info, node) {
                 continue;
             }
             let Some(incarnation) = self.map.nodes.get(&node).map(|n| n.incarnation) else { continue };
@@ -99,7 +99,7 @@ impl Engine {
 mod tests {
     use super::*;
 
-    fn window(follow: &mut Follow, at: u64, counts: &[(u16, u64)]) -> Vec<NodeId> {
+    fn window(follow: &mut IoSourceTracker, at: u64, counts: &[(u16, u64)]) -> Vec<NodeId> {
         for (node, n) in counts {
             (0..*n).for_each(|_| follow.note(Time(at), SegmentKey::default(), NodeId(*node)));
         }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn two_clear_windows_move_the_segment_once() {
-        let mut follow = Follow::default();
+        let mut follow = IoSourceTracker::default();
         assert!(window(&mut follow, 1, &[(2, 100)]).is_empty());
         assert_eq!(window(&mut follow, 2, &[(2, 100), (3, 5)]), [NodeId(2)]);
         assert!(window(&mut follow, 3, &[(2, 100)]).is_empty());
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_shared_or_quiet_segment_stays() {
-        let mut follow = Follow::default();
+        let mut follow = IoSourceTracker::default();
         for at in 1..5 {
             assert!(window(&mut follow, at, &[(2, 50), (3, 50)]).is_empty());
         }

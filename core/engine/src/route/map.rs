@@ -3,9 +3,9 @@
 use crate::Engine;
 use crate::gateway::Route;
 use crate::io::{Output, Outputs};
-use crate::route::changed::Changed;
-use crate::route::copies::Owned;
-use crate::timers::Machine;
+use crate::route::changed::MapDiff;
+use crate::route::copies::OwnedSegment;
+use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -46,20 +46,20 @@ impl Engine {
         if before.writers != self.map.writers {
             self.writers_changed(now, out);
         }
-        let changed = Changed::since(&before, &self.map, self.config.node);
-        self.bring_in_line(now, &changed, out);
+        let changed = MapDiff::since(&before, &self.map, self.config.node);
+        self.reconcile(now, &changed, out);
     }
 
     /// Brings copies, owners and routes in line with the map. Idempotent.
     pub(crate) fn refresh(&mut self, now: Time, out: &mut Outputs) {
-        let everything = Changed::everything(&self.map, Vec::new());
-        self.bring_in_line(now, &everything, out);
+        let everything = MapDiff::everything(&self.map, Vec::new());
+        self.reconcile(now, &everything, out);
     }
 
-    fn bring_in_line(&mut self, now: Time, changed: &Changed, out: &mut Outputs) {
+    fn reconcile(&mut self, now: Time, changed: &MapDiff, out: &mut Outputs) {
         let map = self.map.clone();
         for key in &changed.gone {
-            self.with_gateway(out, |gateway, o| gateway.gone(now, *key, o));
+            self.with_gateway(out, |gateway, o| gateway.segment_removed(now, *key, o));
             self.lose_owner(*key, out);
         }
         self.refresh_copies(now, changed, out);
@@ -73,11 +73,11 @@ impl Engine {
         self.fence_dead_gateways(now, &map, out);
         let (own, _) = self.gateway.id();
         if own.incarnation.0 > 0 && gateway_is_dead(&map, own) {
-            self.with_gateway(out, |gateway, o| gateway.run_ended(o));
+            self.with_gateway(out, |gateway, o| gateway.end_incarnation(o));
         }
     }
 
-    fn refresh_copies(&mut self, now: Time, changed: &Changed, out: &mut Outputs) {
+    fn refresh_copies(&mut self, now: Time, changed: &MapDiff, out: &mut Outputs) {
         let node = self.config.node;
         let mine = |r: &&ReplicaRef| r.node == node;
         let members = changed.infos.iter().flat_map(|s| s.members.iter().filter(mine).map(|r| (s.key, *r)));
@@ -93,7 +93,7 @@ impl Engine {
             }
         };
         for copy in ended {
-            self.timers.set(Machine::Replica(copy.0, copy.1), None);
+            self.timers.set(TimerKey::Replica(copy.0, copy.1), None);
         }
         for (key, me) in wanted {
             if self.copies.replicas.contains_key(&(key, me.disk)) {
@@ -106,8 +106,8 @@ impl Engine {
             });
             if let Some(state) = state {
                 let replica = Replica::new(now, key, me, state, self.config.replica.clone());
-                let replica = replica.numbered_from(self.copies.ended_at.max(1));
-                self.timers.set(Machine::Replica(key, me.disk), replica.next_timer());
+                let replica = replica.numbered_from(self.copies.first_unused_number.max(1));
+                self.timers.set(TimerKey::Replica(key, me.disk), replica.next_timer());
                 self.copies.replicas.insert((key, me.disk), replica);
             }
         }
@@ -115,7 +115,7 @@ impl Engine {
 
     /// Only a tombstone frees a copy; that a segment is absent from a map never does (replication.md H19). Control hears
     /// of it when the copy is gone durably: after a crash before that it is found on the disk and given up again.
-    fn free_deleted(&mut self, now: Time, map: &ClusterMap, changed: &Changed, out: &mut Outputs) {
+    fn free_deleted(&mut self, now: Time, map: &ClusterMap, changed: &MapDiff, out: &mut Outputs) {
         let node = self.config.node;
         for (key, tombstone) in changed.freed.iter().filter_map(|key| Some((key, map.tombstones.get(key)?))) {
             for copy in tombstone.copies.iter().filter(|c| c.node == node) {
@@ -150,7 +150,7 @@ impl Engine {
         let config = self.config.owner.clone();
         let owner = Owner::new(now, self.config.node, info, &self.links, config, &mut orders);
         let (disk, epoch) = (own.disk, grant.epoch);
-        let owned = Owned {
+        let owned = OwnedSegment {
             owner,
             epoch,
             disk,
@@ -167,7 +167,7 @@ impl Engine {
             out.extend(owned.checks.into_iter().map(|number| Output::Checked { number, report: None }));
             out.extend(owned.fences.into_iter().map(|number| Output::SessionFenced { number, done: false }));
         }
-        self.timers.set(Machine::Owner(segment), None);
+        self.timers.set(TimerKey::Owner(segment), None);
         self.copies.touched.remove(&segment);
         self.follow.forget(segment);
     }
@@ -192,14 +192,14 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let Some(owned) = self.copies.owners.get_mut(&segment) else { return };
-        owned.fenced.extract_if(gateway.earlier_runs(), |_| true).for_each(drop);
+        owned.fenced.extract_if(gateway.earlier_incarnations(), |_| true).for_each(drop);
         if owned.fenced.insert(gateway) {
             self.with_owner(now, segment, out, |owner, o| owner.fence(now, gateway, None, 0, o));
         }
     }
 
     /// The nodes that may be given the segment: others, up, with a link to them and a copy of S that can be reached.
-    pub(crate) fn may_own<'a>(&'a self, info: &'a SegmentInfo) -> impl Iterator<Item = NodeId> + 'a {
+    pub(crate) fn owner_candidates<'a>(&'a self, info: &'a SegmentInfo) -> impl Iterator<Item = NodeId> + 'a {
         let up = |n: &NodeId| self.map.nodes.get(n).is_some_and(|n| n.state == NodeState::Up);
         let is_other = move |n: &NodeId| *n != self.config.node && up(n) && self.links.contains(n);
         info.granted.set.iter().filter(|r| self.map.reachable(r)).map(|r| r.node).filter(is_other)
@@ -208,5 +208,5 @@ impl Engine {
 
 /// Whether a gateway's number is void: its node was declared down under it, or has a later one.
 pub(crate) fn gateway_is_dead(map: &ClusterMap, gateway: GatewayId) -> bool {
-    map.nodes.get(&gateway.node).is_none_or(|node| gateway.incarnation.0 < node.runs)
+    map.nodes.get(&gateway.node).is_none_or(|node| gateway.incarnation.0 < node.highest_incarnation)
 }

@@ -41,8 +41,8 @@ impl Engine {
 
     /// Gives a message to the part that it is for.
     pub(crate) fn deliver(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
-        if is_of_a_client(&message) {
-            self.copies.clients_at = Some(now);
+        if is_client_io(&message) {
+            self.copies.last_client_activity = Some(now);
         }
         match message {
             Message::Request(request) => self.deliver_request(now, from, request, out),
@@ -88,7 +88,7 @@ impl Engine {
 }
 
 /// Whether a client waits for what the message brings about: this node has better things to do than to compare copies.
-fn is_of_a_client(message: &Message) -> bool {
+fn is_client_io(message: &Message) -> bool {
     match message {
         Message::Request(_) => true,
         Message::Replication(Envelope { body: Body::Append { records, .. }, .. }) => !records.is_empty(),

@@ -5,7 +5,7 @@ pub mod copies;
 pub mod disks;
 pub mod early;
 pub mod follow;
-pub mod look;
+pub mod lookup;
 pub mod map;
 pub mod messages;
 pub mod sessions;

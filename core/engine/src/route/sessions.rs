@@ -1,8 +1,8 @@
 //! Initiators' sessions: their bytes go to the protocol's machine, its requests to the gateway, the answers back.
 //! A session outlives every loss of peers and of quorum: its requests wait at the gateway.
 
-use crate::io::{EngineEvent, FrontEndKind, Opening, Output, Outputs, Registration};
-use crate::timers::Machine;
+use crate::io::{ConnectionInfo, EngineEvent, FrontEndKind, Output, Outputs, Registration};
+use crate::timers::TimerKey;
 use crate::{Engine, gateway};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
@@ -25,14 +25,14 @@ pub struct Sessions {
 }
 
 /// So many of `unanswered` are kept, without those that control has ended. Beyond them a login is answered at once.
-const UNANSWERED_MOST: usize = 1024;
+const MAX_UNANSWERED: usize = 1024;
 
 struct Session {
     front: FrontEnd,
     kind: FrontEndKind,
     login: Option<SessionLogin>,
     /// What tells the initiator that it is logged in, while that is held back.
-    unsaid: Option<Vec<Bytes>>,
+    held_output: Option<Vec<Bytes>>,
     /// The version of the map that was known at the login.
     seen: u64,
     /// As control knows it, or is about to.
@@ -93,22 +93,22 @@ impl FrontEnd {
             FrontEnd::Nbd(s) => s.next_timer(),
         }
     }
-    fn looked(&mut self, now: Time, found: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    fn map_refresh_done(&mut self, now: Time, found: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
         match self {
-            FrontEnd::Iscsi(s) => s.looked(now, found, exports, out),
-            FrontEnd::Nbd(s) => s.looked(now, found, exports, out),
+            FrontEnd::Iscsi(s) => s.lookup_finished(now, found, exports, out),
+            FrontEnd::Nbd(s) => s.lookup_finished(now, found, exports, out),
         }
     }
-    fn peer_takes(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
+    fn set_writable(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
         match self {
-            FrontEnd::Iscsi(s) => s.peer_takes(takes, exports, out),
-            FrontEnd::Nbd(s) => s.peer_takes(takes, exports, out),
+            FrontEnd::Iscsi(s) => s.set_peer_reading(takes, exports, out),
+            FrontEnd::Nbd(s) => s.set_peer_reading(takes, exports, out),
         }
     }
     /// NBD's server says nothing unasked.
-    fn ask(&mut self, out: &mut Vec<SessionOutput>) {
+    fn ping(&mut self, out: &mut Vec<SessionOutput>) {
         match self {
-            FrontEnd::Iscsi(s) => s.ask(out),
+            FrontEnd::Iscsi(s) => s.ping(out),
             FrontEnd::Nbd(_) => {}
         }
     }
@@ -140,10 +140,10 @@ impl Engine {
         &mut self,
         now: Time,
         connection: ConnectionId,
-        opening: Opening,
+        opening: ConnectionInfo,
         out: &mut Outputs,
     ) {
-        let Opening { kind, for_vms, portal, entropy } = opening;
+        let ConnectionInfo { kind, for_vms, portal, entropy } = opening;
         let id = SessionId(connection.0);
         let front = match kind {
             FrontEndKind::Iscsi => {
@@ -159,14 +159,14 @@ impl Engine {
                 FrontEnd::Nbd(alloc::boxed::Box::new(holdfast_nbd::Session::new(now, id, config)))
             }
         };
-        self.timers.set(Machine::Session(connection), front.next_timer());
+        self.timers.set(TimerKey::Session(connection), front.next_timer());
         self.sessions.open.insert(
             connection,
             Session {
                 front,
                 kind,
                 login: None,
-                unsaid: None,
+                held_output: None,
                 seen: 0,
                 registration: None,
                 registered: None,
@@ -183,35 +183,37 @@ impl Engine {
         bytes: Bytes,
         out: &mut Outputs,
     ) {
-        if !self.early.keep(connection, &bytes) {
+        if !self.early.buffer(connection, &bytes) {
             self.with_session(now, connection, out, |front, exports, o| {
                 front.received(now, bytes, exports, o)
             });
         }
     }
 
-    pub(crate) fn session_takes(
+    pub(crate) fn session_writable(
         &mut self,
         now: Time,
         connection: ConnectionId,
         takes: bool,
         out: &mut Outputs,
     ) {
-        self.with_session(now, connection, out, |front, exports, o| front.peer_takes(takes, exports, o));
+        self.with_session(now, connection, out, |front, exports, o| front.set_writable(takes, exports, o));
     }
 
     pub(crate) fn session_timer(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         self.with_session(now, connection, out, |front, exports, o| front.timer(now, exports, o));
     }
 
-    pub(crate) fn session_looked(
+    pub(crate) fn session_map_refresh_done(
         &mut self,
         now: Time,
         connection: ConnectionId,
         found: bool,
         out: &mut Outputs,
     ) {
-        self.with_session(now, connection, out, |front, exports, o| front.looked(now, found, exports, o));
+        self.with_session(now, connection, out, |front, exports, o| {
+            front.map_refresh_done(now, found, exports, o)
+        });
     }
 
     pub(crate) fn session_completed(
@@ -241,7 +243,7 @@ impl Engine {
     pub(crate) fn session_closed(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         self.early.forget(connection);
         if let Some(closed) = self.sessions.open.remove(&connection) {
-            self.timers.set(Machine::Session(connection), None);
+            self.timers.set(TimerKey::Session(connection), None);
             let session = SessionId(connection.0);
             let under_way = self.gateway.has_requests(session);
             if let Some(registration) = closed.registration {
@@ -260,10 +262,10 @@ impl Engine {
     /// Most initiators never log in again under the same name: their sessions are ended meanwhile.
     fn remember_unanswered(&mut self, of: &Registration) {
         let unanswered = &mut self.sessions.unanswered;
-        if unanswered.len() == UNANSWERED_MOST {
+        if unanswered.len() == MAX_UNANSWERED {
             unanswered.retain(|key| self.map.sessions.get(key).is_some_and(|s| !s.ended));
         }
-        if unanswered.len() < UNANSWERED_MOST {
+        if unanswered.len() < MAX_UNANSWERED {
             unanswered.insert(SessionKey { nexus: of.nexus.clone(), volume: of.volume });
         }
     }
@@ -278,19 +280,19 @@ impl Engine {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         let mut orders = Vec::new();
         call(&mut session.front, &self.exports, &mut orders);
-        self.timers.set(Machine::Session(connection), session.front.next_timer());
+        self.timers.set(TimerKey::Session(connection), session.front.next_timer());
         for order in orders {
             match order {
-                SessionOutput::Send(bytes) => self.say(connection, bytes, out),
+                SessionOutput::Send(bytes) => self.send_to_initiator(connection, bytes, out),
                 SessionOutput::Submit { tag, volume, request } => {
                     self.submit(now, connection, tag, volume, request, out);
                 }
-                SessionOutput::GiveUp { tag } => {
+                SessionOutput::Abandon { tag } => {
                     self.with_gateway(out, |gateway, o| {
-                        gateway.give_up(now, SessionId(connection.0), tag, o)
+                        gateway.abandon(now, SessionId(connection.0), tag, o)
                     });
                 }
-                SessionOutput::LookForVolumes => self.look_for_volumes(connection, out),
+                SessionOutput::RefreshExports => self.request_map_refresh(connection, out),
                 SessionOutput::LoggedIn(login) => self.logged_in(now, connection, login, out),
                 SessionOutput::Close(reason) => {
                     self.session_closed(now, connection, out);
@@ -300,8 +302,8 @@ impl Engine {
         }
     }
 
-    fn say(&mut self, connection: ConnectionId, bytes: Bytes, out: &mut Outputs) {
-        match self.sessions.open.get_mut(&connection).and_then(|s| s.unsaid.as_mut()) {
+    fn send_to_initiator(&mut self, connection: ConnectionId, bytes: Bytes, out: &mut Outputs) {
+        match self.sessions.open.get_mut(&connection).and_then(|s| s.held_output.as_mut()) {
             Some(unsaid) => unsaid.push(bytes),
             None => out.push(Output::SessionSend { connection, bytes }),
         }
@@ -335,7 +337,7 @@ impl Engine {
         let size = map.volumes.get(&volume).map(|v| v.size);
         let key = |segment| map.segments.get(&segment).map(|info| -> SegmentKey { info.key });
         let generation = writer.map(|w| w.generation).unwrap_or_default();
-        let from = gateway::Asked { session: SessionId(connection.0), tag, generation };
+        let from = gateway::Origin { session: SessionId(connection.0), tag, generation };
         self.with_gateway(out, |gateway: &mut gateway::Gateway, o| {
             gateway.submit(now, from, (volume, size), request, key, o);
         });
@@ -357,13 +359,13 @@ impl Engine {
         }
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         let key = login.volume.map(|volume| SessionKey { nexus: login.nexus.clone(), volume });
-        session.unsaid = key.filter(|k| self.sessions.unanswered.contains(k)).map(|_| Vec::new());
+        session.held_output = key.filter(|k| self.sessions.unanswered.contains(k)).map(|_| Vec::new());
         session.login = Some(login);
         session.seen = self.map.version;
         self.admit_process(now, connection, out);
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
-        if session.unsaid.is_none() {
-            self.tell_login(connection, out);
+        if session.held_output.is_none() {
+            self.finish_login(connection, out);
         }
         self.register(connection, out);
     }
@@ -388,7 +390,7 @@ impl Engine {
         self.with_gateway(out, |gateway, o| gateway.admit(now, session, generation, o));
     }
 
-    fn tell_login(&mut self, connection: ConnectionId, out: &mut Outputs) {
+    fn finish_login(&mut self, connection: ConnectionId, out: &mut Outputs) {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         let Some(login) = &session.login else { return };
         let volume = login.volume.and_then(|v| self.map.volumes.get(&v)).map(|v| v.name.clone());
@@ -398,7 +400,7 @@ impl Engine {
             initiator: login.initiator.to_string(),
             volume,
         }));
-        let unsaid = session.unsaid.take().unwrap_or_default();
+        let unsaid = session.held_output.take().unwrap_or_default();
         out.extend(unsaid.into_iter().map(|bytes| Output::SessionSend { connection, bytes }));
     }
 
@@ -446,8 +448,8 @@ impl Engine {
         };
         if session.registration.as_ref() == Some(&registration) {
             session.registered = Some(registration.gateway);
-            if session.unsaid.is_some() {
-                self.tell_login(connection, out);
+            if session.held_output.is_some() {
+                self.finish_login(connection, out);
             }
             let Registration { nexus, volume, .. } = registration;
             self.sessions.unanswered.remove(&SessionKey { nexus, volume });
@@ -465,14 +467,14 @@ impl Engine {
     }
 
     /// Sends an initiator something to acknowledge.
-    pub(crate) fn ask_initiator(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
-        self.with_session(now, connection, out, |front, _, o| front.ask(o));
+    pub(crate) fn ping_initiator(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
+        self.with_session(now, connection, out, |front, _, o| front.ping(o));
     }
 
     /// Whether an initiator may have sent commands already; None: it has no such session. One whose login is not answered
     /// has not, and is not to be asked.
     pub fn is_in_use(&self, connection: ConnectionId) -> Option<bool> {
-        self.sessions.open.get(&connection).map(|s| s.unsaid.is_none())
+        self.sessions.open.get(&connection).map(|s| s.held_output.is_none())
     }
 
     /// Whether the shell should read on from an initiator.

@@ -34,7 +34,7 @@ fn engine() -> Engine {
         incarnation: ProcessIncarnation(1),
         state: NodeState::Up,
         boot_nonce: 0,
-        runs: 1,
+        highest_incarnation: 1,
         key: KeyHash([0; 32]),
     };
     map.nodes.insert(node.id, node);
@@ -75,7 +75,7 @@ fn pdu(begin: [u8; 2], cdb: [u8; 16], data: &[u8]) -> Bytes {
 fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bool) {
     let connection = ConnectionId(connection);
     let opening =
-        Opening { kind: FrontEndKind::Iscsi, for_vms: false, portal: String::new(), entropy: [0; 32] };
+        ConnectionInfo { kind: FrontEndKind::Iscsi, for_vms: false, portal: String::new(), entropy: [0; 32] };
     handle(engine, Input::SessionOpened { connection, opening });
     let text = format!("InitiatorName={name}\0TargetName=iqn.2026-11.io.holdfast:demo\0");
     // Immediate; from the operational stage to full feature phase.
@@ -86,10 +86,10 @@ fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bo
         _ => None,
     };
     let registration = out.iter().find_map(registers).expect("it is registered before it writes");
-    (registration, is_told(&out, connection))
+    (registration, has_response(&out, connection))
 }
 
-fn is_told(out: &Outputs, who: ConnectionId) -> bool {
+fn has_response(out: &Outputs, who: ConnectionId) -> bool {
     out.iter().any(|o| matches!(o, Output::SessionSend { connection, .. } if *connection == who))
 }
 
@@ -112,7 +112,7 @@ fn write_and_hang_up(engine: &mut Engine, connection: u64) {
 }
 
 #[test]
-fn who_hung_up_while_a_write_waited_is_let_in_when_that_is_fenced() {
+fn a_login_after_a_disconnect_with_a_pending_write_waits_for_the_fence() {
     let mut engine = engine();
     let (first, told) = log_in(&mut engine, 1, "a");
     assert!(told);
@@ -124,7 +124,7 @@ fn who_hung_up_while_a_write_waited_is_let_in_when_that_is_fenced() {
     handle(&mut engine, Input::SessionClosed(ConnectionId(2)));
     let (again, told) = log_in(&mut engine, 4, "a");
     assert!(!told, "nor does it help to hang up and to try again");
-    assert!(is_told(&registered(&mut engine, 4, again), ConnectionId(4)));
+    assert!(has_response(&registered(&mut engine, 4, again), ConnectionId(4)));
 
     handle(&mut engine, Input::SessionClosed(ConnectionId(4)));
     assert!(log_in(&mut engine, 5, "a").1, "it hung up with nothing under way");
@@ -132,13 +132,13 @@ fn who_hung_up_while_a_write_waited_is_let_in_when_that_is_fenced() {
 
 /// Most initiators that die have another name when they are back.
 #[test]
-fn however_many_never_come_back_the_next_one_that_does_has_to_wait() {
+fn initiators_that_never_return_do_not_fill_the_unanswered_set() {
     let mut engine = engine();
-    for n in 0..=UNANSWERED_MOST as u64 {
+    for n in 0..=MAX_UNANSWERED as u64 {
         let (registration, _) = log_in(&mut engine, n, &format!("a{n}"));
         registered(&mut engine, n, registration);
         write_and_hang_up(&mut engine, n);
     }
-    assert!(engine.sessions.unanswered.len() <= UNANSWERED_MOST);
-    assert!(!log_in(&mut engine, u64::MAX, &format!("a{UNANSWERED_MOST}")).1);
+    assert!(engine.sessions.unanswered.len() <= MAX_UNANSWERED);
+    assert!(!log_in(&mut engine, u64::MAX, &format!("a{MAX_UNANSWERED}")).1);
 }

@@ -26,8 +26,9 @@ impl Engine {
         for segment in owned {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
             let Some(owned) = self.copies.owners.get(&segment) else { continue };
-            let follow = owned.owner.nodes_that_follow();
-            let may = self.may_own(info).filter(|n| follow.contains(n) && !self.has_slow_disk(info, *n));
+            let follow = owned.owner.caught_up_nodes();
+            let may =
+                self.owner_candidates(info).filter(|n| follow.contains(n) && !self.has_slow_disk(info, *n));
             let to = may.min_by_key(|n| (load.get(n).copied().unwrap_or(0), *n));
             let Some(node) = to.and_then(|n| self.map.nodes.get(&n)) else { continue };
             let (to, incarnation) = (node.id, node.incarnation);

@@ -25,7 +25,7 @@ fn ask_to_manage(client: &mut Client, function: u8, referenced: u32) {
 }
 
 fn managed(client: &mut Client) -> u8 {
-    let answer = client.hear();
+    let answer = client.next_pdu();
     assert_eq!((answer.header.opcode(), answer.header.task_tag()), (response::TASK_MANAGEMENT, 0x99));
     answer.header.0[2]
 }
@@ -45,12 +45,12 @@ fn while_a_write_waits_everything_else_is_answered() {
     client.after(Duration::from_secs(3600));
     assert_eq!(client.closed, None, "a session whose commands wait is never closed");
     assert_eq!(
-        client.hear().header.opcode(),
+        client.next_pdu().header.opcode(),
         response::NOP_IN,
         "it only asks whether the initiator is there"
     );
     client.numbered(request::NOP_OUT, 2, |h| h.0[0] |= 0x40, b"ping");
-    let pong = client.hear();
+    let pong = client.next_pdu();
     assert_eq!((pong.header.opcode(), pong.text()), (response::NOP_IN, b"ping".to_vec()));
     for _ in 0..2 {
         ask_to_manage(&mut client, ABORT_TASK, 1);
@@ -62,7 +62,7 @@ fn while_a_write_waits_everything_else_is_answered() {
     assert!(client.heard.is_empty(), "a command that was given up is not answered");
     assert_eq!(manage(&mut client, ABORT_TASK, 1), 1, "it does not exist any more");
     client.numbered(request::LOGOUT, 3, |_| {}, &[]);
-    assert_eq!(client.hear().header.opcode(), response::LOGOUT);
+    assert_eq!(client.next_pdu().header.opcode(), response::LOGOUT);
     assert_eq!(client.closed, Some(CloseReason::Logout));
 }
 
@@ -78,12 +78,12 @@ fn a_late_result_is_not_taken_for_that_of_a_new_command_with_the_same_tag() {
     assert_eq!(managed(&mut client), 0);
     assert!(client.heard.is_empty(), "the new write is not done yet");
     client.complete(new, Ok(BlockReply::Done));
-    assert_eq!(client.hear().header.0[3], 0);
+    assert_eq!(client.next_pdu().header.0[3], 0);
     assert_eq!(client.session.held_bytes(), 0);
 }
 
 #[test]
-fn an_aborted_read_is_waited_for_by_nobody() {
+fn an_abort_does_not_wait_for_reads() {
     let mut client = Client::logged_in("");
     client.command(1, &read(0, 1), R, 512, &[]);
     assert_eq!(manage(&mut client, ABORT_TASK, 1), 0);
@@ -97,17 +97,17 @@ fn an_aborted_read_is_waited_for_by_nobody() {
 }
 
 #[test]
-fn a_reset_gives_every_command_up_and_is_told_once() {
+fn a_reset_aborts_every_command_and_is_reported_once() {
     let mut client = Client::logged_in("");
     client.command(1, &write(0, 1), W, 512, &[7; 512]);
     client.command(2, &read(0, 1), R, 512, &[]);
     client.command(3, &write(0, 8), W, 4096, &[]);
-    assert_eq!(client.hear().header.opcode(), response::R2T);
+    assert_eq!(client.next_pdu().header.opcode(), response::R2T);
     ask_to_manage(&mut client, LUN_RESET, NO_TAG);
     let before: Vec<u64> = client.submitted.drain(..).map(|(tag, _)| tag).collect();
     assert_eq!(client.given_up, before);
     client.command(4, &[0; 6], 0, 0, &[]);
-    assert_eq!(sense(&client.hear()), (6, 0x29, 3), "other commands are answered meanwhile");
+    assert_eq!(sense(&client.next_pdu()), (6, 0x29, 3), "other commands are answered meanwhile");
     client.command(5, &write(16, 1), W, 512, &[9; 512]);
     for tag in &before {
         assert!(
@@ -125,7 +125,7 @@ fn a_reset_gives_every_command_up_and_is_told_once() {
     assert!(client.heard.is_empty());
     assert_eq!(client.session.held_bytes(), 0);
     client.command(6, &[0; 6], 0, 0, &[]);
-    assert_eq!(client.hear().header.0[3], 0);
+    assert_eq!(client.next_pdu().header.0[3], 0);
 }
 
 #[test]
@@ -139,12 +139,12 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     };
     client.numbered(request::SCSI_COMMAND, 1, edit, &[1; 512]);
     client.data_out(1, NO_TAG, (0, 512, true), &[2; 512]);
-    let (first, second) = (client.hear(), client.hear());
+    let (first, second) = (client.next_pdu(), client.next_pdu());
     assert_eq!((first.header.u32(40), first.header.u32(44), first.header.u32(36)), (1024, 1024, 0));
     assert_eq!((second.header.u32(40), second.header.u32(44), second.header.u32(36)), (2048, 1024, 1));
     client.data_out(1, first.header.transfer_tag(), (0, 1024, false), &[3; 500]);
     client.data_out(1, first.header.transfer_tag(), (1, 1524, true), &[3; 524]);
-    let third = client.hear();
+    let third = client.next_pdu();
     client.data_out(1, second.header.transfer_tag(), (0, 2048, true), &[4; 1024]);
     client.data_out(1, third.header.transfer_tag(), (0, 3072, true), &[5; 1024]);
     let Some((tag, BlockRequest::Write { offset: 0, data })) = client.submitted.pop_front() else {
@@ -153,7 +153,7 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     let expected = [vec![1; 512], vec![2; 512], vec![3; 1024], vec![4; 1024], vec![5; 1024]].concat();
     assert_eq!(data.concat(), expected);
     client.complete(tag, Ok(BlockReply::Done));
-    let done = client.hear();
+    let done = client.next_pdu();
     assert_eq!(
         (done.header.opcode(), done.header.0[3], done.header.u32(36)),
         (response::SCSI_RESPONSE, 0, 3)
@@ -172,9 +172,9 @@ fn data_that_was_not_agreed_ends_its_command_only() {
     for (name, transfer, place, len, expected) in cases {
         let mut client = Client::logged_in("");
         client.command(1, &write(0, 1), W, 512, &[]);
-        assert_eq!(client.hear().header.transfer_tag(), 1);
+        assert_eq!(client.next_pdu().header.transfer_tag(), 1);
         client.data_out(1, transfer, place, &vec![0; len]);
-        assert_eq!(sense(&client.hear()), expected, "{name}");
+        assert_eq!(sense(&client.next_pdu()), expected, "{name}");
         client.data_out(1, 1, (0, 0, true), &[0; 512]);
         assert!(client.heard.is_empty() && client.submitted.is_empty(), "{name}: late data is dropped");
         assert_eq!((client.session.held_bytes(), client.closed), (0, None), "{name}");
@@ -206,17 +206,17 @@ fn damaged_headers_end_the_session_and_damaged_data_its_command() {
     let keys = "HeaderDigest=CRC32C\0DataDigest=CRC32C\0";
     let mut client = Client::logged_in(keys);
     client.command(1, &write(0, 1), W, 512, &[]);
-    let transfer = client.hear().header.transfer_tag();
+    let transfer = client.next_pdu().header.transfer_tag();
     let mut header = Header::new(request::DATA_OUT);
     header.set_u32(16, 1);
     header.set_u32(20, transfer);
     let mut bytes = encode(header, vec![Bytes::from(vec![3; 512])], client.digests).concat();
     bytes[100] ^= 1;
     client.send_bytes(&bytes);
-    let reject = client.hear();
+    let reject = client.next_pdu();
     assert_eq!((reject.header.opcode(), reject.header.0[2]), (response::REJECT, 2));
     assert_eq!(reject.text(), header_with_length(header, 512));
-    assert_eq!(sense(&client.hear()), (0xb, 0x47, 5));
+    assert_eq!(sense(&client.next_pdu()), (0xb, 0x47, 5));
     assert_eq!(client.closed, None);
 
     let mut bytes = encode(Header::new(request::NOP_OUT), Vec::new(), client.digests).concat();
@@ -231,7 +231,7 @@ fn header_with_length(mut header: Header, bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn what_a_peer_makes_the_session_hold_is_bounded_and_nothing_starves() {
+fn session_memory_is_bounded_and_no_command_starves() {
     let mut client = Client::logged_in("MaxBurstLength=1048576\0");
     // Sixty-four reads of 1 MiB: eight go to the volume, the others wait their turn.
     for tag in 0..64 {
@@ -287,13 +287,13 @@ fn a_resize_is_told_once_and_a_deletion_ends_the_session() {
     client.session.exports_changed(client.now, &client.exports, &mut out);
     client.take(out);
     client.command(1, &[0; 6], 0, 0, &[]);
-    assert_eq!(sense(&client.hear()), (6, 0x2a, 9));
+    assert_eq!(sense(&client.next_pdu()), (6, 0x2a, 9));
     client.command(2, &write(0, 1), W, 512, &[7; 512]);
     client.exports.volumes.clear();
     let mut out = Vec::new();
     client.session.exports_changed(client.now, &client.exports, &mut out);
     client.take(out);
-    assert_eq!(sense(&client.hear()), (5, 0x25, 0));
+    assert_eq!(sense(&client.next_pdu()), (5, 0x25, 0));
     assert_eq!(client.closed, Some(CloseReason::VolumeGone));
 }
 
@@ -311,22 +311,22 @@ fn a_failure_of_the_volume_is_told_as_sense() {
         client.command(1, &write(0, 1), W, 512, &[7; 512]);
         let (tag, _) = client.submitted.pop_front().expect("the write is at the volume");
         client.complete(tag, Err(error));
-        assert_eq!(sense(&client.hear()), expected);
+        assert_eq!(sense(&client.next_pdu()), expected);
     }
 }
 
 #[test]
-fn more_blocks_than_their_field_can_tell_are_not_taken_for_compared_and_written() {
+fn compare_and_write_rejects_a_wrapped_block_count() {
     let mut client = Client::logged_in("");
     let mut none = [0; 16];
     none[0] = 0x89;
     client.command(1, &none, W, 2 * 256 * 512, &[]);
-    assert_eq!(sense(&client.hear()), (5, 0x24, 0), "an initiator that means 256 blocks");
+    assert_eq!(sense(&client.next_pdu()), (5, 0x24, 0), "an initiator that means 256 blocks");
     client.command(2, &none, 0, 0, &[]);
-    assert_eq!(client.hear().header.0[3], 0, "no blocks are no error");
+    assert_eq!(client.next_pdu().header.0[3], 0, "no blocks are no error");
     none[13] = 1;
     client.command(3, &none, W, 512, &[]);
-    assert_eq!(sense(&client.hear()), (5, 0x0e, 3), "half of the data");
+    assert_eq!(sense(&client.next_pdu()), (5, 0x0e, 3), "half of the data");
 }
 
 /// What each operation code comes to in a state: what is answered, and whether the session ends.
@@ -351,7 +351,7 @@ fn every_pdu_in_every_state_is_answered_as_recorded() {
         let discovery = || {
             let mut client = Client::connect(exports());
             client.login(NORMAL, &format!("{INITIATOR}SessionType=Discovery\0"));
-            client.hear();
+            client.next_pdu();
             client
         };
         lines.push(format!("{opcode:02x} in login: {}", reaction(Client::connect(exports()), opcode)));

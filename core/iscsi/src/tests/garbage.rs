@@ -13,8 +13,8 @@ fn feed(client: &mut Client, bytes: &[u8]) {
                 client.submitted.push_back((tag, holdfast_types::BlockRequest::Flush))
             }
             SessionOutput::Close(reason) => client.closed = Some(reason),
-            SessionOutput::LookForVolumes => client.looked(true),
-            SessionOutput::Send(_) | SessionOutput::LoggedIn(_) | SessionOutput::GiveUp { .. } => {}
+            SessionOutput::RefreshExports => client.lookup_finished(true),
+            SessionOutput::Send(_) | SessionOutput::LoggedIn(_) | SessionOutput::Abandon { .. } => {}
         }
     }
     assert!(client.session.held_bytes() <= MAX_HELD_BYTES + (1 << 20));

@@ -8,7 +8,7 @@ use holdfast_types::ChapSecret;
 fn outcome(flags: u8, text: &str) -> String {
     let mut client = Client::connect(exports());
     client.login(flags, text);
-    let response = client.hear();
+    let response = client.next_pdu();
     let (status, flags) = (response.header.u16(36), response.header.flags());
     let text = String::from_utf8(response.text()).expect("text").replace('\0', " ");
     format!("status {status:04x} flags {flags:02x} closed {:?}: {text}", client.closed)
@@ -52,11 +52,11 @@ fn the_matrix_of_logins_is_as_recorded() {
 }
 
 #[test]
-fn a_node_that_never_joined_is_out_of_service_and_not_without_the_target() {
+fn a_node_that_never_joined_reports_service_unavailable() {
     for text in [[INITIATOR, TARGET].concat(), format!("{INITIATOR}SessionType=Discovery\0")] {
         let mut client = Client::connect(Exports { not_joined: true, ..Exports::default() });
         client.login(NORMAL, &text);
-        assert_eq!(client.hear().header.u16(36), 0x0301, "service unavailable");
+        assert_eq!(client.next_pdu().header.u16(36), 0x0301, "service unavailable");
         assert_eq!(client.closed, Some(CloseReason::NotReady));
     }
 }
@@ -68,8 +68,12 @@ fn a_target_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
         let mut client = Client::connect(exports());
         client.knows_newest = false;
         client.login(NORMAL, &text);
-        client.looked(false);
-        assert_eq!((client.looks, client.heard.len(), client.closed), (2, 0, None), "it is looked for again");
+        client.lookup_finished(false);
+        assert_eq!(
+            (client.lookups, client.heard.len(), client.closed),
+            (2, 0, None),
+            "it is looked for again"
+        );
         assert_eq!(client.session.next_timer(), None, "the login waits for as long as that takes");
         client.after(Duration::from_secs(60));
         if is_there {
@@ -78,8 +82,8 @@ fn a_target_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
                 .volumes
                 .insert("new".into(), Export { volume: VolumeId(8), size: 1 << 20, unique_id: 8 });
         }
-        client.looked(true);
-        assert_eq!(client.hear().header.u16(36), if is_there { 0 } else { 0x0203 });
+        client.lookup_finished(true);
+        assert_eq!(client.next_pdu().header.u16(36), if is_there { 0 } else { 0x0203 });
         assert_eq!(client.login.is_some(), is_there);
     }
 }
@@ -88,11 +92,11 @@ fn a_target_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
 fn a_target_is_found_however_its_name_is_spelled() {
     let mut client = Client::connect(exports());
     client.login(NORMAL, &format!("{INITIATOR}TargetName=IQN.2026-11.io.Holdfast:DEMO\0"));
-    assert_eq!(client.hear().header.u16(36), 0);
+    assert_eq!(client.next_pdu().header.u16(36), 0);
     assert_eq!(client.login.as_ref().and_then(|l| l.volume), Some(VolumeId(7)));
     client.numbered(request::TEXT, 5, |_| {}, b"SendTargets=iqn.2026-11.io.holdfast:Demo\0");
     let demo = "TargetName=iqn.2026-11.io.holdfast:demo TargetAddress=127.0.0.1:3260,1 ";
-    assert_eq!(client.heard_text(), demo);
+    assert_eq!(client.next_text(), demo);
 }
 
 #[test]
@@ -101,8 +105,8 @@ fn a_discovery_names_what_is_known_when_no_newer_map_can_be_had() {
     client.knows_newest = false;
     client.login(NORMAL, &format!("{INITIATOR}SessionType=Discovery\0"));
     assert_eq!(client.heard.len(), 0);
-    client.looked(false);
-    assert_eq!((client.hear().header.u16(36), client.looks), (0, 1));
+    client.lookup_finished(false);
+    assert_eq!((client.next_pdu().header.u16(36), client.lookups), (0, 1));
 }
 
 #[test]
@@ -118,9 +122,9 @@ fn the_nexus_is_the_initiator_and_its_isid() {
 fn text_over_several_pdus_is_read_as_one_and_bounded() {
     let mut client = Client::connect(exports());
     client.login(0x40 | (1 << 2), "InitiatorName=iqn.2026-11.te");
-    assert_eq!(client.heard_text(), "");
+    assert_eq!(client.next_text(), "");
     client.login(NORMAL, &["st:a\0", TARGET].concat());
-    assert_eq!(client.hear().header.u16(36), 0);
+    assert_eq!(client.next_pdu().header.u16(36), 0);
     assert_eq!(client.login.map(|l| l.initiator), Some("iqn.2026-11.test:a".into()));
 
     let mut endless = Client::connect(exports());
@@ -162,13 +166,13 @@ fn with_a_secret_no_login_passes_without_chap() {
     ] {
         let mut client = guarded();
         client.login(flags, &text);
-        assert_eq!(client.hear().header.u16(36), 0x0201);
+        assert_eq!(client.next_pdu().header.u16(36), 0x0201);
         assert_eq!(client.closed, Some(CloseReason::AuthenticationFailed));
     }
     // Asking for the next stage without a method is not refused, but the stage is not left.
     let mut client = guarded();
     client.login(FINAL | 3, &base);
-    assert_eq!(client.hear().header.flags() & FINAL, 0);
+    assert_eq!(client.next_pdu().header.flags() & FINAL, 0);
     assert_eq!(client.login, None);
 }
 
@@ -178,12 +182,12 @@ fn a_portal_that_other_hosts_reach_lets_nobody_in_while_no_secret_is_set() {
     for text in [base.clone(), format!("{INITIATOR}SessionType=Discovery\0")] {
         let mut client = Client::connect_to(true, exports());
         client.login(NORMAL, &text);
-        assert_eq!(client.hear().header.u16(36), 0x0202);
+        assert_eq!(client.next_pdu().header.u16(36), 0x0202);
         assert_eq!(client.closed, Some(CloseReason::NoSecret));
     }
     let mut client = Client::connect_to(true, Exports { chap: Some(secret()), ..exports() });
     client.login(0, &format!("{base}AuthMethod=CHAP\0"));
-    assert_eq!(client.heard_text(), "TargetPortalGroupTag=1 AuthMethod=CHAP ");
+    assert_eq!(client.next_text(), "TargetPortalGroupTag=1 AuthMethod=CHAP ");
 }
 
 #[test]
@@ -191,19 +195,19 @@ fn chap_is_answered_in_its_order_only() {
     let base = [INITIATOR, TARGET].concat();
     let mut client = guarded();
     client.login(0, &format!("{base}AuthMethod=CHAP,None\0"));
-    assert_eq!(client.heard_text(), "TargetPortalGroupTag=1 AuthMethod=CHAP ");
+    assert_eq!(client.next_text(), "TargetPortalGroupTag=1 AuthMethod=CHAP ");
     client.login(0, "CHAP_A=5\0");
-    let text = client.heard_text();
+    let text = client.next_text();
     assert!(text.starts_with("CHAP_A=5 CHAP_I=9 CHAP_C=0x"), "{text}");
     client.login(FINAL | 1, "CHAP_N=alice\0CHAP_R=0x00000000000000000000000000000000\0");
-    assert_eq!(client.hear().header.u16(36), 0x0201);
+    assert_eq!(client.next_pdu().header.u16(36), 0x0201);
 
     let mut early = guarded();
     early.login(0, &format!("{base}AuthMethod=CHAP\0CHAP_N=alice\0CHAP_R=0x00\0"));
-    assert_eq!(early.hear().header.u16(36), 0x0201);
+    assert_eq!(early.next_pdu().header.u16(36), 0x0201);
     let mut mutual = guarded();
     mutual.login(0, &format!("{base}AuthMethod=CHAP\0CHAP_I=1\0CHAP_C=0x00\0"));
-    assert_eq!(mutual.hear().header.u16(36), 0x0201);
+    assert_eq!(mutual.next_pdu().header.u16(36), 0x0201);
 }
 
 #[test]
@@ -220,10 +224,10 @@ fn a_login_that_is_not_finished_in_time_ends() {
 fn discovery_names_every_target_and_its_portal() {
     let mut client = Client::connect(exports());
     client.login(NORMAL, &format!("{INITIATOR}SessionType=Discovery\0"));
-    client.hear();
+    client.next_pdu();
     let ask = |client: &mut Client, text: &str| {
         client.numbered(request::TEXT, 5, |_| {}, text.as_bytes());
-        client.heard_text()
+        client.next_text()
     };
     let demo = "TargetName=iqn.2026-11.io.holdfast:demo TargetAddress=127.0.0.1:3260,1 ";
     assert_eq!(ask(&mut client, "SendTargets=All\0"), demo);
@@ -231,7 +235,7 @@ fn discovery_names_every_target_and_its_portal() {
     assert_eq!(ask(&mut client, "SendTargets=iqn.2026-11.io.holdfast:none\0"), "");
     assert_eq!(ask(&mut client, "Unheard=1\0"), "Unheard=NotUnderstood ");
     client.command(6, &[0; 6], 0, 0, &[]);
-    assert_eq!(client.hear().header.opcode(), crate::pdu::response::REJECT);
+    assert_eq!(client.next_pdu().header.opcode(), crate::pdu::response::REJECT);
 }
 
 #[test]
@@ -242,11 +246,11 @@ fn a_long_list_of_targets_comes_in_as_many_parts_as_the_initiator_takes() {
         client.exports.volumes.insert(format!("volume-{n:03}"), export);
     }
     client.login(NORMAL, &format!("{INITIATOR}SessionType=Discovery\0"));
-    client.hear();
+    client.next_pdu();
     client.numbered(request::TEXT, 5, |_| {}, b"SendTargets=All\0");
     let mut text = Vec::new();
     loop {
-        let part = client.hear();
+        let part = client.next_pdu();
         assert!(part.header.data_bytes() <= 8192);
         text.extend(part.text());
         if part.header.is_final() {

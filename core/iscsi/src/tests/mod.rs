@@ -42,7 +42,7 @@ struct Client {
     bytes: Vec<u8>,
     /// The session asked for a newer map. It is told at once that these exports are the newest, unless this is false.
     knows_newest: bool,
-    looks: usize,
+    lookups: usize,
 }
 
 impl Client {
@@ -66,7 +66,7 @@ impl Client {
             closed: None,
             bytes: Vec::new(),
             knows_newest: true,
-            looks: 0,
+            lookups: 0,
         }
     }
 
@@ -75,32 +75,32 @@ impl Client {
         let mut client = Client::connect(exports());
         let text = [INITIATOR, TARGET, keys].concat();
         client.login(NORMAL, &text);
-        assert_eq!(client.hear().header.u16(36), 0, "the login is accepted");
+        assert_eq!(client.next_pdu().header.u16(36), 0, "the login is accepted");
         client.digests.header = keys.contains("HeaderDigest=CRC32C");
         client.digests.data = keys.contains("DataDigest=CRC32C");
         client.command(0, &[0; 6], 0, 0, &[]);
-        assert_eq!(client.hear().header.0[3], 2, "the first command hears of the power-on");
+        assert_eq!(client.next_pdu().header.0[3], 2, "the first command hears of the power-on");
         client
     }
 
-    fn looked(&mut self, found: bool) {
+    fn lookup_finished(&mut self, found: bool) {
         let mut out = Vec::new();
-        self.session.looked(self.now, found, &self.exports, &mut out);
+        self.session.lookup_finished(self.now, found, &self.exports, &mut out);
         self.take(out);
     }
 
     fn take(&mut self, out: Vec<SessionOutput>) {
         for output in out {
             match output {
-                SessionOutput::LookForVolumes => {
-                    self.looks += 1;
+                SessionOutput::RefreshExports => {
+                    self.lookups += 1;
                     if self.knows_newest {
-                        return self.looked(true);
+                        return self.lookup_finished(true);
                     }
                 }
                 SessionOutput::Send(bytes) => self.bytes.extend_from_slice(&bytes),
                 SessionOutput::Submit { tag, request, .. } => self.submitted.push_back((tag, request)),
-                SessionOutput::GiveUp { tag } => self.given_up.push(tag),
+                SessionOutput::Abandon { tag } => self.given_up.push(tag),
                 SessionOutput::LoggedIn(login) => self.login = Some(login),
                 SessionOutput::Close(reason) => self.closed = Some(reason),
             }
@@ -179,12 +179,12 @@ impl Client {
         self.take(out);
     }
 
-    fn hear(&mut self) -> Pdu {
+    fn next_pdu(&mut self) -> Pdu {
         self.heard.pop_front().expect("the target said something")
     }
 
-    fn heard_text(&mut self) -> String {
-        let pdu = self.hear();
+    fn next_text(&mut self) -> String {
+        let pdu = self.next_pdu();
         String::from_utf8(pdu.text()).expect("text").replace('\0', " ")
     }
 }

@@ -35,7 +35,7 @@ impl Memory {
         Ok(())
     }
     /// Carries a request out.
-    pub fn carry_out(&mut self, request: BlockRequest) -> BlockResult {
+    pub fn execute(&mut self, request: BlockRequest) -> BlockResult {
         match request {
             BlockRequest::Read { offset, len } => {
                 let range = self.range(offset, u64::from(len))?;
@@ -135,11 +135,11 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
                 match output {
                     SessionOutput::Send(piece) => bytes.extend_from_slice(&piece),
                     SessionOutput::Submit { tag, request, .. } => {
-                        let result = memory.lock().expect("no panic holds it").carry_out(request);
+                        let result = memory.lock().expect("no panic holds it").execute(request);
                         session.completed(now(), tag, result, exports, &mut out);
                     }
-                    SessionOutput::LookForVolumes => session.looked(now(), true, exports, &mut out),
-                    SessionOutput::LoggedIn(_) | SessionOutput::GiveUp { .. } => {}
+                    SessionOutput::RefreshExports => session.lookup_finished(now(), true, exports, &mut out),
+                    SessionOutput::LoggedIn(_) | SessionOutput::Abandon { .. } => {}
                     SessionOutput::Close(_) => closing = true,
                 }
             }

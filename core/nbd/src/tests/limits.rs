@@ -33,7 +33,7 @@ fn a_write_that_is_too_long_closes_the_connection() {
 
 /// Each asks in 16 bytes for a name of every volume.
 #[test]
-fn who_asks_for_all_names_again_and_again_is_sent_away() {
+fn too_many_list_requests_close_the_connection() {
     let mut client = Client::greeted();
     let answers = client.send(&option(3, &[]).repeat(10_000));
     assert!(matches!(client.closed, Some(CloseReason::Protocol(_))));

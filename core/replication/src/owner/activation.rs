@@ -56,7 +56,7 @@ pub(crate) struct Fetch {
     from: ReplicaRef,
     index: LogIndex,
     /// The question under way, and when it is asked again.
-    asked: Option<(u64, Time)>,
+    request: Option<(u64, Time)>,
 }
 
 impl Fetch {
@@ -74,11 +74,11 @@ pub(crate) struct Activation {
     /// The START record.
     pub(crate) start: LogPosition,
     /// Said once that the own copy cannot be served from.
-    complained: bool,
+    own_unusable: bool,
     /// When to look whether this phase goes on.
-    pub(super) look_at: Time,
+    pub(super) stuck_check_at: Time,
     /// Copies that sealed and did not give their log: not fetched from again where the others suffice.
-    pub(super) mute: BTreeSet<ReplicaRef>,
+    pub(super) failed_sources: BTreeSet<ReplicaRef>,
 }
 
 impl Activation {
@@ -88,9 +88,9 @@ impl Activation {
             seals: BTreeMap::new(),
             leases: BTreeMap::new(),
             start: LogPosition::ZERO,
-            complained: false,
-            look_at: now + patience,
-            mute: BTreeSet::new(),
+            own_unusable: false,
+            stuck_check_at: now + patience,
+            failed_sources: BTreeSet::new(),
         }
     }
 
@@ -98,8 +98,8 @@ impl Activation {
         self.seals.contains_key(&copy)
     }
 
-    pub(super) fn own_is_of_no_use(&self) -> bool {
-        self.complained
+    pub(super) fn own_is_unusable(&self) -> bool {
+        self.own_unusable
     }
 }
 
@@ -116,8 +116,8 @@ impl Owner {
     pub(super) fn seal(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let Some(c) = self.copies.get_mut(&copy) else { return };
         if c.up {
-            c.asked(now);
-            self.send(copy, Body::Seal { repeats: copy == self.own }, out);
+            c.note_sent(now);
+            self.send(copy, Body::Seal { with_dedup: copy == self.own }, out);
         }
     }
 
@@ -137,16 +137,16 @@ impl Owner {
         c.index = Some(state.index.clone());
         c.lost = c.counts && state.incomplete_since.is_some();
         if let Phase::Sealing = self.phase {
-            c.answered(now, true, step);
+            c.note_reply(now, true, step);
             self.activation.seals.insert(copy, state);
             return self.try_adopt(now, out);
         }
         if !c.counts {
-            c.answered(now, true, step);
+            c.note_reply(now, true, step);
             return self.learner_sealed(now, copy, &state, out);
         }
         if c.next.is_none() && state.incomplete_since.is_none() {
-            self.place(now, copy, &state.index, out);
+            self.start_stream(now, copy, &state.index, out);
         }
     }
 
@@ -164,7 +164,7 @@ impl Owner {
     fn leases_over_at(&self) -> Option<Time> {
         let mut ends: Vec<Time> = self.activation.leases.values().copied().collect();
         ends.sort_unstable();
-        ends.get(self.r_base() - 1).copied()
+        ends.get(self.base_seal_quorum() - 1).copied()
     }
 
     /// Step 3: choose the log, among complete copies of `base.S` only; a learner's may be hollow.
@@ -172,56 +172,56 @@ impl Owner {
         let seals = &self.activation.seals;
         let complete = |r: &&ReplicaRef| seals.get(r).is_some_and(|s| s.incomplete_since.is_none());
         let mut counted: Vec<ReplicaRef> = self.base.set.iter().filter(complete).copied().collect();
-        let heard = |r: &ReplicaRef| !self.activation.mute.contains(r);
-        if counted.iter().filter(|r| heard(r)).count() >= self.r_base() {
+        let heard = |r: &ReplicaRef| !self.activation.failed_sources.contains(r);
+        if counted.iter().filter(|r| heard(r)).count() >= self.base_seal_quorum() {
             counted.retain(heard);
         }
         let Some(own) = seals.get(&self.own) else { return };
         if own.incomplete_since.is_some() {
-            return self.complain(ReplicationEvent::OwnCopyIncomplete, out);
+            return self.report_own_unusable(ReplicationEvent::OwnCopyIncomplete, out);
         }
         let Some(best) = counted.iter().copied().max_by_key(|r| seals.get(r).map(|s| s.index.last())) else {
             return;
         };
         let Some(best_index) = seals.get(&best).map(|s| s.index.clone()) else { return };
-        if counted.len() < self.r_base() {
+        if counted.len() < self.base_seal_quorum() {
             return;
         }
         let Some(common) = own.index.common(&best_index) else {
             let event = ReplicationEvent::OwnCopyTooOld { last: own.index.last() };
-            return self.complain(event, out);
+            return self.report_own_unusable(event, out);
         };
         let mut index = own.index.clone();
-        self.repeats = own.repeats.clone().unwrap_or_default();
+        self.dedup = own.dedup.clone().unwrap_or_default();
         if best_index.last() > index.last() {
             index.cut_after(common.lsn);
-            self.repeats.cut_after(common.lsn);
+            self.dedup.cut_after(common.lsn);
         }
         self.log = super::Log::new(index);
         if best_index.last() <= self.log.last() {
             return self.start(now, out);
         }
-        self.phase(now, Phase::Fetching(Fetch { from: best, index: best_index, asked: None }), out);
+        self.phase(now, Phase::Fetching(Fetch { from: best, index: best_index, request: None }), out);
         // The own copy takes what is fetched at once.
-        self.place_known(now, out);
+        self.start_sealed_streams(now, out);
         self.fetch_more(now, out);
     }
 
     /// The own copy cannot be served from: another node's is to be (`stuck.rs`).
-    fn complain(&mut self, event: ReplicationEvent, out: &mut Vec<OwnerOutput>) {
-        if !core::mem::replace(&mut self.activation.complained, true) {
+    fn report_own_unusable(&mut self, event: ReplicationEvent, out: &mut Vec<OwnerOutput>) {
+        if !core::mem::replace(&mut self.activation.own_unusable, true) {
             self.event(event, out);
         }
     }
 
     fn phase(&mut self, now: Time, phase: Phase, out: &mut Vec<OwnerOutput>) {
         self.phase = phase;
-        self.activation.look_at = now + self.config.activation_patience;
+        self.activation.stuck_check_at = now + self.config.activation_timeout;
         self.event(ReplicationEvent::Phase { epoch: self.epoch, phase: self.phase.name() }, out);
     }
 
     /// Finds where each sealed copy's log meets the adopted one.
-    fn place_known(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+    fn start_sealed_streams(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let known: Vec<(ReplicaRef, LogIndex)> = self
             .activation
             .seals
@@ -230,7 +230,7 @@ impl Owner {
             .map(|(r, s)| (*r, s.index.clone()))
             .collect();
         for (copy, index) in known {
-            self.place(now, copy, &index, out);
+            self.start_stream(now, copy, &index, out);
         }
     }
 
@@ -239,10 +239,10 @@ impl Owner {
         let behind = self.log.bytes_after(own_matched);
         let (last, number) = (self.log.last().lsn, self.next_number);
         let Phase::Fetching(fetch) = &mut self.phase else { return };
-        if behind > self.config.in_flight_bytes || fetch.asked.is_some() {
+        if behind > self.config.in_flight_bytes || fetch.request.is_some() {
             return;
         }
-        fetch.asked = Some((number, now + self.config.resend_max));
+        fetch.request = Some((number, now + self.config.resend_max));
         let from = fetch.from;
         self.next_number += 1;
         self.send(from, Body::Fetch { number, after: last, max_bytes: FETCH_BYTES }, out);
@@ -257,10 +257,10 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         let Phase::Fetching(fetch) = &mut self.phase else { return };
-        if fetch.from != copy || fetch.asked.is_none_or(|(n, _)| n != number) {
+        if fetch.from != copy || fetch.request.is_none_or(|(n, _)| n != number) {
             return;
         }
-        fetch.asked = None;
+        fetch.request = None;
         let mut last = self.log.last();
         for record in &records {
             let follows = record.position.lsn == last.lsn.next() && fetch.index.has(record.position);
@@ -272,13 +272,13 @@ impl Owner {
         }
         let (empty, done) = (records.is_empty(), last == fetch.index.last());
         for record in records {
-            self.repeats.note(&record);
+            self.dedup.note(&record);
             self.log.push(now, record);
         }
         if empty {
             return self.reseal(now, out);
         }
-        self.activation.look_at = now + self.config.activation_patience;
+        self.activation.stuck_check_at = now + self.config.activation_timeout;
         if done {
             self.start(now, out);
         }
@@ -290,8 +290,8 @@ impl Owner {
         for copy in self.copies.values_mut() {
             copy.send_from(None);
             copy.matched = holdfast_types::Lsn(0);
-            copy.answered(now, true, self.config.resend_max);
-            copy.ask_at = Some(now + self.config.resend_max);
+            copy.note_reply(now, true, self.config.resend_max);
+            copy.resend_at = Some(now + self.config.resend_max);
         }
         self.phase(now, Phase::Sealing, out);
     }
@@ -302,7 +302,7 @@ impl Owner {
         self.log.push(now, Record { position, body: RecordBody::Start, request: None });
         self.activation.start = position;
         self.phase(now, Phase::Equalising, out);
-        self.place_known(now, out);
+        self.start_sealed_streams(now, out);
         // Who did not answer yet is asked on.
         let rest: Vec<ReplicaRef> =
             self.copies.values().filter(|c| c.counts && c.next.is_none()).map(|c| c.replica).collect();
@@ -317,7 +317,7 @@ impl Owner {
         if let Phase::Equalising = self.phase {
             let start = self.activation.start.lsn;
             let have = self.copies.values().filter(|c| c.counts && c.matched >= start).count();
-            if have < self.w() {
+            if have < self.write_quorum_size() {
                 return;
             }
             self.phase(now, Phase::Leases, out);
@@ -359,10 +359,10 @@ impl Owner {
     pub(super) fn activation_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         self.equalised(now, out);
         if let Phase::Fetching(fetch) = &mut self.phase
-            && fetch.asked.is_some_and(|(_, at)| at <= now)
+            && fetch.request.is_some_and(|(_, at)| at <= now)
         {
             if self.links.contains(&fetch.from.node) {
-                fetch.asked = None;
+                fetch.request = None;
             } else {
                 self.reseal(now, out);
             }
@@ -372,7 +372,7 @@ impl Owner {
     pub(super) fn activation_timer_at(&self) -> Option<Time> {
         match &self.phase {
             Phase::Leases => self.leases_over_at(),
-            Phase::Fetching(fetch) => fetch.asked.map(|(_, at)| at),
+            Phase::Fetching(fetch) => fetch.request.map(|(_, at)| at),
             Phase::Sealing | Phase::Equalising | Phase::Recording | Phase::Active | Phase::Ended => None,
         }
     }

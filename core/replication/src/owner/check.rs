@@ -14,19 +14,19 @@ use holdfast_types::{
 };
 
 /// Rounds for blocks that move under live writes.
-const ROUNDS_MOST: u32 = 50;
+const MAX_ROUNDS: u32 = 50;
 /// Between such rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 /// A copy that does not answer for so long is left out.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// It is asked again so often until then: the question or the answer was lost with a link, or its disk is not open yet.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
+const RESEND_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause between extents while clients are active, in the time that the last extent took.
-const GIVE_WAY: u64 = 4;
+const PAUSE_FACTOR: u64 = 4;
 /// The longest such pause.
-const PAUSE_MOST: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// Differences that are listed; more are counted only.
-pub const DIFFERENCES_MOST: usize = 1000;
+pub const MAX_DIFFERENCES: usize = 1000;
 
 /// How copies of a block differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub(crate) struct Check {
     began: Time,
     until: Time,
     /// Who has not answered is asked again then.
-    again: Time,
+    resend_at: Time,
     /// The next round, or extent, begins then.
     pause: Option<Time>,
     /// The least time between extents.
@@ -134,7 +134,7 @@ impl Owner {
             rounds: 0,
             began: now,
             until: now,
-            again: now,
+            resend_at: now,
             pause: None,
             pace,
             repairing: 0,
@@ -154,7 +154,7 @@ impl Owner {
             check.began = now;
         }
         check.rounds += 1;
-        check.until = now + ANSWER_WITHIN;
+        check.until = now + REPLY_TIMEOUT;
         check.pause = None;
         for copy in check.copies.clone() {
             let number = self.number();
@@ -162,13 +162,13 @@ impl Owner {
                 check.asked.insert(number, copy);
             }
         }
-        self.ask_who_is_left(now, out);
+        self.send_pending_digest_requests(now, out);
     }
 
     /// Asks those of whom an answer is waited for. A second answer is ignored.
-    fn ask_who_is_left(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+    fn send_pending_digest_requests(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
-        check.again = now + ASK_AGAIN;
+        check.resend_at = now + RESEND_INTERVAL;
         let (extent, asked) = (check.extent, check.asked.clone());
         for (number, copy) in asked {
             self.send(copy, Body::Digest { number, extent }, out);
@@ -228,12 +228,12 @@ impl Owner {
             let kind =
                 if damaged.is_empty() { DifferenceKind::Content } else { DifferenceKind::WrongChecksum };
             check.report.differing += 1;
-            if check.report.differences.len() < DIFFERENCES_MOST {
+            if check.report.differences.len() < MAX_DIFFERENCES {
                 check.report.differences.push(CheckDifference { block, kind, copies, healed: Vec::new() });
             }
             bad.extend(damaged.into_iter().map(|r| (r, block)));
         }
-        if !moving.is_empty() && check.rounds < ROUNDS_MOST {
+        if !moving.is_empty() && check.rounds < MAX_ROUNDS {
             check.wanted = Some(moving);
             check.pause = Some(now + ROUND_PAUSE);
         } else {
@@ -265,9 +265,9 @@ impl Owner {
         if done.is_multiple_of(64) {
             out.push(OwnerOutput::CheckProgress { done, total: SEGMENT_EXTENTS });
         }
-        let active = is_recent(self.clients_at.max(self.last_request), now);
-        let share = if active { GIVE_WAY } else { 0 };
-        let pause = (now.since(check.began).0 * share).min(PAUSE_MOST.0);
+        let active = is_recent(self.last_client_activity.max(self.last_request), now);
+        let share = if active { PAUSE_FACTOR } else { 0 };
+        let pause = (now.since(check.began).0 * share).min(MAX_PAUSE.0);
         let pause = Duration(pause.max(check.pace.0));
         if read && pause > Duration::ZERO {
             check.pause = Some(now + pause);
@@ -291,7 +291,7 @@ impl Owner {
     }
 
     /// The link to a copy is gone, and with it the answer that may be waited for.
-    pub(super) fn check_without(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
+    pub(super) fn check_link_down(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         if !check.asked.values().any(|asked| *asked == copy) {
             return;
@@ -312,8 +312,8 @@ impl Owner {
             silent.into_iter().for_each(|copy| check.leave_out(copy));
             return self.compare(now, out);
         }
-        if check.again <= now {
-            self.ask_who_is_left(now, out);
+        if check.resend_at <= now {
+            self.send_pending_digest_requests(now, out);
         }
     }
 
@@ -322,6 +322,6 @@ impl Owner {
         if check.repairing > 0 {
             return None;
         }
-        check.pause.or_else(|| (!check.asked.is_empty()).then_some(check.until.min(check.again)))
+        check.pause.or_else(|| (!check.asked.is_empty()).then_some(check.until.min(check.resend_at)))
     }
 }

@@ -14,7 +14,7 @@ impl Owner {
         }
         let mut matched: Vec<Lsn> = self.copies.values().filter(|c| c.counts).map(|c| c.matched).collect();
         matched.sort_unstable_by(|a, b| b.cmp(a));
-        let Some(quorum) = matched.get(self.w() - 1).copied() else { return };
+        let Some(quorum) = matched.get(self.write_quorum_size() - 1).copied() else { return };
         if quorum > self.commit {
             self.commit_to(now, quorum, out);
             self.advance(now, out);
@@ -44,7 +44,7 @@ impl Owner {
         }
         let fenced = self.fences.take_committed(lsn);
         if !fenced.is_empty() {
-            self.repeats.fold(lsn);
+            self.dedup.fold(lsn);
         }
         out.extend(fenced.into_iter().map(|number| OwnerOutput::Fenced { number }));
         if self.commit_due.is_none() {
@@ -62,7 +62,7 @@ impl Owner {
         // is bounded by what may be in flight.
         let allowed = self.commit.min(own);
         let needed = everyone.unwrap_or(Lsn(0)).min(allowed);
-        self.log.release(needed, allowed, self.retained_most);
+        self.log.release(needed, allowed, self.max_retained_bytes);
         self.log.fold(allowed);
     }
 

@@ -14,7 +14,7 @@ pub(crate) struct Copy {
     pub(crate) counts: bool,
     pub(crate) up: bool,
     /// It answered since its link is up. Before that its disk may still be closed, and what it is sent be lost.
-    pub(crate) heard: bool,
+    pub(crate) has_replied: bool,
     /// The next LSN to send. None: where its log meets the owner's is not known yet.
     pub(crate) next: Option<Lsn>,
     pub(crate) in_flight: InFlight,
@@ -29,16 +29,16 @@ pub(crate) struct Copy {
     pub(crate) loading: bool,
     /// What it has not acknowledged was first outstanding then; any progress starts it anew.
     pub(crate) waiting_since: Option<Time>,
-    pub(crate) away_since: Option<Time>,
-    pub(crate) ask_at: Option<Time>,
-    pub(crate) ask_step: Duration,
+    pub(crate) down_since: Option<Time>,
+    pub(crate) resend_at: Option<Time>,
+    pub(crate) resend_interval: Duration,
     /// It said that its log ends before what it acknowledged, this often in a row.
     pub(crate) regress_hints: u32,
     pub(crate) refused: Option<StoreRefusal>,
     /// It lost a part of what it held, or all of it with its disk.
     pub(crate) lost: bool,
     /// What it needs is not in the log any more.
-    pub(crate) too_far: bool,
+    pub(crate) too_far_behind: bool,
     /// The most records in one append to it.
     pub(crate) batch: usize,
     /// Its disk has no room for new data.
@@ -80,7 +80,7 @@ impl Copy {
             replica,
             counts,
             up,
-            heard: false,
+            has_replied: false,
             next: None,
             in_flight: InFlight::default(),
             matched: Lsn(0),
@@ -89,13 +89,13 @@ impl Copy {
             index: None,
             loading: false,
             waiting_since: None,
-            away_since: (!up).then_some(now),
-            ask_at: None,
-            ask_step: step,
+            down_since: (!up).then_some(now),
+            resend_at: None,
+            resend_interval: step,
             regress_hints: 0,
             refused: None,
             lost: false,
-            too_far: false,
+            too_far_behind: false,
             batch: APPEND_RECORDS,
             full: false,
             spare: 0,
@@ -110,23 +110,23 @@ impl Copy {
     }
 
     /// Something was sent that it is to answer.
-    pub(crate) fn asked(&mut self, now: Time) {
+    pub(crate) fn note_sent(&mut self, now: Time) {
         self.waiting_since.get_or_insert(now);
-        self.ask_at.get_or_insert(now + self.ask_step);
+        self.resend_at.get_or_insert(now + self.resend_interval);
     }
 
     /// It answered; `all`: nothing is outstanding any more.
-    pub(crate) fn answered(&mut self, now: Time, all: bool, step: Duration) {
-        self.ask_step = step;
+    pub(crate) fn note_reply(&mut self, now: Time, all: bool, step: Duration) {
+        self.resend_interval = step;
         self.refused = None;
         self.regress_hints = 0;
         self.waiting_since = (!all).then_some(now);
-        self.ask_at = (!all).then_some(now + step);
+        self.resend_at = (!all).then_some(now + step);
     }
 
     /// The time to ask again has come: the next time is later, up to a limit.
     pub(crate) fn back_off(&mut self, now: Time, max: Duration) {
-        self.ask_step = Duration((self.ask_step.0 * 2).min(max.0));
-        self.ask_at = Some(now + self.ask_step);
+        self.resend_interval = Duration((self.resend_interval.0 * 2).min(max.0));
+        self.resend_at = Some(now + self.resend_interval);
     }
 }

@@ -13,27 +13,27 @@ use holdfast_types::{
 };
 
 /// Between attempts of a proposal that brought nothing.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long reads wait for control's answer to a hand-over before a stop. Control is asked for many at once.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
 /// The same when ownership follows the I/O: that is for speed, and control may be without a majority.
 const FOLLOW_WAIT: Duration = Duration::from_millis(200);
 /// Between looks at a drop that would leave too few to seal S.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const DROP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A proposal without an answer for so long is made again. Each is a compare-and-set.
-const UNANSWERED: Duration = Duration::from_secs(5);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Proposals under way.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     pending: BTreeMap<u64, (SegmentCommand, Time)>,
     /// To be made again at that time.
-    again: Vec<(SegmentCommand, Time)>,
+    retries: Vec<(SegmentCommand, Time)>,
     /// A drop was due and not possible: not before then.
-    next_look: Option<Time>,
+    next_drop_check: Option<Time>,
     /// Copies that were said to leave, why, and since when that is so: control may be silent for long, and is asked
     /// again and again.
-    said_leaving: BTreeMap<ReplicaRef, (DropReason, Option<Time>)>,
+    reported_drops: BTreeMap<ReplicaRef, (DropReason, Option<Time>)>,
     /// Another node is proposed as the owner: leases are given up, and none is asked for until then or until
     /// control has refused.
     hand_over_until: Option<Time>,
@@ -54,7 +54,7 @@ impl Proposals {
     }
 
     pub(super) fn grant_pending(&self) -> bool {
-        let pending = self.pending.values().chain(&self.again);
+        let pending = self.pending.values().chain(&self.retries);
         pending.clone().any(|(c, _)| matches!(c, SegmentCommand::Grant { .. }))
     }
 }
@@ -62,7 +62,7 @@ impl Proposals {
 impl Owner {
     pub(super) fn propose(&mut self, now: Time, command: SegmentCommand, out: &mut Vec<OwnerOutput>) {
         let number = self.number();
-        self.proposals.pending.insert(number, (command.clone(), now + UNANSWERED));
+        self.proposals.pending.insert(number, (command.clone(), now + PROPOSAL_TIMEOUT));
         out.push(OwnerOutput::Propose { number, command });
     }
 
@@ -104,11 +104,11 @@ impl Owner {
             (_, SegmentCommandResult::Done | SegmentCommandResult::Stale { .. }) => {}
             // Unknown: it may have been recorded. Nothing is served before that is known.
             (SegmentCommand::Activated { .. }, _) if recording => {
-                self.proposals.again.push((command, now + AGAIN))
+                self.proposals.retries.push((command, now + RETRY_DELAY))
             }
             // A grant that brought nothing is considered anew from what is true then.
             (_, _) => {
-                self.proposals.next_look = Some(now + AGAIN);
+                self.proposals.next_drop_check = Some(now + RETRY_DELAY);
                 self.proposals.hand_over_until = None;
                 self.ask_leases(now, out);
             }
@@ -143,7 +143,7 @@ impl Owner {
 
     pub(super) fn proposals_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let mut due = Vec::new();
-        self.proposals.again.retain(|(command, at)| {
+        self.proposals.retries.retain(|(command, at)| {
             let is_due = *at <= now;
             if is_due {
                 due.push(command.clone());
@@ -167,7 +167,7 @@ impl Owner {
 
     pub(super) fn proposals_timer_at(&self) -> Option<Time> {
         self.proposals
-            .again
+            .retries
             .iter()
             .map(|(_, at)| *at)
             .chain(self.proposals.pending.values().map(|(_, at)| *at))
@@ -196,9 +196,9 @@ impl Owner {
             Some(DropReason::Incomplete)
         } else if self.regressed(copy.replica) {
             Some(DropReason::Regressed)
-        } else if copy.too_far {
+        } else if copy.too_far_behind {
             Some(DropReason::TooFarBehind)
-        } else if long(copy.away_since, away) {
+        } else if long(copy.down_since, away) {
             Some(DropReason::Unreachable)
         } else if long(copy.waiting_since, stuck) {
             Some(if copy.full { DropReason::Full } else { DropReason::Stuck })
@@ -209,11 +209,11 @@ impl Owner {
 
     /// Proposes S without the copies that are to leave.
     pub(super) fn consider_drop(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        let early = self.proposals.next_look.is_some_and(|at| at > now);
+        let early = self.proposals.next_drop_check.is_some_and(|at| at > now);
         if !self.active() || early || self.proposals.grant_pending() {
             return;
         }
-        self.proposals.next_look = None;
+        self.proposals.next_drop_check = None;
         let leave: Vec<(ReplicaRef, DropReason)> = self
             .copies
             .values()
@@ -227,7 +227,7 @@ impl Owner {
             self.set.iter().filter(|r| !leave.iter().any(|(l, _)| l == *r)).copied().collect();
         if stay.len() < seal_quorum(self.set.len()) {
             // The rest could not seal S: nothing would be served. It is looked at again.
-            self.proposals.next_look = Some(now + LOOK_AGAIN);
+            self.proposals.next_drop_check = Some(now + DROP_RECHECK_INTERVAL);
             return;
         }
         self.propose_drop(now, leave, stay, out);
@@ -243,11 +243,11 @@ impl Owner {
         for (replica, why) in leave {
             let copy = self.copies.get(&replica);
             let since = copy.and_then(|c| match why {
-                DropReason::Unreachable => c.away_since,
+                DropReason::Unreachable => c.down_since,
                 DropReason::Stuck | DropReason::Full => c.waiting_since,
                 DropReason::TooFarBehind | DropReason::Regressed | DropReason::Incomplete => None,
             });
-            if self.proposals.said_leaving.insert(replica, (why, since)) == Some((why, since)) {
+            if self.proposals.reported_drops.insert(replica, (why, since)) == Some((why, since)) {
                 continue;
             }
             let matched = copy.map(|c| c.matched).unwrap_or_default();
@@ -264,13 +264,13 @@ impl Owner {
         }
         let due = |c: &super::Copy| {
             let (away, stuck) = self.drop_limits(c);
-            let now = (c.lost || c.too_far || self.regressed(c.replica)).then_some(Time(0));
-            let away = c.away_since.map(|at| at + away);
+            let now = (c.lost || c.too_far_behind || self.regressed(c.replica)).then_some(Time(0));
+            let away = c.down_since.map(|at| at + away);
             let stuck = c.waiting_since.map(|at| at + stuck);
             [now, away, stuck].into_iter().flatten().min()
         };
         let counted = self.copies.values().filter(|c| c.counts && c.replica != self.own);
         let at = counted.filter_map(due).min()?;
-        Some(self.proposals.next_look.map_or(at, |look| at.max(look)))
+        Some(self.proposals.next_drop_check.map_or(at, |look| at.max(look)))
     }
 }

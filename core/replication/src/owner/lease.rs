@@ -10,7 +10,7 @@ use holdfast_types::{Duration, ReplicaRef, Time};
 /// Asked again when no answer came for this long.
 const RETRY: Duration = Duration::from_millis(50);
 /// Questions whose answers are still counted.
-const PROBES_MOST: usize = 64;
+const MAX_PROBES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Leases {
@@ -44,14 +44,14 @@ impl Leases {
     }
 
     /// Whether it is time to ask (again): none is valid, or the oldest that matters has lost a third.
-    pub(crate) fn wants(&self, now: Time, quorum: usize) -> bool {
+    pub(crate) fn needs_renewal(&self, now: Time, quorum: usize) -> bool {
         let fresh = Duration(self.length.0 / 3 * 2);
         let recent = self.last_asked.is_some_and(|at| now.since(at) < RETRY);
         !recent && !self.valid(now + fresh, quorum)
     }
 
     /// The number of a question that is sent now.
-    pub(crate) fn ask(&mut self, now: Time) -> u64 {
+    pub(crate) fn request(&mut self, now: Time) -> u64 {
         let number = self.next;
         self.next += 1;
         self.asked.retain(|_, at| now.since(*at) < self.length);
@@ -102,7 +102,7 @@ impl Leases {
 
     fn await_probe(&mut self, number: u64) {
         self.probes.insert(number, BTreeSet::new());
-        while self.probes.len() > PROBES_MOST {
+        while self.probes.len() > MAX_PROBES {
             self.probes.pop_first();
         }
     }
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn a_lease_counts_from_when_it_was_asked_for_and_is_shorter_by_the_drift() {
         let mut leases = Leases::new(Duration::from_secs(1), 10);
-        let number = leases.ask(Time(0));
+        let number = leases.request(Time(0));
         leases.granted(copy(1), number);
         leases.granted(copy(2), number);
         assert!(leases.valid(Time(0) + Duration::from_millis(989), 2));
@@ -138,14 +138,14 @@ mod tests {
     #[test]
     fn after_a_release_nothing_that_was_asked_before_counts() {
         let mut leases = Leases::new(Duration::from_secs(1), 10);
-        let (first, second) = (leases.ask(Time(0)), leases.ask(Time(0)));
+        let (first, second) = (leases.request(Time(0)), leases.request(Time(0)));
         leases.granted(copy(1), first);
         leases.granted(copy(2), first);
         assert_eq!(leases.release(), second);
         leases.granted(copy(1), second);
         leases.granted(copy(2), second);
         assert!(!leases.valid(Time(1), 2), "the answer was on its way");
-        let third = leases.ask(Time(1));
+        let third = leases.request(Time(1));
         leases.granted(copy(1), third);
         leases.granted(copy(2), third);
         assert!(leases.valid(Time(2), 2) && third > second);
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn one_copys_lease_is_no_quorum() {
         let mut leases = Leases::new(Duration::from_secs(1), 10);
-        let number = leases.ask(Time(0));
+        let number = leases.request(Time(0));
         leases.granted(copy(1), number);
         leases.granted(copy(1), number);
         assert!(!leases.valid(Time(1), 2));

@@ -23,7 +23,7 @@ mod read;
 mod repair;
 mod requests;
 mod resync;
-mod room;
+mod space;
 mod status;
 mod streams;
 mod stuck;
@@ -31,9 +31,9 @@ mod write;
 mod writers;
 
 use crate::config::OwnerConfig;
+use crate::dedup::DedupTable;
 use crate::event::ReplicationEvent;
 use crate::message::{Body, Envelope, SegmentReply, SegmentRequest};
-use crate::repeats::RepeatTable;
 use activation::{Activation, Phase};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -50,7 +50,7 @@ use read::{BlockRead, Reads};
 use repair::Repairs;
 use requests::{Fences, Requests};
 use resync::Resync;
-use room::Rooms;
+use space::Reservations;
 use status::Counters;
 pub use status::{CopyRole, CopyStatus, OwnerStatus, RecordTimes, ResyncStatus, WriteTimes};
 
@@ -87,7 +87,7 @@ pub enum OwnerOutput {
     },
     /// This node cannot activate or serve the segment and these can: have one of them granted it
     /// ([`Owner::propose_takeover`]).
-    PassOn {
+    RequestTakeover {
         /// Whose copies answered, or have everything.
         nodes: Vec<NodeId>,
     },
@@ -148,9 +148,9 @@ pub struct Owner {
     commit: Lsn,
     /// When some copy is to hear of the commit although no append carries it.
     commit_due: Option<Time>,
-    repeats: RepeatTable,
+    dedup: DedupTable,
     requests: Requests,
-    rooms: Rooms,
+    reservations: Reservations,
     fences: Fences,
     reads: Reads,
     leases: Leases,
@@ -164,16 +164,16 @@ pub struct Owner {
     /// The copies that control lists: those that are not in S are to be resynced.
     members: BTreeSet<ReplicaRef>,
     /// When to ask learners again that no resync is under way for.
-    begin_at: Option<Time>,
+    begin_resyncs_at: Option<Time>,
     /// When a gateway's request came last, and how long a write took lately: resyncs give way to clients.
     last_request: Option<Time>,
     /// When a client asked something of this node last.
-    clients_at: Option<Time>,
+    last_client_activity: Option<Time>,
     write_latency: holdfast_types::Duration,
     /// What may be kept for copies that are behind now.
-    retained_most: usize,
+    max_retained_bytes: usize,
     /// Images and comparisons that the other owners on this node have under way.
-    others_under_way: usize,
+    other_resync_ops: usize,
 }
 
 impl Owner {
@@ -202,13 +202,13 @@ impl Owner {
             links: links.clone(),
             copies: BTreeMap::new(),
             phase: Phase::Sealing,
-            activation: Activation::new(now, config.activation_patience),
+            activation: Activation::new(now, config.activation_timeout),
             log: Log::default(),
             commit: Lsn(0),
             commit_due: None,
-            repeats: RepeatTable::default(),
+            dedup: DedupTable::default(),
             requests: Requests::default(),
-            rooms: Rooms::default(),
+            reservations: Reservations::default(),
             fences: Fences::default(),
             reads: Reads::default(),
             leases: Leases::new(config.lease, config.drift_per_mille),
@@ -220,12 +220,12 @@ impl Owner {
             proposals: Proposals::default(),
             counters: Counters::default(),
             members: BTreeSet::new(),
-            begin_at: None,
+            begin_resyncs_at: None,
             last_request: None,
-            clients_at: None,
+            last_client_activity: None,
             write_latency: holdfast_types::Duration::ZERO,
-            retained_most: config.retained_bytes,
-            others_under_way: 0,
+            max_retained_bytes: config.retained_bytes,
+            other_resync_ops: 0,
             config,
         };
         owner.links.insert(node);
@@ -245,7 +245,7 @@ impl Owner {
         match message.body {
             Body::SealReply(state) => self.sealed(now, copy, state, out),
             Body::Appended { matched, committed } => self.appended(now, copy, matched, committed, out),
-            Body::Need { index } => self.needs(now, copy, index, out),
+            Body::Need { index } => self.handle_need(now, copy, index, out),
             // A copy promised a higher epoch. Control says which; until then w(S) decide by themselves.
             Body::Rejected { .. } => {}
             Body::Refused { reason } => self.refused(now, copy, reason, out),
@@ -260,15 +260,15 @@ impl Owner {
                 self.check_digest(now, copy, number, at, &blocks, out);
                 self.resync_digest(now, copy, number, at, blocks, out);
             }
-            Body::RoomReply { number, refusal, spare } => {
-                self.room_replied(now, copy, number, refusal, spare, out);
+            Body::ReserveSpaceReply { number, refusal, spare } => {
+                self.reservation_replied(now, copy, number, refusal, spare, out);
             }
             Body::FinishReply => self.resync_finished(now, copy, out),
             // Messages to copies; `is_for_owner` keeps them away.
             _ => {}
         }
         if let Some(c) = self.copies.get_mut(&copy) {
-            c.heard = true;
+            c.has_replied = true;
         }
     }
 
@@ -279,13 +279,13 @@ impl Owner {
     }
 
     /// When a client asked something last of the node that this owner is on, of whatever segment.
-    pub fn note_clients(&mut self, at: Option<Time>) {
-        self.clients_at = at;
+    pub fn note_client_activity(&mut self, at: Option<Time>) {
+        self.last_client_activity = at;
     }
 
     /// How much this owner may keep for copies that are behind: the node's limit less what its other owners keep.
     pub fn retain_at_most(&mut self, bytes: usize) {
-        self.retained_most = bytes;
+        self.max_retained_bytes = bytes;
     }
 
     /// What it keeps for them: committed records, which the own copy has on its disk as well.
@@ -355,7 +355,7 @@ impl Owner {
         for copy in of_node {
             self.copy_link(now, copy, up, out);
             if !up {
-                self.check_without(now, copy, out);
+                self.check_link_down(now, copy, out);
             }
         }
     }
@@ -382,7 +382,7 @@ impl Owner {
         self.activation_timer(now, out);
         self.stuck_timer(now, out);
         self.streams_timer(now, out);
-        self.rooms_timer(now, out);
+        self.reservations_timer(now, out);
         self.reads_timer(now, out);
         self.repairs_timer(now, out);
         self.resyncs_timer(now, out);
@@ -402,7 +402,7 @@ impl Owner {
             self.activation_timer_at(),
             self.stuck_timer_at(),
             self.streams_timer_at(),
-            self.rooms_timer_at(),
+            self.reservations_timer_at(),
             self.reads_timer_at(),
             self.repairs_timer_at(),
             self.resyncs_timer_at(),
@@ -414,10 +414,10 @@ impl Owner {
         times.into_iter().flatten().min()
     }
 
-    fn w(&self) -> usize {
+    fn write_quorum_size(&self) -> usize {
         write_quorum(self.set.len())
     }
-    fn r_base(&self) -> usize {
+    fn base_seal_quorum(&self) -> usize {
         seal_quorum(self.base.set.len().max(1))
     }
     fn active(&self) -> bool {

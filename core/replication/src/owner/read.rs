@@ -2,7 +2,7 @@
 //! when the read came; then a proof, after the data was read, that no newer owner exists: leases of w(S) copies or
 //! an answer of w(S) copies to a question asked after the read came. Any number may be under way.
 
-use super::requests::Waiting;
+use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput, StoreUse};
 use crate::config::ReadCheck;
 use crate::message::{Body, SegmentOp, SegmentResult};
@@ -40,7 +40,7 @@ pub(crate) struct BlockRead {
 
 impl BlockRead {
     /// Who waits for it, if it is not for this owner itself.
-    pub(crate) fn asked_by(&self) -> Option<(NodeId, RequestId)> {
+    pub(crate) fn requester(&self) -> Option<(NodeId, RequestId)> {
         match self.purpose {
             Purpose::Data { to, id, .. } | Purpose::Status { to, id, .. } => Some((to, id)),
             Purpose::Merge { .. } => None,
@@ -50,7 +50,7 @@ impl BlockRead {
 
 /// An answer that waits for its proof.
 #[derive(Debug)]
-struct Proving {
+struct HeldReply {
     to: NodeId,
     id: RequestId,
     result: SegmentResult,
@@ -62,11 +62,11 @@ struct Proving {
 pub(crate) struct Reads {
     /// Wait until the own copy's store knows what they must see, and there is room for what is read.
     waiting: VecDeque<BlockRead>,
-    proving: Vec<Proving>,
+    proving: Vec<HeldReply>,
     /// The own store cannot answer them any more: they wait for the next owner.
     stranded: Vec<BlockRead>,
     /// Reads whose store order is under way.
-    ordered: usize,
+    in_flight: usize,
     /// The data in `proving`.
     held_bytes: usize,
     /// The highest number of each gateway's reads. They go up: only what is not above it can be a repeat.
@@ -74,10 +74,10 @@ pub(crate) struct Reads {
 }
 
 /// What was read and waits for its proof. Without a quorum that takes as long as it takes, and initiators come and go.
-const HELD_MOST_BYTES: usize = 8 << 20;
+const MAX_HELD_BYTES: usize = 8 << 20;
 
 /// A read whose own blocks are damaged again and again after a repair is given up.
-const REPAIRS_MOST: u32 = 3;
+const MAX_REPAIRS: u32 = 3;
 
 impl Reads {
     /// The owner ends. Those at the store come to nothing by themselves.
@@ -92,14 +92,14 @@ impl Reads {
     }
     /// The next one that the store can answer when it has `own`. What is read to be merged is held by nobody, and passes.
     fn next_ready(&mut self, own: Lsn) -> Option<BlockRead> {
-        let is_full = self.held_bytes >= HELD_MOST_BYTES;
-        let next = if is_full { self.waiting.iter().position(|r| r.asked_by().is_none())? } else { 0 };
+        let is_full = self.held_bytes >= MAX_HELD_BYTES;
+        let next = if is_full { self.waiting.iter().position(|r| r.requester().is_none())? } else { 0 };
         let is_ready = self.waiting.get(next).is_some_and(|r| r.min <= own);
         is_ready.then(|| self.waiting.remove(next)).flatten()
     }
-    fn may_be_repeat(&mut self, id: RequestId) -> bool {
+    fn may_be_retry(&mut self, id: RequestId) -> bool {
         let Some(newest) = self.newest.get_mut(&id.gateway) else {
-            self.newest.extract_if(id.gateway.earlier_runs(), |_, _| true).for_each(drop);
+            self.newest.extract_if(id.gateway.earlier_incarnations(), |_, _| true).for_each(drop);
             self.newest.insert(id.gateway, id.seq);
             return false;
         };
@@ -107,12 +107,12 @@ impl Reads {
         id.seq <= before
     }
     fn busy(&self) -> bool {
-        !self.proving.is_empty() || !self.waiting.is_empty() || self.ordered > 0
+        !self.proving.is_empty() || !self.waiting.is_empty() || self.in_flight > 0
     }
 }
 
 impl Owner {
-    pub(super) fn read_request(&mut self, now: Time, waiting: Waiting, out: &mut Vec<OwnerOutput>) {
+    pub(super) fn read_request(&mut self, now: Time, waiting: QueuedRequest, out: &mut Vec<OwnerOutput>) {
         let (to, id) = (waiting.to, waiting.request.id);
         let (offset, len) = waiting.request.op.span();
         let purpose = match waiting.request.op {
@@ -124,18 +124,18 @@ impl Owner {
 
     /// Whether that read came before and is not answered yet. To be asked once for each that comes.
     pub(super) fn is_being_read(&mut self, id: RequestId) -> bool {
-        self.reads.may_be_repeat(id) && self.reads_asked().any(|(_, asked)| asked == id)
+        self.reads.may_be_retry(id) && self.pending_reads().any(|(_, asked)| asked == id)
     }
 
     /// Every read that is not answered, of those that came since this owner serves, with who waits for it.
-    pub(super) fn reads_asked(&self) -> impl Iterator<Item = (NodeId, RequestId)> {
+    pub(super) fn pending_reads(&self) -> impl Iterator<Item = (NodeId, RequestId)> {
         let at_the_store = self.store_uses.values().filter_map(|used| match used {
             StoreUse::Read(read) => Some(read),
             _ => None,
         });
-        let waiting = self.reads.waiting.iter().chain(&self.reads.stranded).filter_map(BlockRead::asked_by);
+        let waiting = self.reads.waiting.iter().chain(&self.reads.stranded).filter_map(BlockRead::requester);
         let proving = self.reads.proving.iter().map(|p| (p.to, p.id));
-        let being_read = at_the_store.chain(self.repairs.reads()).filter_map(BlockRead::asked_by);
+        let being_read = at_the_store.chain(self.repairs.reads()).filter_map(BlockRead::requester);
         waiting.chain(proving).chain(being_read)
     }
 
@@ -160,7 +160,7 @@ impl Owner {
                 Purpose::Status { .. } => StoreOrder::Status { range: read.range },
                 Purpose::Data { .. } | Purpose::Merge { .. } => StoreOrder::Read { range: read.range },
             };
-            self.reads.ordered += 1;
+            self.reads.in_flight += 1;
             self.store(StoreUse::Read(read), order, out);
         }
         if self.config.reads == ReadCheck::Lease {
@@ -175,7 +175,7 @@ impl Owner {
         outcome: StoreOutcome,
         out: &mut Vec<OwnerOutput>,
     ) {
-        self.reads.ordered = self.reads.ordered.saturating_sub(1);
+        self.reads.in_flight = self.reads.in_flight.saturating_sub(1);
         match outcome {
             StoreOutcome::Read { data } => self.read_content(now, read, data, out),
             StoreOutcome::Status { runs } => {
@@ -183,7 +183,7 @@ impl Owner {
                 let ranges = clip(read.range, &runs, offset, len);
                 self.prove(now, to, id, SegmentResult::Ok(BlockReply::Status(ranges)), read.probe, out);
             }
-            StoreOutcome::BadBlocks { blocks } if read.repairs < REPAIRS_MOST => {
+            StoreOutcome::BadBlocks { blocks } if read.repairs < MAX_REPAIRS => {
                 read.repairs += 1;
                 self.repair(now, self.own, blocks, Some(read), out);
             }
@@ -259,14 +259,14 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         let proved = match self.config.reads {
-            ReadCheck::Lease => self.leases.valid(now, self.w()) || self.leases.proved(probe),
+            ReadCheck::Lease => self.leases.valid(now, self.write_quorum_size()) || self.leases.proved(probe),
             ReadCheck::Quorum => self.leases.proved(probe),
         };
         if proved {
             return self.reply(to, id, result, out);
         }
         self.reads.held_bytes += data_bytes(&result);
-        self.reads.proving.push(Proving { to, id, result, probe });
+        self.reads.proving.push(HeldReply { to, id, result, probe });
         if self.config.reads == ReadCheck::Lease {
             self.ask_leases(now, out);
         }
@@ -283,10 +283,10 @@ impl Owner {
 
     pub(super) fn ask_leases(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let handing_over = self.proposals.hands_over(now);
-        if handing_over || !self.reads.busy() || !self.leases.wants(now, self.w()) {
+        if handing_over || !self.reads.busy() || !self.leases.needs_renewal(now, self.write_quorum_size()) {
             return;
         }
-        let number = self.leases.ask(now);
+        let number = self.leases.request(now);
         for copy in self.set.clone() {
             if self.copies.get(&copy).is_some_and(|c| c.up) {
                 self.send(copy, Body::Lease { number }, out);
@@ -322,7 +322,7 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         if self.set.contains(&copy) {
-            let quorum = self.w();
+            let quorum = self.write_quorum_size();
             if granted {
                 self.leases.granted(copy, number);
             }
@@ -339,14 +339,14 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         if self.set.contains(&copy) {
-            let quorum = self.w();
+            let quorum = self.write_quorum_size();
             self.leases.probed(copy, number, quorum);
             self.answer_proved(now, out);
         }
     }
 
     fn answer_proved(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        let all = self.config.reads == ReadCheck::Lease && self.leases.valid(now, self.w());
+        let all = self.config.reads == ReadCheck::Lease && self.leases.valid(now, self.write_quorum_size());
         let (proved, rest): (Vec<_>, Vec<_>) = core::mem::take(&mut self.reads.proving)
             .into_iter()
             .partition(|p| all || self.leases.proved(p.probe));

@@ -13,9 +13,9 @@ use alloc::vec::Vec;
 use holdfast_types::{BlockIndex, Duration, ImageBlock, Lsn, ReplicaRef, Time};
 
 /// When a source does not answer for so long, another one is asked.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between looks for a source that is in reach and has what was committed.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A block that is being repaired.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl Owner {
             return self.await_source(now, left, repair, out);
         };
         repair.asked = Some(source);
-        repair.until = now + ANSWER_WITHIN;
+        repair.until = now + REPLY_TIMEOUT;
         let (number, block, min_lsn) = (self.number(), repair.block, repair.min);
         self.repairs.by_number.insert(number, repair);
         self.send(source, Body::Read { number, block, min_lsn }, out);
@@ -120,7 +120,7 @@ impl Owner {
             }
         }
         repair.asked = None;
-        repair.until = now + LOOK_AGAIN;
+        repair.until = now + SOURCE_POLL_INTERVAL;
         let number = self.number();
         self.repairs.by_number.insert(number, repair);
     }
@@ -148,7 +148,7 @@ impl Owner {
         };
         repair.healing_from = Some(copy);
         repair.asked = Some(repair.bad);
-        repair.until = now + ANSWER_WITHIN;
+        repair.until = now + REPLY_TIMEOUT;
         let (bad, number) = (repair.bad, self.number());
         self.repairs.by_number.insert(number, repair);
         self.send(bad, Body::Heal { number, block }, out);
@@ -190,23 +190,23 @@ impl Owner {
     }
 
     /// A copy's node is not reached any more: what it was asked is asked elsewhere.
-    pub(super) fn repairs_lost(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
+    pub(super) fn repairs_link_down(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let asked = |r: &Repair| r.asked == Some(copy);
-        self.repairs_again(now, asked, out);
+        self.retry_repairs(now, asked, out);
     }
 
     /// A copy said how far it is: the repairs that wait for a source look again.
-    pub(super) fn repairs_heard(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+    pub(super) fn retry_waiting_repairs(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if !self.repairs.by_number.is_empty() {
-            self.repairs_again(now, |r| r.asked.is_none(), out);
+            self.retry_repairs(now, |r| r.asked.is_none(), out);
         }
     }
 
     pub(super) fn repairs_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        self.repairs_again(now, |r| r.until <= now, out);
+        self.retry_repairs(now, |r| r.until <= now, out);
     }
 
-    fn repairs_again(&mut self, now: Time, which: impl Fn(&Repair) -> bool, out: &mut Vec<OwnerOutput>) {
+    fn retry_repairs(&mut self, now: Time, which: impl Fn(&Repair) -> bool, out: &mut Vec<OwnerOutput>) {
         let numbers: Vec<u64> =
             self.repairs.by_number.iter().filter(|(_, r)| which(r)).map(|(number, _)| *number).collect();
         for number in numbers {

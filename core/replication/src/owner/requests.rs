@@ -3,8 +3,8 @@
 
 use super::writers::Admission;
 use super::{Owner, OwnerOutput};
+use crate::dedup::WINDOW;
 use crate::message::{SegmentReply, SegmentRequest, SegmentResult};
-use crate::repeats::WINDOW;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
@@ -14,7 +14,7 @@ use holdfast_types::{
 
 /// A request that waits.
 #[derive(Clone, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct QueuedRequest {
     pub(crate) to: NodeId,
     pub(crate) request: SegmentRequest,
     pub(crate) since: Time,
@@ -29,9 +29,9 @@ fn take_up_to<T>(waiting: &mut BTreeMap<Lsn, Vec<T>>, lsn: Lsn) -> Vec<T> {
 /// What waits at the owner.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    queue: VecDeque<Waiting>,
+    queue: VecDeque<QueuedRequest>,
     /// Writes for which there is no room yet. Everything else passes them.
-    aside: VecDeque<Waiting>,
+    awaiting_space: VecDeque<QueuedRequest>,
     /// All of `queue` and `aside`.
     queued: BTreeSet<RequestId>,
     /// Writes that failed: for lack of room, by what they were compared with, for what could not be read. A repeat that is
@@ -49,7 +49,7 @@ pub(crate) struct Requests {
 
 impl Requests {
     pub(crate) fn len(&self) -> usize {
-        self.queue.len() + self.aside.len() + self.pending.values().map(Vec::len).sum::<usize>()
+        self.queue.len() + self.awaiting_space.len() + self.pending.values().map(Vec::len).sum::<usize>()
     }
     pub(crate) fn attach(&mut self, lsn: Lsn, to: NodeId, id: RequestId) {
         let waiting = self.pending.entry(lsn).or_default();
@@ -60,34 +60,38 @@ impl Requests {
     pub(crate) fn take_committed(&mut self, lsn: Lsn) -> Vec<(NodeId, RequestId)> {
         take_up_to(&mut self.pending, lsn)
     }
-    pub(crate) fn front(&self) -> Option<&Waiting> {
+    pub(crate) fn front(&self) -> Option<&QueuedRequest> {
         self.queue.front()
     }
-    pub(crate) fn pop(&mut self) -> Option<Waiting> {
+    pub(crate) fn pop(&mut self) -> Option<QueuedRequest> {
         let waiting = self.queue.pop_front()?;
-        self.left(&waiting);
+        self.note_removed(&waiting);
         Some(waiting)
     }
-    fn left(&mut self, waiting: &Waiting) {
+    fn note_removed(&mut self, waiting: &QueuedRequest) {
         self.queued.remove(&waiting.request.id);
         self.bytes -= waiting.request.op.data_bytes();
     }
     /// The first write of the queue waits for room.
     fn set_aside(&mut self) {
-        self.aside.extend(self.queue.pop_front());
+        self.awaiting_space.extend(self.queue.pop_front());
     }
     /// Brings back, before all others, what has room now.
-    pub(crate) fn readmit(&mut self, has_room: impl Fn(&Waiting) -> bool) {
-        let (back, aside) = core::mem::take(&mut self.aside).into_iter().partition(has_room);
-        self.aside = aside;
+    pub(crate) fn readmit(&mut self, has_room: impl Fn(&QueuedRequest) -> bool) {
+        let (back, aside) = core::mem::take(&mut self.awaiting_space).into_iter().partition(has_room);
+        self.awaiting_space = aside;
         let later = core::mem::replace(&mut self.queue, back);
         self.queue.extend(later);
     }
     /// Takes out what waits for room that does not come.
-    pub(crate) fn take_aside(&mut self, gone: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
-        let (gone, aside): (VecDeque<_>, _) = core::mem::take(&mut self.aside).into_iter().partition(gone);
-        self.aside = aside;
-        gone.iter().for_each(|w| self.left(w));
+    pub(crate) fn take_awaiting_space(
+        &mut self,
+        gone: impl Fn(&QueuedRequest) -> bool,
+    ) -> Vec<QueuedRequest> {
+        let (gone, aside): (VecDeque<_>, _) =
+            core::mem::take(&mut self.awaiting_space).into_iter().partition(gone);
+        self.awaiting_space = aside;
+        gone.iter().for_each(|w| self.note_removed(w));
         gone.into()
     }
     /// The request is not in the log and will not be.
@@ -111,21 +115,21 @@ impl Requests {
         }
     }
     /// Nor is any of an earlier run's (see [`crate::repeats`]).
-    fn forget_runs_before(&mut self, gateway: GatewayId) {
-        self.failed.extract_if(gateway.earlier_runs(), |_, _| true).for_each(drop);
+    fn forget_earlier_incarnations(&mut self, gateway: GatewayId) {
+        self.failed.extract_if(gateway.earlier_incarnations(), |_, _| true).for_each(drop);
     }
-    fn push(&mut self, waiting: Waiting) {
+    fn push(&mut self, waiting: QueuedRequest) {
         self.queued.insert(waiting.request.id);
         self.bytes += waiting.request.op.data_bytes();
         self.queue.push_back(waiting);
     }
     /// The request under that id, if it waits to be ordered.
-    fn queued_mut(&mut self, id: RequestId) -> Option<&mut Waiting> {
+    fn queued_mut(&mut self, id: RequestId) -> Option<&mut QueuedRequest> {
         // The set answers for nearly every request; only a repeat is looked for.
         if !self.queued.contains(&id) {
             return None;
         }
-        self.queue.iter_mut().chain(&mut self.aside).find(|w| w.request.id == id)
+        self.queue.iter_mut().chain(&mut self.awaiting_space).find(|w| w.request.id == id)
     }
     /// Something was committed, or nothing waits.
     pub(crate) fn progress(&mut self, now: Time) {
@@ -199,9 +203,9 @@ impl Owner {
         if full {
             return self.reply(from, id, SegmentResult::Busy, out);
         }
-        self.repeats.raise_low(id.gateway, request.low);
+        self.dedup.raise_low(id.gateway, request.low);
         self.requests.forget_failed(id.gateway, request.low);
-        let waiting = Waiting { to: from, request, since: now };
+        let waiting = QueuedRequest { to: from, request, since: now };
         let admitted =
             |owner: &mut Self| owner.admit(now, waiting.request.generation, true) == Admission::Now;
         if waiting.request.op.is_read() && self.active() && admitted(self) {
@@ -225,7 +229,7 @@ impl Owner {
                 }
                 continue;
             }
-            if let Some(lsn) = self.repeats.done(id) {
+            if let Some(lsn) = self.dedup.done(id) {
                 self.requests.pop();
                 if lsn <= self.commit {
                     self.reply(to, id, SegmentResult::Ok(BlockReply::Done), out);
@@ -234,7 +238,7 @@ impl Owner {
                 }
                 continue;
             }
-            if let Some(fence) = self.repeats.fenced(id.gateway, Some(session)) {
+            if let Some(fence) = self.dedup.fenced(id.gateway, Some(session)) {
                 if fence.lsn > self.commit {
                     break;
                 }
@@ -246,7 +250,7 @@ impl Owner {
                 self.reply(to, id, result, out);
                 continue;
             }
-            if self.repeats.is_past(id) {
+            if self.dedup.is_stale(id) {
                 self.requests.pop();
                 continue;
             }
@@ -257,16 +261,16 @@ impl Owner {
             {
                 break;
             }
-            let needed = super::room::needs(&front.request.op);
+            let needed = super::space::needed_extents(&front.request.op);
             let Some(is_admitted) = self.admit_front(now, out) else { break };
             if !is_admitted {
                 continue;
             }
-            if !self.has_room(now, needed, out) {
+            if !self.ensure_space(now, needed, out) {
                 self.requests.set_aside();
                 continue;
             }
-            if !self.order_front(now, out) {
+            if !self.append_front(now, out) {
                 break;
             }
         }
@@ -299,21 +303,21 @@ impl Owner {
     ) -> Lsn {
         let position = LogPosition { epoch: self.epoch, lsn: self.log.last().lsn.next() };
         let record = Record { position, body, request };
-        self.repeats.note(&record);
+        self.dedup.note(&record);
         if let Some(tag) = &record.request {
-            self.requests.forget_runs_before(tag.gateway);
+            self.requests.forget_earlier_incarnations(tag.gateway);
         }
-        self.rooms.ordered(now, &record.body);
+        self.reservations.note_appended(now, &record.body);
         self.log.push(now, record);
         position.lsn
     }
 
     /// The gateways for which `dead` holds and that have or may yet get something into this log. Reads leave nothing there.
     pub fn unfenced(&self, dead: impl Fn(GatewayId) -> bool) -> BTreeSet<GatewayId> {
-        let queued = self.requests.queue.iter().chain(&self.requests.aside);
+        let queued = self.requests.queue.iter().chain(&self.requests.awaiting_space);
         let waiting = queued.filter(|w| !w.request.op.is_read()).map(|w| w.request.id.gateway);
-        let known = waiting.chain(self.repeats.gateways());
-        known.filter(|g| dead(*g) && self.repeats.fenced(*g, None).is_none()).collect()
+        let known = waiting.chain(self.dedup.gateways());
+        known.filter(|g| dead(*g) && self.dedup.fenced(*g, None).is_none()).collect()
     }
 
     /// Puts a fence into the log: of one session, or of a whole gateway. What it fences and is not in the log by
@@ -337,10 +341,10 @@ impl Owner {
 
     pub(super) fn begin_fences(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         for (gateway, session, number) in core::mem::take(&mut self.fences.wanted) {
-            let lsn = match self.repeats.fenced(gateway, session) {
+            let lsn = match self.dedup.fenced(gateway, session) {
                 Some(fence) => fence.lsn,
                 None => {
-                    let session = session.and_then(|s| self.repeats.fence_for(gateway, s));
+                    let session = session.and_then(|s| self.dedup.fence_for(gateway, s));
                     self.append_record(now, RecordBody::Fence { gateway, session }, None)
                 }
             };
@@ -358,9 +362,9 @@ impl Owner {
         while let Some(w) = self.requests.pop() {
             waiting.push((w.to, w.request.id));
         }
-        waiting.extend(self.requests.take_aside(|_| true).iter().map(|w| (w.to, w.request.id)));
+        waiting.extend(self.requests.take_awaiting_space(|_| true).iter().map(|w| (w.to, w.request.id)));
         waiting.extend(self.requests.take_committed(Lsn(u64::MAX - 1)));
-        waiting.extend(self.reads_asked());
+        waiting.extend(self.pending_reads());
         self.reads.forget();
         self.repairs.forget_reads();
         self.requests.merge = None;

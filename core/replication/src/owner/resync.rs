@@ -25,22 +25,22 @@ use holdfast_types::{
 
 /// Nothing went on for so long: the step is repeated. Each time it gets twice as long, as the learner's disk, or the own one,
 /// may be slow: what is begun anew before it is done is never done.
-const STEP_WITHIN: Duration = Duration::from_secs(2);
-const STEP_WITHIN_MOST: Duration = Duration::from_secs(64);
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(64);
 /// The same at least while the learner acknowledges records: it may be slow, or the answer lost on its way.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between attempts to begin.
-const BEGIN_AGAIN: Duration = Duration::from_millis(500);
+const BEGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// While a client's request came within this time, images give way.
-const CLIENTS_RECENT: Duration = Duration::from_millis(100);
+const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
 /// The most images and comparisons under way on a node, whatever the number of its resyncs: each is up to 1 MiB.
-const UNDER_WAY_MOST: usize = 16;
+const MAX_RESYNC_OPS: usize = 16;
 /// The same while clients are active.
-const UNDER_WAY_WITH_CLIENTS: usize = 4;
+const MAX_RESYNC_OPS_WITH_CLIENTS: usize = 4;
 /// The pause between images while clients are active, in write latencies.
 const PAUSE_LATENCIES: u64 = 2;
 /// The longest such pause: a resync must end.
-const PAUSE_MOST: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(20);
 /// Comparisons that found differences; then the resync begins anew.
 const COMPARE_ROUNDS: u32 = 8;
 
@@ -86,12 +86,12 @@ pub(crate) struct Resync {
     bytes: u64,
     not_before: Time,
     /// The last answer of this step came then.
-    answered: Time,
+    last_progress: Time,
     step_until: Time,
     /// How long a step may take.
-    patience: Duration,
+    step_timeout: Duration,
     /// What it is to copy, as was said of this attempt or one before it.
-    said: Option<(u32, Lsn)>,
+    reported: Option<(u32, Lsn)>,
 }
 
 #[derive(Debug, Default)]
@@ -122,10 +122,10 @@ impl Resync {
             images: 0,
             bytes: 0,
             not_before: now,
-            answered: now,
-            step_until: now + STEP_WITHIN,
-            patience: STEP_WITHIN,
-            said: None,
+            last_progress: now,
+            step_until: now + STEP_TIMEOUT,
+            step_timeout: STEP_TIMEOUT,
+            reported: None,
         }
     }
     pub(crate) fn status(&self) -> super::status::ResyncStatus {
@@ -136,34 +136,34 @@ impl Resync {
         }
     }
     /// Whether the learner may hold images already, so that the next attempt is to go on from them.
-    fn leaves_images(&self) -> bool {
+    fn may_have_images(&self) -> bool {
         self.resumed || self.learned && self.stage != Stage::Learning
     }
     /// Images and comparisons.
-    fn under_way(&self) -> usize {
+    fn in_flight(&self) -> usize {
         self.reading.len() + self.sent.len() + self.comparing.len()
     }
     fn step(&mut self, now: Time, stage: Stage) {
         self.stage = stage;
-        self.went_on(now);
+        self.note_progress(now);
     }
     /// Whether the next image or comparison may begin. One that has to wait its turn is not late.
-    fn may_go_on(&mut self, now: Time, window: usize, is_free: bool) -> bool {
+    fn may_start_next(&mut self, now: Time, window: usize, is_free: bool) -> bool {
         if !is_free && self.not_before <= now {
-            self.not_before = now + PAUSE_MOST;
+            self.not_before = now + MAX_PAUSE;
         }
         let waits = self.not_before > now;
-        if waits && self.under_way() == 0 {
-            self.went_on(now);
+        if waits && self.in_flight() == 0 {
+            self.note_progress(now);
         }
-        !waits && self.under_way() < window
+        !waits && self.in_flight() < window
     }
-    fn went_on(&mut self, now: Time) {
-        (self.answered, self.step_until) = (now, now + self.patience);
+    fn note_progress(&mut self, now: Time) {
+        (self.last_progress, self.step_until) = (now, now + self.step_timeout);
     }
     /// It takes records: what it was asked otherwise may take longer, but not for ever.
-    fn takes_records(&mut self, now: Time) {
-        let until = (now + STEP_WITHIN).min(self.answered + ANSWER_WITHIN.max(self.patience));
+    fn extend_deadline(&mut self, now: Time) {
+        let until = (now + STEP_TIMEOUT).min(self.last_progress + REPLY_TIMEOUT.max(self.step_timeout));
         self.step_until = self.step_until.max(until);
     }
 }
@@ -177,7 +177,7 @@ impl Owner {
         let learners: Vec<ReplicaRef> = self
             .copies
             .values()
-            .filter(|c| !c.counts && c.up && c.next.is_none() && c.ask_at.is_none())
+            .filter(|c| !c.counts && c.up && c.next.is_none() && c.resend_at.is_none())
             .map(|c| c.replica)
             .filter(|r| !self.resyncs.contains_key(r) && self.members.contains(r))
             .collect();
@@ -206,7 +206,7 @@ impl Owner {
                 ReplicationEvent::ResyncStarted { replica: copy, extents: 0, since: state.applied },
                 out,
             );
-            return self.place(now, copy, &state.index, out);
+            return self.start_stream(now, copy, &state.index, out);
         }
         self.learn(now, copy, state.incomplete_since.is_some(), out);
     }
@@ -216,19 +216,19 @@ impl Owner {
         let Some(base) = self.log.index().position(self.commit) else { return };
         if let Some(c) = self.copies.get_mut(&copy) {
             c.send_from(None);
-            (c.matched, c.too_far, c.regress_hints) = (Lsn(0), false, 0);
+            (c.matched, c.too_far_behind, c.regress_hints) = (Lsn(0), false, 0);
         }
         let mut resync = Resync { resumed, ..Resync::new(now, Stage::Learning, base, Lsn(0)) };
         if let Some(before) = self.resyncs.get(&copy) {
-            (resync.said, resync.began) = (before.said, before.began);
+            (resync.reported, resync.began) = (before.reported, before.began);
             if resumed {
                 (resync.images, resync.bytes) = (before.images, before.bytes);
             }
             let is_late = before.step_until <= now;
             let times = if is_late { 2 } else { 1 };
-            resync.patience = Duration((before.patience.0 * times).min(STEP_WITHIN_MOST.0));
+            resync.step_timeout = Duration((before.step_timeout.0 * times).min(MAX_STEP_TIMEOUT.0));
         }
-        resync.went_on(now);
+        resync.note_progress(now);
         self.resyncs.insert(copy, resync);
         self.send(copy, Body::Learn { base }, out);
     }
@@ -251,7 +251,7 @@ impl Owner {
         if let Some(c) = self.copies.get_mut(&copy) {
             c.send_from(Some(base.lsn.next()));
             c.matched = base.lsn;
-            c.answered(now, true, step);
+            c.note_reply(now, true, step);
         }
         self.list(now, copy, out);
     }
@@ -295,7 +295,7 @@ impl Owner {
         }
         if !resync.learned {
             resync.done = total;
-        } else if resync.said.replace((total, since)) != Some((total, since)) {
+        } else if resync.reported.replace((total, since)) != Some((total, since)) {
             self.event(ReplicationEvent::ResyncStarted { replica: copy, extents: total, since }, out);
         }
         self.drive(now, copy, out);
@@ -303,32 +303,32 @@ impl Owner {
 
     /// How long images and comparisons of a resync wait for each other, how many of it may be under way, and how many of
     /// this owner's at all: clients come first.
-    fn terms(&self, now: Time) -> (Duration, usize, usize) {
-        if is_recent(self.clients_at.max(self.last_request), now) {
+    fn resync_limits(&self, now: Time) -> (Duration, usize, usize) {
+        if is_recent(self.last_client_activity.max(self.last_request), now) {
             let pause = Duration(self.write_latency.0 * PAUSE_LATENCIES);
-            let most = UNDER_WAY_WITH_CLIENTS.saturating_sub(self.others_under_way);
-            (Duration(pause.0.min(PAUSE_MOST.0)), 1, most)
+            let most = MAX_RESYNC_OPS_WITH_CLIENTS.saturating_sub(self.other_resync_ops);
+            (Duration(pause.0.min(MAX_PAUSE.0)), 1, most)
         } else {
-            let most = UNDER_WAY_MOST.saturating_sub(self.others_under_way);
+            let most = MAX_RESYNC_OPS.saturating_sub(self.other_resync_ops);
             (Duration::ZERO, self.config.resync_window, most)
         }
     }
 
     /// How many images and comparisons the other owners on this node have under way.
-    pub fn note_under_way(&mut self, others: usize) {
-        self.others_under_way = others;
+    pub fn note_other_resync_ops(&mut self, others: usize) {
+        self.other_resync_ops = others;
     }
 
     /// How many this one has.
-    pub fn under_way(&self) -> usize {
-        self.resyncs.values().map(Resync::under_way).sum()
+    pub fn resync_ops_in_flight(&self) -> usize {
+        self.resyncs.values().map(Resync::in_flight).sum()
     }
 
     /// Does what comes next for a learner.
     fn drive(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
-        let (pause, window, most) = self.terms(now);
+        let (pause, window, most) = self.resync_limits(now);
         loop {
-            let is_free = self.under_way() < most;
+            let is_free = self.resync_ops_in_flight() < most;
             let Some(resync) = self.resyncs.get_mut(&copy) else { return };
             match resync.stage {
                 Stage::Copying => {
@@ -337,7 +337,7 @@ impl Owner {
                         resync.step(now, Stage::Comparing);
                         continue;
                     }
-                    if !resync.may_go_on(now, window, is_free) {
+                    if !resync.may_start_next(now, window, is_free) {
                         return;
                     }
                     let Some(extent) = resync.to_copy.pop_front() else { return };
@@ -354,7 +354,7 @@ impl Owner {
                     if resync.to_compare.is_empty() && resync.comparing.is_empty() {
                         return self.compared(now, copy, out);
                     }
-                    if !resync.may_go_on(now, window, is_free) {
+                    if !resync.may_start_next(now, window, is_free) {
                         return;
                     }
                     let Some(extent) = resync.to_compare.pop_front() else { return };
@@ -385,7 +385,7 @@ impl Owner {
         if !resync.reading.remove(&extent) {
             return;
         }
-        resync.went_on(now);
+        resync.note_progress(now);
         match outcome {
             StoreOutcome::Image { at, blocks } if at >= resync.base.lsn => {
                 if blocks.is_empty() {
@@ -424,7 +424,7 @@ impl Owner {
         let pause = self.config.resend_max;
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
         let Some(extent) = resync.sent.remove(&number) else { return };
-        resync.went_on(now);
+        resync.note_progress(now);
         if installed {
             resync.done += 1;
         } else {
@@ -487,7 +487,7 @@ impl Owner {
         if !ready {
             return;
         }
-        resync.went_on(now);
+        resync.note_progress(now);
         let Some(Comparison { own: Some(own), theirs: Some(theirs), .. }) = resync.comparing.remove(&extent)
         else {
             return;
@@ -520,7 +520,7 @@ impl Owner {
 
     /// Every changed extent was compared once.
     fn compared(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
-        let repeats = self.repeats.state_at(self.commit);
+        let repeats = self.dedup.state_at(self.commit);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
         if !resync.to_copy.is_empty() {
             resync.changed = resync.to_copy.iter().copied().collect();
@@ -538,7 +538,7 @@ impl Owner {
         }
         if resync.learned {
             resync.step(now, Stage::Finishing);
-            self.send(copy, Body::Finish { repeats }, out);
+            self.send(copy, Body::Finish { dedup: repeats }, out);
         } else {
             self.complete(now, copy, out);
         }
@@ -573,7 +573,7 @@ impl Owner {
     pub(super) fn learner_advanced(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let caught_up = self.copies.get(&copy).is_some_and(|c| c.matched >= self.commit);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
-        resync.takes_records(now);
+        resync.extend_deadline(now);
         if resync.stage == Stage::Tail && caught_up {
             resync.base = LogPosition { lsn: self.commit, ..resync.base };
             resync.step(now, Stage::Listing);
@@ -592,7 +592,7 @@ impl Owner {
 
     /// The records that it needs next are in no log any more.
     pub(super) fn learner_fell_behind(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
-        let resumed = self.resyncs.get(&copy).is_some_and(Resync::leaves_images);
+        let resumed = self.resyncs.get(&copy).is_some_and(Resync::may_have_images);
         self.learn(now, copy, resumed, out);
     }
 
@@ -605,7 +605,7 @@ impl Owner {
 
     /// Not even the next record alone fits. The segment may have held more at that record than it does now, and the
     /// discard that says so stands behind it: only images of what is there now can go in.
-    pub(super) fn learner_lacks_room(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
+    pub(super) fn learner_out_of_space(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         if self.resyncs.get(&copy).is_some_and(|r| r.stage == Stage::Tail) {
             self.learn(now, copy, false, out);
         }
@@ -622,23 +622,23 @@ impl Owner {
                     self.drive(now, copy, out)
                 }
                 Stage::Proposing if late => {
-                    resync.went_on(now);
+                    resync.note_progress(now);
                     self.propose_add(now, copy, out);
                 }
                 // An answer was lost: again, with what is there already.
                 Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Finishing if late => {
-                    let resumed = resync.leaves_images();
+                    let resumed = resync.may_have_images();
                     self.learn(now, copy, resumed, out);
                 }
                 _ => {}
             }
         }
-        if self.begin_at.is_some_and(|at| at <= now) {
-            self.begin_at = None;
+        if self.begin_resyncs_at.is_some_and(|at| at <= now) {
+            self.begin_resyncs_at = None;
             self.begin_resyncs(now, out);
         }
-        if self.begin_at.is_none() && self.has_idle_learner() {
-            self.begin_at = Some(now + BEGIN_AGAIN);
+        if self.begin_resyncs_at.is_none() && self.has_idle_learner() {
+            self.begin_resyncs_at = Some(now + BEGIN_RETRY_INTERVAL);
         }
     }
 
@@ -655,14 +655,17 @@ impl Owner {
     pub(super) fn resyncs_timer_at(&self) -> Option<Time> {
         let at = |r: &Resync| match r.stage {
             Stage::Listing => (r.not_before != Time::NEVER).then_some(r.not_before),
-            Stage::Copying | Stage::Comparing if r.under_way() == 0 => Some(r.not_before.min(r.step_until)),
+            Stage::Copying | Stage::Comparing if r.in_flight() == 0 => Some(r.not_before.min(r.step_until)),
             Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Finishing | Stage::Proposing => {
                 Some(r.step_until)
             }
             Stage::Tail => None,
         };
-        let begin =
-            if self.begin_at.is_some() { self.begin_at } else { self.has_idle_learner().then_some(Time(0)) };
+        let begin = if self.begin_resyncs_at.is_some() {
+            self.begin_resyncs_at
+        } else {
+            self.has_idle_learner().then_some(Time(0))
+        };
         self.resyncs.values().filter_map(at).chain(begin).min()
     }
 }
@@ -696,5 +699,5 @@ fn damaged(blocks: &[BlockDigest], among: &BTreeSet<BlockIndex>) -> Vec<BlockInd
 
 /// Whether a client asked something a moment ago.
 pub(super) fn is_recent(request: Option<Time>, now: Time) -> bool {
-    request.is_some_and(|at| now.since(at) < CLIENTS_RECENT)
+    request.is_some_and(|at| now.since(at) < CLIENT_ACTIVITY_WINDOW)
 }

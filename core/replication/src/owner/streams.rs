@@ -21,7 +21,7 @@ const REGRESSED_AFTER: u32 = 4;
 
 impl Owner {
     /// Says where a copy's log meets the owner's, and sends from there on.
-    pub(super) fn place(
+    pub(super) fn start_stream(
         &mut self,
         now: Time,
         copy: ReplicaRef,
@@ -34,12 +34,12 @@ impl Owner {
             Some(position) => {
                 // An index may be older than what was acknowledged since.
                 c.send_from(Some(position.lsn.next().max(c.matched.next())));
-                c.too_far = false;
-                c.asked(now);
+                c.too_far_behind = false;
+                c.note_sent(now);
                 self.probe_copy(now, copy, out);
             }
             None => {
-                c.too_far = true;
+                c.too_far_behind = true;
                 self.consider_drop(now, out);
             }
         }
@@ -80,7 +80,8 @@ impl Owner {
         loop {
             let last = self.log.last().lsn;
             let Some(c) = self.copies.get_mut(&copy) else { return };
-            let Some(next) = c.next.filter(|_| c.up && c.heard && c.refused.is_none() && !c.loading) else {
+            let Some(next) = c.next.filter(|_| c.up && c.has_replied && c.refused.is_none() && !c.loading)
+            else {
                 return;
             };
             if next > last {
@@ -102,7 +103,7 @@ impl Owner {
             };
             let records = self.log.batch(next, APPEND_BYTES, c.batch);
             c.next = Some(Lsn(next.0 + records.len() as u64));
-            c.asked(now);
+            c.note_sent(now);
             self.send_append(copy, prev, records, out);
         }
     }
@@ -139,11 +140,11 @@ impl Owner {
         let follows = records.first().is_some_and(|r| r.position.lsn == next);
         let Some(prev) = index.position(Lsn(next.0 - 1)).filter(|_| follows && wanted == records.len())
         else {
-            c.too_far = true;
+            c.too_far_behind = true;
             return self.fell_behind(now, copy, out);
         };
         c.next = Some(Lsn(next.0 + wanted as u64));
-        c.asked(now);
+        c.note_sent(now);
         self.send_append(copy, prev, records, out);
     }
 
@@ -180,7 +181,7 @@ impl Owner {
         // That it answers is no progress while it refuses what comes next.
         let all = c.next == Some(c.matched.next()) && c.refused.is_none();
         if c.matched > before || all {
-            c.answered(now, all, step);
+            c.note_reply(now, all, step);
         }
         let after = c.matched;
         self.note_times(now, copy, before, after);
@@ -191,11 +192,17 @@ impl Owner {
         } else if after > before {
             self.release_log();
         }
-        self.repairs_heard(now, out);
+        self.retry_waiting_repairs(now, out);
         self.learner_advanced(now, copy, out);
     }
 
-    pub(super) fn needs(&mut self, now: Time, copy: ReplicaRef, index: LogIndex, out: &mut Vec<OwnerOutput>) {
+    pub(super) fn handle_need(
+        &mut self,
+        now: Time,
+        copy: ReplicaRef,
+        index: LogIndex,
+        out: &mut Vec<OwnerOutput>,
+    ) {
         let common = self.log.index().common(&index);
         let Some(c) = self.copies.get_mut(&copy) else { return };
         if c.next.is_none() && !c.counts {
@@ -215,10 +222,10 @@ impl Owner {
             }
             Some(position) => {
                 c.send_from(Some(position.lsn.next()));
-                c.asked(now);
+                c.note_sent(now);
             }
             None if c.counts => {
-                c.too_far = true;
+                c.too_far_behind = true;
                 self.consider_drop(now, out);
             }
             None => self.fell_behind(now, copy, out),
@@ -263,7 +270,7 @@ impl Owner {
         c.send_from(c.next.map(|_| c.matched.next()));
         c.back_off(now, max);
         if reason == StoreRefusal::Full && was_single {
-            self.learner_lacks_room(now, copy, out);
+            self.learner_out_of_space(now, copy, out);
         }
     }
 
@@ -271,7 +278,7 @@ impl Owner {
         let (step, is_own) = (self.config.resend, copy == self.own);
         let Some(c) = self.copies.get_mut(&copy) else { return };
         c.up = up;
-        c.heard = false;
+        c.has_replied = false;
         // Nothing of that arrives any more; it says where its log ends before more is sent.
         c.in_flight = Default::default();
         if !up {
@@ -279,17 +286,17 @@ impl Owner {
                 // A copy that was started anew has to hear again what is committed.
                 c.committed = Lsn(0);
             }
-            c.away_since.get_or_insert(now);
-            c.ask_at = None;
-            self.repairs_lost(now, copy, out);
+            c.down_since.get_or_insert(now);
+            c.resend_at = None;
+            self.repairs_link_down(now, copy, out);
             return self.learner_lost(copy);
         }
-        c.away_since = None;
+        c.down_since = None;
         c.waiting_since = None;
-        c.ask_step = step;
+        c.resend_interval = step;
         c.refused = None;
-        c.asked(now);
-        self.rooms_link(now);
+        c.note_sent(now);
+        self.reservations_link_up(now);
         self.probe_copy(now, copy, out);
         self.begin_resyncs(now, out);
     }
@@ -299,7 +306,7 @@ impl Owner {
         let due: Vec<ReplicaRef> = self
             .copies
             .values_mut()
-            .filter(|c| c.up && c.ask_at.is_some_and(|at| at <= now))
+            .filter(|c| c.up && c.resend_at.is_some_and(|at| at <= now))
             .map(|c| {
                 c.back_off(now, max);
                 c.refused = None;
@@ -324,7 +331,7 @@ impl Owner {
     }
 
     pub(super) fn streams_timer_at(&self) -> Option<Time> {
-        let asks = self.copies.values().filter(|c| c.up).filter_map(|c| c.ask_at);
+        let asks = self.copies.values().filter(|c| c.up).filter_map(|c| c.resend_at);
         asks.chain(self.commit_due).min()
     }
 }

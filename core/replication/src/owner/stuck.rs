@@ -23,7 +23,7 @@ fn cannot_follow(copy: &super::Copy, now: Time, patience: Duration) -> bool {
     let refuses = copy.full
         || matches!(copy.refused, Some(StoreRefusal::Full | StoreRefusal::Failed | StoreRefusal::Later));
     let long = copy.waiting_since.is_some_and(|since| now.since(since) >= patience);
-    copy.too_far || copy.lost || refuses && long
+    copy.too_far_behind || copy.lost || refuses && long
 }
 
 impl Owner {
@@ -32,18 +32,18 @@ impl Owner {
         if self.stuck_timer_at().is_none_or(|at| at > now) {
             return;
         }
-        self.activation.look_at = now + self.config.activation_patience;
+        self.activation.stuck_check_at = now + self.config.activation_timeout;
         match &self.phase {
             Phase::Sealing => {
                 // r(active.S) must answer whatever is granted: only a missing own copy can be got round.
                 let sealed = self.activation.has_sealed(self.own);
-                if !sealed || self.activation.own_is_of_no_use() {
-                    self.pass_on(out);
+                if !sealed || self.activation.own_is_unusable() {
+                    self.request_takeover(out);
                 }
             }
             Phase::Fetching(fetch) => {
                 let from = fetch.source();
-                self.activation.mute.insert(from);
+                self.activation.failed_sources.insert(from);
                 self.reseal(now, out);
                 self.seal_all(now, out);
             }
@@ -51,20 +51,20 @@ impl Owner {
                 let start = self.activation.start.lsn;
                 let silent = |r: &ReplicaRef| self.copies.get(r).is_none_or(|c| c.matched < start);
                 if silent(&self.own) {
-                    return self.pass_on(out);
+                    return self.request_takeover(out);
                 }
-                let cannot = |c: &super::Copy| cannot_follow(c, now, self.config.activation_patience);
+                let cannot = |c: &super::Copy| cannot_follow(c, now, self.config.activation_timeout);
                 let hopeless = |r: &&ReplicaRef| silent(r) && self.copies.get(*r).is_some_and(cannot);
                 let useful = self.set.len() - self.set.iter().filter(hopeless).count();
-                let stay = self.allowed().into_iter().filter(|r| !silent(r)).collect();
+                let stay = self.grantable_copies().into_iter().filter(|r| !silent(r)).collect();
                 self.leave_out(now, stay, useful, out);
             }
             Phase::Active => {
-                let nodes = self.nodes_that_follow();
+                let nodes = self.caught_up_nodes();
                 // A silent disk cannot seal: it is not passed on to who could not either.
                 let need = if self.disk_is_silent { seal_quorum(self.set.len()) } else { 1 };
                 if nodes.len() >= need {
-                    out.push(OwnerOutput::PassOn { nodes });
+                    out.push(OwnerOutput::RequestTakeover { nodes });
                 }
             }
             Phase::Leases | Phase::Recording | Phase::Ended => {}
@@ -76,17 +76,17 @@ impl Owner {
     fn own_is_stuck_at(&self) -> Option<Time> {
         let own = self.copies.get(&self.own).filter(|_| self.active())?;
         if own.lost || self.disk_is_silent {
-            return Some(self.activation.look_at);
+            return Some(self.activation.stuck_check_at);
         }
         if own.matched >= self.commit {
             return None;
         }
-        let limit = if own.full { self.config.activation_patience } else { self.stuck_limit(own) };
-        Some((own.waiting_since? + limit).max(self.activation.look_at))
+        let limit = if own.full { self.config.activation_timeout } else { self.stuck_limit(own) };
+        Some((own.waiting_since? + limit).max(self.activation.stuck_check_at))
     }
 
     /// The other nodes whose copies of S have all that is committed.
-    pub fn nodes_that_follow(&self) -> Vec<NodeId> {
+    pub fn caught_up_nodes(&self) -> Vec<NodeId> {
         let follows = |r: &&ReplicaRef| {
             **r != self.own && self.copies.get(r).is_some_and(|c| c.up && c.matched >= self.commit)
         };
@@ -103,7 +103,7 @@ impl Owner {
             return self.own_is_stuck_at().filter(|_| !self.proposals.grant_pending());
         }
         let waits = matches!(self.phase, Phase::Sealing | Phase::Fetching(_) | Phase::Equalising);
-        (waits && !self.proposals.grant_pending()).then_some(self.activation.look_at)
+        (waits && !self.proposals.grant_pending()).then_some(self.activation.stuck_check_at)
     }
 
     /// Proposes to grant the segment to another node while this one cannot activate it, or not serve it.
@@ -118,23 +118,24 @@ impl Owner {
         if waits && self.active() {
             return self.propose_owner(now, owner, owner_incarnation, GrantReason::Takeover, out);
         }
-        let set = self.allowed();
+        let set = self.grantable_copies();
         if waits && set.iter().any(|r| r.node == owner) {
             self.propose_grant(now, owner, owner_incarnation, set, GrantReason::Takeover, out);
         }
     }
 
     /// What a grant in place of this one may hold: a copy that this one adds is in no activated set yet.
-    fn allowed(&self) -> Vec<ReplicaRef> {
+    fn grantable_copies(&self) -> Vec<ReplicaRef> {
         self.set.iter().filter(|r| self.base.set.contains(r)).copied().collect()
     }
 
     /// To a node whose copy answered.
-    fn pass_on(&mut self, out: &mut Vec<OwnerOutput>) {
+    fn request_takeover(&mut self, out: &mut Vec<OwnerOutput>) {
         let answered = |r: &ReplicaRef| r.node != self.node && self.activation.has_sealed(*r);
-        let nodes: Vec<NodeId> = self.allowed().into_iter().filter(answered).map(|r| r.node).collect();
+        let nodes: Vec<NodeId> =
+            self.grantable_copies().into_iter().filter(answered).map(|r| r.node).collect();
         if !nodes.is_empty() {
-            out.push(OwnerOutput::PassOn { nodes });
+            out.push(OwnerOutput::RequestTakeover { nodes });
         }
     }
 
@@ -145,7 +146,7 @@ impl Owner {
         }
         let why = |r: &ReplicaRef| match self.copies.get(r) {
             Some(c) if c.lost => DropReason::Incomplete,
-            Some(c) if c.too_far => DropReason::TooFarBehind,
+            Some(c) if c.too_far_behind => DropReason::TooFarBehind,
             Some(c) if c.full => DropReason::Full,
             _ => DropReason::Stuck,
         };

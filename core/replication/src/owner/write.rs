@@ -4,7 +4,7 @@
 //! the request would write again, so that a request that was cut in between is carried out anew without harm.
 
 use super::read::Purpose;
-use super::requests::Waiting;
+use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput};
 use crate::message::{SegmentOp, SegmentResult};
 use alloc::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub(crate) struct Merge {
 }
 
 /// The blocks that a range covers only in part.
-fn ragged(offset: u64, len: u64) -> Vec<BlockIndex> {
+fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
     let block = BLOCK_BYTES as u64;
     let (end, range) = (offset + len, BlockRange::covering(offset, len));
     let mut blocks = Vec::new();
@@ -40,15 +40,15 @@ fn ragged(offset: u64, len: u64) -> Vec<BlockIndex> {
 
 impl Owner {
     /// Orders the first request of the queue. False: it waits.
-    pub(super) fn order_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> bool {
+    pub(super) fn append_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> bool {
         let Some(front) = self.requests.front() else { return false };
         let (offset, len) = front.request.op.span();
         let range = BlockRange::covering(offset, len);
         let compare = matches!(front.request.op, SegmentOp::CompareAndWrite { .. });
-        let blocks = if compare { range.blocks().collect() } else { ragged(offset, len) };
+        let blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
         if blocks.is_empty() {
             if let Some(waiting) = self.requests.pop() {
-                self.order(now, waiting, &BTreeMap::new());
+                self.append_request(now, waiting, &BTreeMap::new());
             }
             return true;
         }
@@ -92,27 +92,27 @@ impl Owner {
         let Some(merge) = self.requests.merge.take() else { return };
         let blocks: BTreeMap<BlockIndex, Bytes> =
             merge.blocks.into_iter().filter_map(|(block, data)| Some((block, data?))).collect();
-        let fenced = |w: &Waiting| {
+        let fenced = |w: &QueuedRequest| {
             let session = Some(w.request.session);
-            self.repeats.fenced(w.request.id.gateway, session).is_some() || self.is_superseded(&w.request)
+            self.dedup.fenced(w.request.id.gateway, session).is_some() || self.is_superseded(&w.request)
         };
         if self.requests.front().is_some_and(fenced) {
             // The fence came while its blocks were read, and is in the log before it.
             return self.advance(now, out);
         }
         let Some(waiting) = self.requests.pop() else { return };
-        if let Some(at) = differs(&waiting.request.op, &blocks) {
+        if let Some(at) = first_mismatch(&waiting.request.op, &blocks) {
             self.requests.note_failed(waiting.request.id, BlockError::Miscompare { at });
             // Proved like a read: no newer owner may have written what would have made it equal.
             self.prove_miscompare(now, waiting.to, waiting.request.id, at, out);
         } else {
-            self.order(now, waiting, &blocks);
+            self.append_request(now, waiting, &blocks);
         }
         self.advance(now, out);
     }
 
     /// Makes the records of a request whose blocks are known.
-    fn order(&mut self, now: Time, waiting: Waiting, blocks: &BTreeMap<BlockIndex, Bytes>) {
+    fn append_request(&mut self, now: Time, waiting: QueuedRequest, blocks: &BTreeMap<BlockIndex, Bytes>) {
         let request = &waiting.request;
         let tag = RequestTag {
             gateway: request.id.gateway,
@@ -140,7 +140,7 @@ impl Owner {
 }
 
 /// The first byte at which a compare finds another content.
-fn differs(op: &SegmentOp, blocks: &BTreeMap<BlockIndex, Bytes>) -> Option<u32> {
+fn first_mismatch(op: &SegmentOp, blocks: &BTreeMap<BlockIndex, Bytes>) -> Option<u32> {
     let SegmentOp::CompareAndWrite { offset, compare, .. } = op else { return None };
     let range = BlockRange::covering(*offset, compare.len() as u64);
     let content = blocks.get(&range.start)?;
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn a_zero_inside_one_block_is_one_write() {
         let blocks = BTreeMap::from([(BlockIndex(0), block(7))]);
-        assert_eq!(ragged(512, 512), [BlockIndex(0)]);
+        assert_eq!(partial_blocks(512, 512), [BlockIndex(0)]);
         assert_eq!(zero_bodies(512, 512, &blocks).len(), 1);
     }
 }

@@ -4,8 +4,8 @@
 //! them ever does, whichever gateway it comes over and however late.
 
 use super::Owner;
+use crate::dedup::LatestWriter;
 use crate::message::SegmentRequest;
-use crate::repeats::LatestWriter;
 use holdfast_types::{Generation, Lsn, RecordBody, Time};
 
 /// Whether a request may be carried out.
@@ -26,9 +26,9 @@ impl Owner {
             return Admission::Now;
         }
         let none = LatestWriter { generation: Generation::NONE, lsn: Lsn(0) };
-        let latest = self.repeats.latest_writer().unwrap_or(none);
+        let latest = self.dedup.latest_writer().unwrap_or(none);
         if generation > latest.generation {
-            self.repeats.fold(self.commit);
+            self.dedup.fold(self.commit);
             self.append_record(now, RecordBody::Fence { gateway: generation.fence(), session: None }, None);
             // A write stands behind the fence in the log; a read would pass it.
             return if is_read { Admission::Later } else { Admission::Now };
@@ -44,7 +44,7 @@ impl Owner {
 
     /// Whether a later generation came while the request was under way.
     pub(super) fn is_superseded(&self, request: &SegmentRequest) -> bool {
-        let latest = self.repeats.latest_writer();
+        let latest = self.dedup.latest_writer();
         latest.is_some_and(|latest| request.generation < latest.generation)
     }
 }

@@ -5,12 +5,12 @@
 //! and the index goes back to where it stood.
 
 use super::{Peer, Replica, ReplicaOutput};
+use crate::dedup::DedupTable;
 use crate::event::ReplicationEvent;
 use crate::index::LogIndex;
 use crate::message::Body;
-use crate::repeats::RepeatTable;
 use alloc::vec::Vec;
-use holdfast_types::{LogPosition, Lsn, Record, RepeatState, StoreOrder, StoreOutcome, StoreRefusal, Time};
+use holdfast_types::{DedupState, LogPosition, Lsn, Record, StoreOrder, StoreOutcome, StoreRefusal, Time};
 
 /// An order that changes the log or the promise.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct LogOrder {
 enum LogOrderKind {
     Seal,
     Append {
-        before: Before,
+        before: Rollback,
         records: u64,
         since: Time,
     },
@@ -35,10 +35,10 @@ enum LogOrderKind {
 
 /// What to go back to when an append is refused.
 #[derive(Debug)]
-enum Before {
+enum Rollback {
     End(Lsn),
     /// It also cut, so that the end alone does not tell.
-    All(LogIndex, RepeatTable),
+    All(LogIndex, DedupTable),
 }
 
 /// A reply that waits.
@@ -58,17 +58,17 @@ impl Replica {
         if peer.epoch > self.promised {
             self.promised = peer.epoch;
             self.matched = Lsn(0);
-            self.commit_heard = self.committed;
+            self.owner_commit = self.committed;
         }
     }
 
     fn log_order(&mut self, peer: Peer, kind: LogOrderKind, order: StoreOrder, out: &mut Vec<ReplicaOutput>) {
-        let number = self.order(order, out);
+        let number = self.submit(order, out);
         self.log_orders.insert(number, LogOrder { peer, kind });
     }
 
     /// Makes the promise durable unless an order under way does so already.
-    fn order_promise(&mut self, peer: Peer, out: &mut Vec<ReplicaOutput>) {
+    fn persist_promise(&mut self, peer: Peer, out: &mut Vec<ReplicaOutput>) {
         let under_way = self.log_orders.values().any(|o| o.peer.epoch == peer.epoch);
         if self.durable_promise < peer.epoch && !under_way {
             self.log_order(peer, LogOrderKind::Seal, StoreOrder::Seal { epoch: peer.epoch }, out);
@@ -78,12 +78,12 @@ impl Replica {
     fn ack(&mut self, ack: Ack, now: Time, out: &mut Vec<ReplicaOutput>) {
         let after = self.log_orders.last_key_value().map_or(0, |(number, _)| *number);
         self.acks.push_back((after, ack));
-        self.release(now, out);
+        self.send_ready_acks(now, out);
     }
 
     pub(super) fn seal(&mut self, peer: Peer, repeats: bool, now: Time, out: &mut Vec<ReplicaOutput>) {
         self.promise(peer);
-        self.order_promise(peer, out);
+        self.persist_promise(peer, out);
         self.ack(Ack::Seal { peer, repeats }, now, out);
     }
 
@@ -97,22 +97,22 @@ impl Replica {
         out: &mut Vec<ReplicaOutput>,
     ) {
         self.promise(peer);
-        self.tell_lost(peer, out);
+        self.report_incomplete(peer, out);
         if !self.index.has(prev) {
             // No gaps, and no append by index alone (H8).
-            self.order_promise(peer, out);
+            self.persist_promise(peer, out);
             return self.send(peer, Body::Need { index: self.index.clone() }, out);
         }
         let matched = records.last().map_or(prev.lsn, |r| r.position.lsn);
         let same = records.iter().take_while(|r| self.index.has(r.position)).count();
         let new = records.split_off(same);
         let Some(first) = new.first() else {
-            self.order_promise(peer, out);
-            self.heard(peer, matched, commit, now, out);
+            self.persist_promise(peer, out);
+            self.ack_append(peer, matched, commit, now, out);
             return;
         };
         let keep = Lsn(first.position.lsn.0 - 1);
-        if !self.admits(&new) {
+        if !self.is_valid_sequence(&new) {
             return self.send(peer, Body::Need { index: self.index.clone() }, out);
         }
         let cuts = keep < self.index.last().lsn;
@@ -122,25 +122,25 @@ impl Replica {
             return out.push(ReplicaOutput::Event(event));
         }
         let before = if cuts {
-            let before = Before::All(self.index.clone(), self.repeats.clone());
+            let before = Rollback::All(self.index.clone(), self.dedup.clone());
             self.index.cut_after(keep);
-            self.repeats.cut_after(keep);
+            self.dedup.cut_after(keep);
             self.forget_matched(keep);
             before
         } else {
-            Before::End(keep)
+            Rollback::End(keep)
         };
         for record in &new {
             self.index.push(record.position);
-            self.repeats.note(record);
+            self.dedup.note(record);
         }
         self.index.fold(self.committed);
-        self.repeats.fold(self.committed);
+        self.dedup.fold(self.committed);
         let cut_after = cuts.then_some(keep);
         let kind = LogOrderKind::Append { before, records: new.len() as u64, since: now };
         let order = StoreOrder::Append { cut_after, records: new, sealed: peer.epoch };
         self.log_order(peer, kind, order, out);
-        self.heard(peer, matched, commit, now, out);
+        self.ack_append(peer, matched, commit, now, out);
     }
 
     /// The log was cut: nothing after `keep` counts as equal to the owner's any more, in replies on their way either.
@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// Whether records follow each other, with epochs that do not fall and are not above the owner's.
-    fn admits(&self, new: &[Record]) -> bool {
+    fn is_valid_sequence(&self, new: &[Record]) -> bool {
         let ordered = |a: &Record, b: &Record| {
             a.position.lsn.next() == b.position.lsn && a.position.epoch <= b.position.epoch
         };
@@ -164,8 +164,8 @@ impl Replica {
             && new.last().is_some_and(|r| r.position.epoch <= self.promised)
     }
 
-    fn heard(&mut self, peer: Peer, matched: Lsn, commit: Lsn, now: Time, out: &mut Vec<ReplicaOutput>) {
-        self.commit_heard = self.commit_heard.max(commit);
+    fn ack_append(&mut self, peer: Peer, matched: Lsn, commit: Lsn, now: Time, out: &mut Vec<ReplicaOutput>) {
+        self.owner_commit = self.owner_commit.max(commit);
         self.ack(Ack::Append { peer, matched }, now, out);
     }
 
@@ -181,8 +181,8 @@ impl Replica {
             let since = self.incomplete_since.unwrap_or(self.committed);
             self.incomplete_since = Some(since);
             self.index = LogIndex::starting_at(base);
-            self.repeats = RepeatTable::default();
-            (self.committed, self.commit_heard) = (base.lsn, base.lsn);
+            self.dedup = DedupTable::default();
+            (self.committed, self.owner_commit) = (base.lsn, base.lsn);
             self.forget_matched(Lsn(0));
             let order = StoreOrder::Reset { base, sealed: peer.epoch };
             self.log_order(peer, LogOrderKind::Reset, order, out);
@@ -192,17 +192,17 @@ impl Replica {
     }
 
     /// The owner has compared every image.
-    pub(super) fn finish(&mut self, peer: Peer, repeats: RepeatState, out: &mut Vec<ReplicaOutput>) {
+    pub(super) fn finish(&mut self, peer: Peer, repeats: DedupState, out: &mut Vec<ReplicaOutput>) {
         self.promise(peer);
         if self.lost {
             // What was compared is not what is there: it is compared again from the beginning.
-            return self.tell_lost(peer, out);
+            return self.report_incomplete(peer, out);
         }
         if self.incomplete_since.is_none() {
             return self.send(peer, Body::FinishReply, out);
         }
-        self.repeats.merge(&repeats);
-        self.log_order(peer, LogOrderKind::Complete, StoreOrder::Complete { repeats }, out);
+        self.dedup.merge(&repeats);
+        self.log_order(peer, LogOrderKind::Complete, StoreOrder::Complete { dedup: repeats }, out);
     }
 
     pub(super) fn log_done(
@@ -235,7 +235,7 @@ impl Replica {
             LogOrderKind::Append { records, since, .. } => self.times.note(records, now.since(since)),
             LogOrderKind::Seal | LogOrderKind::Undone | LogOrderKind::Reset => {}
         }
-        self.release(now, out);
+        self.send_ready_acks(now, out);
     }
 
     fn log_refused(
@@ -249,11 +249,11 @@ impl Replica {
         match order.kind {
             LogOrderKind::Append { before, .. } => {
                 match before {
-                    Before::End(end) => {
+                    Rollback::End(end) => {
                         self.index.cut_after(end);
-                        self.repeats.cut_after(end);
+                        self.dedup.cut_after(end);
                     }
-                    Before::All(index, repeats) => (self.index, self.repeats) = (index, repeats),
+                    Rollback::All(index, repeats) => (self.index, self.dedup) = (index, repeats),
                 }
                 for later in self.log_orders.values_mut() {
                     if let LogOrderKind::Append { .. } = later.kind {
@@ -271,11 +271,11 @@ impl Replica {
         if order.peer.epoch == self.promised {
             self.send(order.peer, Body::Refused { reason }, out);
         }
-        self.release(now, out);
+        self.send_ready_acks(now, out);
     }
 
     /// Sends the replies that nothing is missing for. Of several acks for one owner only the last one goes.
-    fn release(&mut self, now: Time, out: &mut Vec<ReplicaOutput>) {
+    fn send_ready_acks(&mut self, now: Time, out: &mut Vec<ReplicaOutput>) {
         let first = self.log_orders.first_key_value().map_or(u64::MAX, |(number, _)| *number);
         let mut appended = None;
         while self.acks.front().is_some_and(|(after, _)| *after < first) {
@@ -299,10 +299,10 @@ impl Replica {
         }
         let Some(peer) = appended else { return };
         // H8: only what matched in this owner's epoch is applied.
-        let commit = self.commit_heard.min(self.matched);
+        let commit = self.owner_commit.min(self.matched);
         if commit > self.committed {
             self.committed = commit;
-            self.order(StoreOrder::Commit { lsn: commit }, out);
+            self.submit(StoreOrder::Commit { lsn: commit }, out);
         }
         self.send(peer, Body::Appended { matched: self.matched, committed: self.committed }, out);
     }

@@ -17,7 +17,7 @@ pub(crate) struct Lease {
     length: Duration,
     holder: NodeId,
     /// By which question of which epoch it was asked for last.
-    asked: (Epoch, u64),
+    last_request: (Epoch, u64),
     until: Time,
     /// Until here a lease given before this process began may run.
     unknown_until: Time,
@@ -27,7 +27,7 @@ impl Lease {
     /// `sealed`: what the copy had promised when it was opened. One that promised nothing gave no lease.
     pub(crate) fn new(now: Time, length: Duration, sealed: Epoch) -> Self {
         let unknown_until = if sealed == Epoch(0) { now } else { now + length };
-        Self { length, holder: NodeId(0), asked: (Epoch(0), 0), until: now, unknown_until }
+        Self { length, holder: NodeId(0), last_request: (Epoch(0), 0), until: now, unknown_until }
     }
 
     /// Gives or renews the lease of an owner on `node`, whose epoch must be the highest promised.
@@ -36,14 +36,14 @@ impl Lease {
             return false;
         }
         // A question that was overtaken by a later one renews that one's lease.
-        let asked = if self.holder == node { self.asked.max(asked) } else { asked };
-        (self.holder, self.asked, self.until) = (node, asked, now + self.length);
+        let asked = if self.holder == node { self.last_request.max(asked) } else { asked };
+        (self.holder, self.last_request, self.until) = (node, asked, now + self.length);
         true
     }
 
     /// Ends the lease of an owner on `node`, unless it was asked for again after it was given up.
     pub(crate) fn release(&mut self, now: Time, node: NodeId, upto: (Epoch, u64)) {
-        if self.holder == node && self.asked <= upto {
+        if self.holder == node && self.last_request <= upto {
             self.until = now;
         }
     }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_has_just_started_does_not_take_a_release_for_what_it_does_not_know() {
+    fn a_restarted_copy_ignores_the_release_of_an_unknown_lease() {
         let mut lease = Lease::new(Time(0), L, Epoch(3));
         lease.release(Time(0), NodeId(1), A);
         assert_eq!(lease.left(Time(0), NodeId(2)), L);

@@ -11,11 +11,11 @@ mod lease;
 mod serve;
 
 use crate::config::ReplicaConfig;
+use crate::dedup::DedupTable;
 use crate::event::ReplicationEvent;
 use crate::index::LogIndex;
 use crate::message::{Body, Envelope, SealState};
 use crate::owner::RecordTimes;
-use crate::repeats::RepeatTable;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use append::{Ack, LogOrder};
@@ -79,11 +79,11 @@ pub struct Replica {
     promised: Epoch,
     durable_promise: Epoch,
     index: LogIndex,
-    repeats: RepeatTable,
+    dedup: DedupTable,
     /// Durable and equal to the owner's log, as verified in the promised epoch.
     matched: Lsn,
     /// As the owner of the promised epoch said.
-    commit_heard: Lsn,
+    owner_commit: Lsn,
     /// As the store was told.
     committed: Lsn,
     incomplete_since: Option<Lsn>,
@@ -116,10 +116,10 @@ impl Replica {
             lease: Lease::new(now, config.lease, state.sealed),
             promised: state.sealed,
             durable_promise: state.sealed,
-            index: LogIndex::of(&state),
-            repeats: RepeatTable::of(&state),
+            index: LogIndex::from_state(&state),
+            dedup: DedupTable::from_state(&state),
             matched: Lsn(0),
-            commit_heard: state.applied,
+            owner_commit: state.applied,
             committed: state.applied,
             incomplete_since: state.incomplete_since,
             lost: state.incomplete_since.is_some(),
@@ -143,10 +143,10 @@ impl Replica {
             return self.send(peer, Body::Rejected { sealed: self.promised }, out);
         }
         match message.body {
-            Body::Seal { repeats } => self.seal(peer, repeats, now, out),
+            Body::Seal { with_dedup: repeats } => self.seal(peer, repeats, now, out),
             Body::Append { prev, records, commit } => self.append(peer, prev, records, commit, now, out),
             Body::Learn { base } => self.learn(peer, base, now, out),
-            Body::Finish { repeats } => self.finish(peer, repeats, out),
+            Body::Finish { dedup: repeats } => self.finish(peer, repeats, out),
             body => self.serve(peer, body, now, out),
         }
     }
@@ -155,12 +155,12 @@ impl Replica {
     pub fn lost_part(&mut self, out: &mut Vec<ReplicaOutput>) {
         (self.incomplete_since, self.lost) = (Some(Lsn(0)), true);
         if let Some(owner) = self.owner {
-            self.tell_lost(owner, out);
+            self.report_incomplete(owner, out);
         }
     }
 
     /// An owner that counts this copy in S must know that it lacks something.
-    fn tell_lost(&self, peer: Peer, out: &mut Vec<ReplicaOutput>) {
+    fn report_incomplete(&self, peer: Peer, out: &mut Vec<ReplicaOutput>) {
         if self.lost {
             self.send(peer, Body::Refused { reason: StoreRefusal::Incomplete }, out);
         }
@@ -231,7 +231,7 @@ impl Replica {
             applied: self.committed,
             lease_left: self.lease.left(now, node),
             incomplete_since: self.incomplete_since,
-            repeats: repeats.then(|| self.repeats.clone()),
+            dedup: repeats.then(|| self.dedup.clone()),
         }
     }
 
@@ -240,7 +240,7 @@ impl Replica {
         out.push(ReplicaOutput::Send { to: to.node, message });
     }
 
-    fn order(&mut self, order: StoreOrder, out: &mut Vec<ReplicaOutput>) -> u64 {
+    fn submit(&mut self, order: StoreOrder, out: &mut Vec<ReplicaOutput>) -> u64 {
         let number = self.next_number;
         self.next_number += 1;
         out.push(ReplicaOutput::Store { number, order });

@@ -45,7 +45,7 @@ pub(crate) enum Service {
         peer: Peer,
         number: u64,
     },
-    Room {
+    ReserveSpace {
         peer: Peer,
         number: u64,
     },
@@ -60,7 +60,7 @@ impl Service {
             | Service::Heal { peer, .. }
             | Service::Image { peer, .. }
             | Service::Digest { peer, .. }
-            | Service::Room { peer, .. } => *peer,
+            | Service::ReserveSpace { peer, .. } => *peer,
         }
     }
 }
@@ -107,13 +107,13 @@ impl Replica {
             Body::Digest { number, extent } => {
                 (Service::Digest { peer, number }, StoreOrder::Digest { extent })
             }
-            Body::Room { number, extent, after } => {
-                (Service::Room { peer, number }, StoreOrder::KeepRoom { extent, after })
+            Body::ReserveSpace { number, extent, after } => {
+                (Service::ReserveSpace { peer, number }, StoreOrder::ReserveSpace { extent, after })
             }
             // Replies, which no copy gets, and what `receive` took.
             _ => return,
         };
-        let order = self.order(order, out);
+        let order = self.submit(order, out);
         self.services.insert(order, service);
     }
 
@@ -132,7 +132,7 @@ impl Replica {
                     Ok([one]) => one,
                     Err(many) => Bytes::from(many.concat()),
                 };
-                let order = self.order(StoreOrder::Digest { extent: block.extent() }, out);
+                let order = self.submit(StoreOrder::Digest { extent: block.extent() }, out);
                 self.services.insert(order, Service::ReadVersion { peer, number, block, data });
                 return;
             }
@@ -141,9 +141,9 @@ impl Replica {
                 match versioned(block, data, &blocks) {
                     Version::Found(found) => Body::ReadReply { number, block: Some(found) },
                     Version::Damaged => Body::ReadReply { number, block: None },
-                    Version::Moved => {
+                    Version::Overwritten => {
                         let again = StoreOrder::Read { range: BlockRange::new(block, 1) };
-                        let order = self.order(again, out);
+                        let order = self.submit(again, out);
                         self.services.insert(order, Service::Read { peer, number, block });
                         return;
                     }
@@ -163,13 +163,13 @@ impl Replica {
             (Service::Digest { number, .. }, StoreOutcome::Digest { at, blocks }) => {
                 Body::DigestReply { number, at, blocks }
             }
-            (Service::Room { number, .. }, StoreOutcome::RoomKept { spare }) => {
-                Body::RoomReply { number, refusal: None, spare }
+            (Service::ReserveSpace { number, .. }, StoreOutcome::SpaceReserved { spare }) => {
+                Body::ReserveSpaceReply { number, refusal: None, spare }
             }
-            (Service::Room { number, .. }, StoreOutcome::Refused(refusal)) => {
-                Body::RoomReply { number, refusal: Some(refusal), spare: 0 }
+            (Service::ReserveSpace { number, .. }, StoreOutcome::Refused(refusal)) => {
+                Body::ReserveSpaceReply { number, refusal: Some(refusal), spare: 0 }
             }
-            (Service::Room { .. }, _) => return,
+            (Service::ReserveSpace { .. }, _) => return,
             // Refused for now. The owner asks again.
             (Service::Digest { .. }, _) => return,
         };
@@ -182,7 +182,7 @@ enum Version {
     Found(ImageBlock),
     Damaged,
     /// It was written after it was read and before its version was looked up.
-    Moved,
+    Overwritten,
 }
 
 /// The block with its version, if what was read and what the disk was found to hold are the same. One that is not listed was
@@ -195,7 +195,7 @@ fn versioned(block: BlockIndex, data: Bytes, digest: &[BlockDigest]) -> Version 
             Version::Found(ImageBlock { block, lsn, crc, data: Some(data) })
         }
         BlockContent::Absent => Version::Found(ImageBlock { block, lsn, crc: 0, data: None }),
-        BlockContent::Good(_) => Version::Moved,
+        BlockContent::Good(_) => Version::Overwritten,
         BlockContent::Bad(_) => Version::Damaged,
     }
 }

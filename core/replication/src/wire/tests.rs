@@ -1,13 +1,13 @@
 //! Every kind of message goes over the wire and comes back the same; no bytes make the decoder panic.
 
 use super::*;
+use crate::dedup::DedupTable;
 use crate::index::LogIndex;
 use crate::message::SealState;
-use crate::repeats::RepeatTable;
 use alloc::vec;
 use holdfast_types::{
-    BlockContent, BlockDigest, DiskId, DiskIncarnation, Duration, ExtentIndex, NodeId, ProcessIncarnation,
-    RepeatState, SegmentId, SegmentIncarnation, StoreRefusal, VolumeId,
+    BlockContent, BlockDigest, DedupState, DiskId, DiskIncarnation, Duration, ExtentIndex, NodeId,
+    ProcessIncarnation, SegmentId, SegmentIncarnation, StoreRefusal, VolumeId,
 };
 use proptest::prelude::*;
 
@@ -61,12 +61,12 @@ fn bodies() -> Vec<Body> {
         applied: Lsn(5),
         lease_left: Duration(17),
         incomplete_since: Some(Lsn(2)),
-        repeats: Some(RepeatTable::default()),
+        dedup: Some(DedupTable::default()),
     };
     let digest = |block, content| BlockDigest { block: BlockIndex(block), lsn: Lsn(2), content };
     let absent = ImageBlock { block: BlockIndex(4), lsn: Lsn(6), crc: 0, data: None };
     vec![
-        Body::Seal { repeats: true },
+        Body::Seal { with_dedup: true },
         Body::SealReply(seal.clone()),
         Body::Append { prev: LogPosition::new(Epoch(4), Lsn(6)), records: records(), commit: Lsn(6) },
         Body::Append { prev: LogPosition::ZERO, records: Vec::new(), commit: Lsn(0) },
@@ -74,9 +74,9 @@ fn bodies() -> Vec<Body> {
         Body::Need { index: seal.index },
         Body::Rejected { sealed: Epoch(9) },
         Body::Refused { reason: StoreRefusal::Full },
-        Body::Room { number: 5, extent: ExtentIndex(255), after: Lsn(9) },
-        Body::RoomReply { number: 5, refusal: None, spare: 3 },
-        Body::RoomReply { number: 5, refusal: Some(StoreRefusal::Later), spare: 0 },
+        Body::ReserveSpace { number: 5, extent: ExtentIndex(255), after: Lsn(9) },
+        Body::ReserveSpaceReply { number: 5, refusal: None, spare: 3 },
+        Body::ReserveSpaceReply { number: 5, refusal: Some(StoreRefusal::Later), spare: 0 },
         Body::Lease { number: 1 },
         Body::LeaseReply { number: 1, granted: true },
         Body::Probe { number: 2 },
@@ -102,7 +102,7 @@ fn bodies() -> Vec<Body> {
                 digest(8 * EXTENT_BLOCKS + 2, BlockContent::Bad(4)),
             ],
         },
-        Body::Finish { repeats: RepeatState::default() },
+        Body::Finish { dedup: DedupState::default() },
         Body::FinishReply,
         Body::Release { number: 8 },
     ]

@@ -16,7 +16,7 @@ pub struct Store {
     pub log: Vec<Record>,
     pub committed: Lsn,
     pub blocks: Blocks,
-    repeats: RepeatState,
+    repeats: DedupState,
     incomplete: Option<Lsn>,
 }
 
@@ -43,7 +43,7 @@ impl Store {
             epochs,
             last: self.last(),
             incomplete_since: self.incomplete,
-            repeats: self.repeats.clone(),
+            dedup: self.repeats.clone(),
             tags: self.log.iter().filter_map(|r| Some((r.position.lsn, r.request?))).collect(),
             fences: self.log.iter().filter_map(fence).collect(),
         }
@@ -155,7 +155,7 @@ impl Store {
                 commits.extend(new);
                 return None;
             }
-            StoreOrder::KeepRoom { .. } => StoreOutcome::RoomKept { spare: 1 },
+            StoreOrder::ReserveSpace { .. } => StoreOutcome::SpaceReserved { spare: 1 },
             StoreOrder::Read { range } => self.read(range),
             StoreOrder::Status { range } => StoreOutcome::Status { runs: vec![(range.count, true)] },
             StoreOrder::ReadLog { after, .. } => {
@@ -178,10 +178,10 @@ impl Store {
                 self.incomplete = Some(since);
                 (self.sealed, self.trim, self.committed) = (sealed, base, base.lsn);
                 self.log.clear();
-                self.repeats = RepeatState::default();
+                self.repeats = DedupState::default();
                 StoreOutcome::Reset { since }
             }
-            StoreOrder::Complete { repeats } => {
+            StoreOrder::Complete { dedup: repeats } => {
                 (self.repeats, self.incomplete) = (repeats, None);
                 StoreOutcome::Completed
             }

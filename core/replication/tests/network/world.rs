@@ -14,14 +14,14 @@ const BLOCKS: u32 = 6;
 pub struct Rng(u64);
 
 impl Rng {
-    fn of(&mut self, n: u64) -> u64 {
+    fn below(&mut self, n: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
         (self.0.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) % n
     }
     fn chance(&mut self, per_mille: u64) -> bool {
-        self.of(1000) < per_mille
+        self.below(1000) < per_mille
     }
 }
 
@@ -165,14 +165,14 @@ impl World {
         (node.up, node.replica, node.owner) = (false, None, None);
         node.orders.clear();
         self.links(n, false);
-        let down = Duration::from_millis(50 + self.rng.of(6000));
+        let down = Duration::from_millis(50 + self.rng.below(6000));
         self.at(down, Event::Restart(n));
     }
 
     /// What a node knows of control reaches its owner.
     fn learn(&mut self, n: usize) {
         let info = self.info.clone();
-        let after = Duration::from_micros(200 + self.rng.of(5000));
+        let after = Duration::from_micros(200 + self.rng.below(5000));
         self.at(after, Event::Info { node: n, info });
     }
 
@@ -244,7 +244,7 @@ impl World {
 
     fn store(&mut self, n: usize, order: (bool, u64, Epoch, StoreOrder)) {
         self.nodes[n].orders.push_back(order);
-        let (life, after) = (self.nodes[n].life, Duration::from_micros(100 + self.rng.of(2000)));
+        let (life, after) = (self.nodes[n].life, Duration::from_micros(100 + self.rng.below(2000)));
         self.at(after, Event::Store { node: n, life });
     }
 
@@ -259,7 +259,7 @@ impl World {
             let spread = if local {
                 0
             } else if self.faults {
-                self.rng.of(4000)
+                self.rng.below(4000)
             } else {
                 100
             };
@@ -288,7 +288,7 @@ impl World {
         (0..self.nodes.len()).for_each(|n| self.learn(n));
         let result = if self.faults && self.rng.chance(100) { SegmentCommandResult::Unknown } else { result };
         let (life, epoch) = (self.nodes[n].life, self.nodes[n].info.granted.epoch);
-        let after = Duration::from_micros(500 + self.rng.of(5000));
+        let after = Duration::from_micros(500 + self.rng.below(5000));
         self.at(after, Event::Proposed { node: n, life, epoch, number, result });
     }
 
@@ -309,7 +309,7 @@ impl World {
         }
         self.granted_at = self.now;
         let whole = reachable.len() >= write_quorum(self.info.active.set.len());
-        let owner = reachable[self.rng.of(reachable.len() as u64) as usize].node;
+        let owner = reachable[self.rng.below(reachable.len() as u64) as usize].node;
         self.info.granted = Grant {
             epoch: Epoch(self.info.granted.epoch.0 + 1),
             owner,
@@ -325,7 +325,8 @@ impl World {
             return;
         }
         let now = self.now;
-        let (from, to) = (usize::from(self.info.granted.owner.0) - 1, self.rng.of(self.nodes.len() as u64));
+        let (from, to) =
+            (usize::from(self.info.granted.owner.0) - 1, self.rng.below(self.nodes.len() as u64));
         let run = ProcessIncarnation(self.nodes[to as usize].life);
         let to = NodeId(to as u16 + 1);
         self.owner(from, |o, out| o.propose_owner(now, to, run, GrantReason::Handover, out));
@@ -365,7 +366,7 @@ impl World {
     fn client(&mut self) {
         let now = self.now;
         let gateway = GatewayId { node: CLIENT, incarnation: ProcessIncarnation(1) };
-        let block = self.rng.of(u64::from(BLOCKS)) as u32;
+        let block = self.rng.below(u64::from(BLOCKS)) as u32;
         if !self.pending.contains_key(&block) && self.faults {
             let seq = self.next_seq;
             self.next_seq += 1;
@@ -435,7 +436,7 @@ impl World {
         self.hand_over();
         self.client();
         if self.faults && self.rng.chance(2) {
-            let n = self.rng.of(self.nodes.len() as u64) as usize;
+            let n = self.rng.below(self.nodes.len() as u64) as usize;
             self.crash(n);
         }
         self.at(Duration::from_millis(1), Event::Tick);

@@ -12,9 +12,9 @@ fn a_takeover_asks_a_seal_quorum_of_the_active_set_whatever_the_granted_one_is()
     setting.fake(2).silent = true;
     setting.fake(3).silent = true;
     let mut script = setting.start();
-    script.pass(milliseconds(2000));
+    script.advance(milliseconds(2000));
     assert_eq!(script.phase(), "sealing", "one of three is no seal quorum");
-    script.speak(2);
+    script.unmute(2);
     assert!(script.asks_for_activation(), "two of three are: {}", script.phase());
 }
 
@@ -40,11 +40,11 @@ fn an_epoch_is_proposed_as_active_only_when_a_write_quorum_holds_its_start_recor
     script.fake(2).silent = true;
     script.fake(3).silent = true;
     let mut script = script.start();
-    script.say(2, script.fakes[&2].sealed());
+    script.reply_from(2, script.fakes[&2].sealed());
     assert_eq!(script.phase(), "equalising");
-    script.pass(milliseconds(500));
+    script.advance(milliseconds(500));
     assert!(!script.asks_for_activation(), "only the own copy holds it");
-    script.speak(2);
+    script.unmute(2);
     assert!(script.asks_for_activation(), "{}", script.phase());
 }
 
@@ -64,7 +64,7 @@ fn a_seal_of_another_incarnation_of_the_disk_does_not_count() {
     };
     script.call(|o, now, out| o.receive(now, NodeId(2), message, out));
     assert_eq!(script.phase(), "sealing");
-    script.say(2, script.fakes[&2].sealed());
+    script.reply_from(2, script.fakes[&2].sealed());
     assert_ne!(script.phase(), "sealing", "the incarnation that S lists counts");
 }
 
@@ -76,9 +76,9 @@ fn an_unfinished_copy_is_no_part_of_a_seal_quorum() {
     setting.fake(2).index = LogIndex::starting_at(at(8, 7));
     setting.fake(3).silent = true;
     let mut script = setting.start();
-    script.pass(milliseconds(2000));
+    script.advance(milliseconds(2000));
     assert_eq!(script.phase(), "sealing");
-    script.speak(3);
+    script.unmute(3);
     assert!(script.asks_for_activation(), "{}", script.phase());
     assert_eq!(script.fakes[&1].index.last(), at(9, 1), "the hollow log was not adopted");
 }
@@ -92,7 +92,7 @@ fn nothing_is_acknowledged_before_control_recorded_the_epoch_and_an_unknown_outc
     assert_eq!(script.writes(1), [], "it is not even ordered");
     let (number, first) = script.proposals.remove(0);
     script.call(|o, now, out| o.control(now, number, SegmentCommandResult::Unknown, out));
-    script.pass(milliseconds(1000));
+    script.advance(milliseconds(1000));
     assert!(!script.answered(1));
     assert_eq!(script.proposals[0].1, first, "the same compare-and-set again");
     script.activate();
@@ -107,7 +107,7 @@ fn an_owner_whose_activation_came_too_late_serves_nothing() {
     let (number, _) = script.proposals.remove(0);
     let stale = SegmentCommandResult::Stale { granted: Epoch(10) };
     script.call(|o, now, out| o.control(now, number, stale, out));
-    script.pass(milliseconds(5000));
+    script.advance(milliseconds(5000));
     assert!(!script.answered(1) && script.writes(1).is_empty());
     let mut info = script.info.clone();
     (info.granted.epoch, info.granted.owner) = (Epoch(10), NodeId(2));
@@ -117,15 +117,15 @@ fn an_owner_whose_activation_came_too_late_serves_nothing() {
 
 /// H9. The old owner may read under a lease of two copies until it has passed: only then does the new epoch count.
 #[test]
-fn an_activation_waits_until_no_more_leases_run_than_are_too_few_to_read_under() {
+fn an_activation_waits_until_the_old_owner_has_no_lease_quorum() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
     setting.fake(2).lease_left = milliseconds(700);
     setting.fake(3).lease_left = milliseconds(900);
     let mut script = setting.start();
     assert_eq!(script.phase(), "waiting for leases");
-    script.pass(milliseconds(700));
+    script.advance(milliseconds(700));
     assert!(!script.asks_for_activation(), "the clocks may differ by the drift");
-    script.pass(milliseconds(10));
+    script.advance(milliseconds(10));
     assert!(script.asks_for_activation(), "copies 1 and 2 have none left");
 }
 
@@ -138,7 +138,7 @@ fn a_copy_that_has_just_started_keeps_no_activation_waiting() {
     setting.fake(3).silent = true;
     let mut script = setting.start();
     assert_eq!(script.phase(), "waiting for leases", "one copy without a lease is not enough");
-    script.say(3, script.fakes[&3].sealed());
+    script.reply_from(3, script.fakes[&3].sealed());
     assert!(script.asks_for_activation(), "{}", script.phase());
 }
 

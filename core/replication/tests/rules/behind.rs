@@ -19,7 +19,7 @@ fn behind() -> Script {
     let mut script = setting().active();
     let third = script.fakes.get_mut(&3).expect("it is a copy");
     third.silent = true;
-    third.told.clear();
+    third.received.clear();
     for seq in 1..=WRITES {
         script.request(write(seq, seq as u8));
         assert!(script.done(seq), "two of three are a quorum");
@@ -29,7 +29,7 @@ fn behind() -> Script {
 
 /// The data that a copy was sent.
 fn sent_bytes(script: &Script, node: u16) -> usize {
-    let records = script.fakes[&node].told.iter().filter_map(|body| match body {
+    let records = script.fakes[&node].received.iter().filter_map(|body| match body {
         Body::Append { records, .. } => Some(records),
         _ => None,
     });
@@ -47,13 +47,13 @@ fn load(script: &mut Script) {
 }
 
 #[test]
-fn a_copy_that_does_not_answer_is_sent_so_much_and_costs_so_much() {
+fn data_in_flight_and_retained_for_an_unresponsive_copy_is_bounded() {
     let mut script = behind();
     let sent = sent_bytes(&script, 3);
     assert!((32 << 10..=40 << 10).contains(&sent), "{sent} bytes are on their way");
     assert!(script.owner.retained_bytes() <= 20 << 10);
     assert!(script.orders.is_empty(), "nothing is read for a copy that takes nothing");
-    script.speak(3);
+    script.unmute(3);
     for _ in 0..WRITES {
         if script.writes(3).len() as u64 == WRITES {
             break;
@@ -66,7 +66,7 @@ fn a_copy_that_does_not_answer_is_sent_so_much_and_costs_so_much() {
 }
 
 #[test]
-fn what_other_owners_keep_is_not_there_for_this_one() {
+fn owners_share_the_retention_limit() {
     let mut script = behind();
     assert!(script.owner.retained_bytes() > 12 << 10);
     script.call(|o: &mut Owner, _, _: &mut Vec<OwnerOutput>| o.retain_at_most(12 << 10));
@@ -77,13 +77,13 @@ fn what_other_owners_keep_is_not_there_for_this_one() {
 }
 
 #[test]
-fn what_was_on_its_way_over_a_lost_link_does_not_count() {
+fn a_lost_link_resets_the_bytes_in_flight() {
     let mut script = behind();
     for up in [false, true] {
         script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(3), up, out));
     }
-    script.fakes.get_mut(&3).expect("it is a copy").told.clear();
-    script.speak(3);
+    script.fakes.get_mut(&3).expect("it is a copy").received.clear();
+    script.unmute(3);
     load(&mut script);
     assert!(sent_bytes(&script, 3) > 0, "it is sent what it lacks");
 }
@@ -91,7 +91,7 @@ fn what_was_on_its_way_over_a_lost_link_does_not_count() {
 /// With two copies each write waits for both. One whose node is not reached is soon done without; one that is reached and
 /// acknowledges nothing may be behind a network that is full, and is waited for longer.
 #[test]
-fn of_two_copies_one_that_is_not_reached_leaves_sooner_than_one_that_is_late() {
+fn with_two_copies_an_unreachable_copy_is_dropped_sooner_than_a_slow_one() {
     for (is_reached, stays_ms, leaves_ms) in [(false, 1400, 1600), (true, 3900, 4100)] {
         let mut script = Setting::new(&[1, 2], &[1, 2]).active();
         script.fakes.get_mut(&2).expect("a copy").silent = true;
@@ -99,9 +99,9 @@ fn of_two_copies_one_that_is_not_reached_leaves_sooner_than_one_that_is_late() {
         if !is_reached {
             script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(2), false, out));
         }
-        script.pass(milliseconds(stays_ms));
+        script.advance(milliseconds(stays_ms));
         assert!(script.proposals.is_empty(), "reached: {is_reached}: {:?}", script.proposals);
-        script.pass(milliseconds(leaves_ms - stays_ms));
+        script.advance(milliseconds(leaves_ms - stays_ms));
         let Some((_, SegmentCommand::Grant { set, reason, .. })) = script.proposals.first() else {
             panic!("reached: {is_reached}: {:?}", script.proposals);
         };

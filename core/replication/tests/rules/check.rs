@@ -11,8 +11,8 @@ fn start(script: &mut Script, pace: Duration) {
 }
 
 /// The number of the question about an extent that a copy was asked, if it was.
-fn asked(script: &Script, node: u16, extent: u32) -> Option<u64> {
-    script.fakes[&node].told.iter().rev().find_map(|b| match b {
+fn digest_request(script: &Script, node: u16, extent: u32) -> Option<u64> {
+    script.fakes[&node].received.iter().rev().find_map(|b| match b {
         Body::Digest { number, extent: of } if of.0 == extent => Some(*number),
         _ => None,
     })
@@ -28,8 +28,8 @@ fn answer(script: &mut Script, extent: u32, holds: bool) {
 /// Each copy answers for an extent with blocks of its own. It has everything up to position 9.
 fn answer_with(script: &mut Script, extent: u32, blocks: impl Fn(u16) -> Vec<BlockDigest>) {
     for node in 1..=3 {
-        let number = asked(script, node, extent).expect("every copy is asked");
-        script.say(node, Body::DigestReply { number, at: Lsn(9), blocks: blocks(node) });
+        let number = digest_request(script, node, extent).expect("every copy is asked");
+        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: blocks(node) });
     }
 }
 
@@ -39,14 +39,14 @@ fn a_scrub_waits_between_extents_that_hold_something_and_only_then() {
     start(&mut script, PACE);
     answer(&mut script, 0, false);
     answer(&mut script, 1, true);
-    assert_eq!(asked(&script, 1, 2), None);
-    script.pass(milliseconds(49));
-    assert_eq!(asked(&script, 1, 2), None);
-    script.pass(milliseconds(1));
+    assert_eq!(digest_request(&script, 1, 2), None);
+    script.advance(milliseconds(49));
+    assert_eq!(digest_request(&script, 1, 2), None);
+    script.advance(milliseconds(1));
     answer(&mut script, 2, true);
     // Somebody who waits joins: the extent that is waited for is the last.
     start(&mut script, Duration::ZERO);
-    script.pass(PACE);
+    script.advance(PACE);
     for extent in 3..SEGMENT_EXTENTS {
         answer(&mut script, extent, true);
     }
@@ -59,42 +59,42 @@ fn a_check_gives_way_to_clients_of_its_segment_and_of_others_on_its_node() {
     for clients in ["none", "of this segment", "of another one"] {
         let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
         // What came at activation is long ago.
-        script.pass(milliseconds(200));
+        script.advance(milliseconds(200));
         match clients {
             "of this segment" => script.request(write(1, 7)),
             "of another one" => {
-                script.call(|o: &mut Owner, now, _: &mut Vec<OwnerOutput>| o.note_clients(Some(now)))
+                script.call(|o: &mut Owner, now, _: &mut Vec<OwnerOutput>| o.note_client_activity(Some(now)))
             }
             _ => {}
         }
         start(&mut script, Duration::ZERO);
-        script.pass(milliseconds(3));
+        script.advance(milliseconds(3));
         answer(&mut script, 0, true);
         if clients != "none" {
-            script.pass(milliseconds(11));
-            assert_eq!(asked(&script, 1, 1), None, "too early, clients: {clients}");
-            script.pass(milliseconds(1));
+            script.advance(milliseconds(11));
+            assert_eq!(digest_request(&script, 1, 1), None, "too early, clients: {clients}");
+            script.advance(milliseconds(1));
         }
-        assert!(asked(&script, 1, 1).is_some(), "clients: {clients}");
+        assert!(digest_request(&script, 1, 1).is_some(), "clients: {clients}");
     }
 }
 
 #[test]
-fn what_is_not_compared_or_not_listed_is_counted() {
+fn unsettled_and_unlisted_blocks_are_counted() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
     // Whenever the copies are asked, a write has just come to one of them.
     let moving = BlockDigest { block: BlockIndex(7), lsn: Lsn(10), content: BlockContent::Good(5) };
-    while asked(&script, 1, 1).is_none() {
+    while digest_request(&script, 1, 1).is_none() {
         answer_with(&mut script, 0, |node| if node == 1 { vec![moving] } else { Vec::new() });
-        script.pass(milliseconds(20));
+        script.advance(milliseconds(20));
     }
     // Every block of some extents is another one on each copy.
     for extent in 1..=4 {
         let range = BlockRange::new(ExtentIndex(extent).first_block(), EXTENT_BLOCKS);
         let digest = |node, block| BlockDigest { block, lsn: Lsn(1), content: BlockContent::Good(node) };
         answer_with(&mut script, extent, |node| range.blocks().map(|b| digest(node.into(), b)).collect());
-        script.pass(milliseconds(200));
+        script.advance(milliseconds(200));
     }
     (5..SEGMENT_EXTENTS).for_each(|extent| answer(&mut script, extent, false));
     let report = &script.checks[0];
@@ -107,16 +107,16 @@ fn a_copy_whose_link_is_lost_is_not_waited_for() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
     for node in [1, 2] {
-        let number = asked(&script, node, 0).expect("every copy is asked");
-        script.say(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+        let number = digest_request(&script, node, 0).expect("every copy is asked");
+        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
-    assert_eq!(asked(&script, 1, 1), None, "the third copy is waited for");
+    assert_eq!(digest_request(&script, 1, 1), None, "the third copy is waited for");
     script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(3), false, out));
     for extent in 1..SEGMENT_EXTENTS {
-        assert_eq!(asked(&script, 3, extent), None);
+        assert_eq!(digest_request(&script, 3, extent), None);
         for node in [1, 2] {
-            let number = asked(&script, node, extent).expect("the others are asked");
-            script.say(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+            let number = digest_request(&script, node, extent).expect("the others are asked");
+            script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
         }
     }
     assert_eq!(script.checks.iter().map(|c| c.skipped.clone()).collect::<Vec<_>>(), [vec![copy(3)]]);
@@ -128,31 +128,31 @@ fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
     for node in [1, 2] {
-        let number = asked(&script, node, 0).expect("every copy is asked");
-        script.say(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+        let number = digest_request(&script, node, 0).expect("every copy is asked");
+        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
-    let lost = asked(&script, 3, 0).expect("every copy is asked");
+    let lost = digest_request(&script, 3, 0).expect("every copy is asked");
     let forget = |script: &mut Script| {
-        script.fakes.values_mut().for_each(|fake| fake.told.clear());
+        script.fakes.values_mut().for_each(|fake| fake.received.clear());
     };
     forget(&mut script);
-    script.pass(milliseconds(1999));
-    assert_eq!(asked(&script, 3, 0), None, "too early");
-    script.pass(milliseconds(1));
-    assert_eq!(asked(&script, 3, 0), Some(lost));
-    assert_eq!(asked(&script, 1, 0), None, "the first copy answered");
-    script.say(3, Body::DigestReply { number: lost, at: Lsn(9), blocks: Vec::new() });
+    script.advance(milliseconds(1999));
+    assert_eq!(digest_request(&script, 3, 0), None, "too early");
+    script.advance(milliseconds(1));
+    assert_eq!(digest_request(&script, 3, 0), Some(lost));
+    assert_eq!(digest_request(&script, 1, 0), None, "the first copy answered");
+    script.reply_from(3, Body::DigestReply { number: lost, at: Lsn(9), blocks: Vec::new() });
     // Nor does it answer for the next extent, however often it is asked.
     for node in [1, 2] {
-        let number = asked(&script, node, 1).expect("every copy is asked");
-        script.say(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+        let number = digest_request(&script, node, 1).expect("every copy is asked");
+        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
     for _ in 0..14 {
         forget(&mut script);
-        script.pass(milliseconds(2000));
-        assert!(asked(&script, 3, 1).is_some());
+        script.advance(milliseconds(2000));
+        assert!(digest_request(&script, 3, 1).is_some());
     }
-    script.pass(milliseconds(2000));
-    assert!(asked(&script, 1, 2).is_some(), "the others go on");
-    assert_eq!(asked(&script, 3, 2), None);
+    script.advance(milliseconds(2000));
+    assert!(digest_request(&script, 1, 2).is_some(), "the others go on");
+    assert_eq!(digest_request(&script, 3, 2), None);
 }

@@ -30,7 +30,7 @@ impl Copy {
         self.replica.receive(self.now, from, message, &mut out);
         out
     }
-    fn say(&mut self, from: NodeId, epoch: u64, body: Body) -> Vec<ReplicaOutput> {
+    fn deliver(&mut self, from: NodeId, epoch: u64, body: Body) -> Vec<ReplicaOutput> {
         self.send(from, Envelope { segment: key(), epoch: Epoch(epoch), replica: copy(2), body })
     }
     fn stored(&mut self, number: u64, outcome: StoreOutcome) -> Vec<ReplicaOutput> {
@@ -47,7 +47,7 @@ impl Copy {
         commit: u64,
     ) -> Vec<ReplicaOutput> {
         let records = records.iter().map(|p| empty_record(*p)).collect();
-        self.say(from, epoch, Body::Append { prev, records, commit: Lsn(commit) })
+        self.deliver(from, epoch, Body::Append { prev, records, commit: Lsn(commit) })
     }
 }
 
@@ -75,7 +75,7 @@ fn orders(out: &[ReplicaOutput]) -> Vec<&StoreOrder> {
 #[test]
 fn a_sealed_copy_refuses_an_older_epoch() {
     let mut copy = Copy::settled();
-    copy.say(NEW, 9, Body::Seal { repeats: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
     copy.stored(1, StoreOutcome::Sealed);
     let out = copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1)], 1);
     assert_eq!(bodies(&out), [&Body::Rejected { sealed: Epoch(9) }]);
@@ -86,7 +86,7 @@ fn a_sealed_copy_refuses_an_older_epoch() {
 #[test]
 fn a_promise_is_answered_only_when_it_is_durable() {
     let mut copy = Copy::settled();
-    let out = copy.say(NEW, 9, Body::Seal { repeats: false });
+    let out = copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
     assert_eq!(orders(&out), [&StoreOrder::Seal { epoch: Epoch(9) }]);
     assert!(bodies(&out).is_empty());
     let out = copy.stored(1, StoreOutcome::Sealed);
@@ -129,7 +129,7 @@ fn an_append_that_follows_another_record_is_not_taken() {
 fn a_fresh_process_reports_a_full_lease() {
     let mut copy = Copy::with(ReplicaState { sealed: Epoch(8), ..ReplicaState::default() });
     copy.now += milliseconds(100);
-    copy.say(NEW, 9, Body::Seal { repeats: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
     let out = copy.stored(1, StoreOutcome::Sealed);
     let [Body::SealReply(state)] = bodies(&out)[..] else { panic!("{out:?}") };
     assert!(state.lease_left >= milliseconds(900), "{:?}", state.lease_left);
@@ -139,16 +139,16 @@ fn a_fresh_process_reports_a_full_lease() {
 #[test]
 fn a_seal_reports_the_lease_that_another_owner_still_has() {
     let mut copy = Copy::settled();
-    copy.say(OLD, 8, Body::Seal { repeats: false });
+    copy.deliver(OLD, 8, Body::Seal { with_dedup: false });
     copy.stored(1, StoreOutcome::Sealed);
-    let out = copy.say(OLD, 8, Body::Lease { number: 1 });
+    let out = copy.deliver(OLD, 8, Body::Lease { number: 1 });
     assert_eq!(bodies(&out), [&Body::LeaseReply { number: 1, granted: true }]);
     copy.now += milliseconds(400);
-    copy.say(NEW, 9, Body::Seal { repeats: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
     let out = copy.stored(2, StoreOutcome::Sealed);
     let [Body::SealReply(state)] = bodies(&out)[..] else { panic!("{out:?}") };
     assert_eq!(state.lease_left, milliseconds(600));
-    let out = copy.say(NEW, 9, Body::Lease { number: 1 });
+    let out = copy.deliver(NEW, 9, Body::Lease { number: 1 });
     assert_eq!(bodies(&out), [&Body::LeaseReply { number: 1, granted: false }], "not two at a time");
 }
 
@@ -158,7 +158,7 @@ fn a_learner_is_complete_up_to_what_its_store_says_and_not_up_to_its_logs_end() 
     let mut copy = Copy::settled();
     copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1), at(8, 2), at(8, 3)], 3);
     copy.stored(1, StoreOutcome::Appended { last: at(8, 3) });
-    let out = copy.say(OLD, 8, Body::Learn { base: at(8, 9) });
+    let out = copy.deliver(OLD, 8, Body::Learn { base: at(8, 9) });
     let number = out.iter().find_map(|o| match o {
         ReplicaOutput::Store { number, order: StoreOrder::Reset { .. } } => Some(*number),
         _ => None,
@@ -185,7 +185,7 @@ fn a_copy_that_is_told_to_cut_what_it_applied_halts() {
 fn a_message_for_another_incarnation_is_not_taken() {
     let mut here = Copy::settled();
     let other = SegmentKey { incarnation: SegmentIncarnation(1), ..key() };
-    let body = Body::Seal { repeats: false };
+    let body = Body::Seal { with_dedup: false };
     let message = Envelope { segment: other, epoch: Epoch(9), replica: copy(2), body: body.clone() };
     assert_eq!(here.send(NEW, message), []);
     let disk = ReplicaRef { incarnation: DiskIncarnation(2), ..copy(2) };
@@ -210,7 +210,7 @@ fn after_a_failed_flush_a_copy_acknowledges_nothing_any_more() {
 /// What a good copy gives for a block that another one lost: content and version belong together. A write that came in between
 /// has it look again; "I do not have it" is said of damage only, as the block counts as lost when every copy says so.
 #[test]
-fn a_block_that_is_written_while_it_is_given_is_looked_at_again() {
+fn a_block_overwritten_during_a_repair_read_is_read_again() {
     let (block, extent) = (BlockIndex(3), ExtentIndex(0));
     let content = |byte| Bytes::from(vec![byte; BLOCK_BYTES]);
     let listed = |lsn, byte| StoreOutcome::Digest {
@@ -227,9 +227,9 @@ fn a_block_that_is_written_while_it_is_given_is_looked_at_again() {
     };
     let read = StoreOrder::Read { range: BlockRange::new(block, 1) };
     let mut copy = Copy::settled();
-    copy.say(NEW, 9, Body::Seal { repeats: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
     copy.stored(1, StoreOutcome::Sealed);
-    let out = copy.say(NEW, 9, Body::Read { number: 7, block, min_lsn: Lsn(0) });
+    let out = copy.deliver(NEW, 9, Body::Read { number: 7, block, min_lsn: Lsn(0) });
     let (number, order) = ordered(&out);
     assert_eq!(order, read);
     let out = copy.stored(number, StoreOutcome::Read { data: vec![content(1)] });
@@ -243,7 +243,7 @@ fn a_block_that_is_written_while_it_is_given_is_looked_at_again() {
     let out = copy.stored(number, listed(5, 2));
     assert_eq!(bodies(&out), [&Body::ReadReply { number: 7, block: Some(found) }]);
     // One that was never written is in no list.
-    let out = copy.say(NEW, 9, Body::Read { number: 8, block, min_lsn: Lsn(0) });
+    let out = copy.deliver(NEW, 9, Body::Read { number: 8, block, min_lsn: Lsn(0) });
     let (number, _) = ordered(&out);
     let (number, _) = ordered(&copy.stored(number, StoreOutcome::Read { data: vec![content(0)] }));
     let out = copy.stored(number, StoreOutcome::Digest { at: Lsn(5), blocks: Vec::new() });

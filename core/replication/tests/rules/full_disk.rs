@@ -10,12 +10,12 @@ const FULL: Body = Body::Refused { reason: StoreRefusal::Full };
 const UNTIL_SINGLE: usize = 4;
 
 fn learns(script: &Script, node: u16) -> bool {
-    script.fakes[&node].told.iter().any(|b| matches!(b, Body::Learn { .. }))
+    script.fakes[&node].received.iter().any(|b| matches!(b, Body::Learn { .. }))
 }
 
 /// Records cannot bring such a learner up to date, images of what is there now can.
 #[test]
-fn a_learner_that_has_no_room_for_the_next_record_learns_anew() {
+fn a_learner_without_space_for_the_next_record_switches_to_images() {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
     setting.members.push(3);
     setting.fake(3).silent = true;
@@ -25,31 +25,31 @@ fn a_learner_that_has_no_room_for_the_next_record_learns_anew() {
         applied: Lsn(0),
         lease_left: Duration::ZERO,
         incomplete_since: None,
-        repeats: None,
+        dedup: None,
     };
-    script.say(3, Body::SealReply(sealed));
-    script.say(3, Body::Appended { matched: Lsn(0), committed: Lsn(0) });
+    script.reply_from(3, Body::SealReply(sealed));
+    script.reply_from(3, Body::Appended { matched: Lsn(0), committed: Lsn(0) });
     for _ in 0..UNTIL_SINGLE {
-        script.say(3, FULL);
+        script.reply_from(3, FULL);
         assert!(!learns(&script, 3), "a discard among the records may make room yet");
     }
-    script.say(3, FULL);
-    assert!(learns(&script, 3), "{:?}", script.fakes[&3].told);
+    script.reply_from(3, FULL);
+    assert!(learns(&script, 3), "{:?}", script.fakes[&3].received);
 }
 
 /// An owner with such a copy of its own would have every read wait for good.
 #[test]
-fn an_owner_whose_own_disk_has_no_room_for_what_is_committed_passes_the_segment_on() {
+fn an_owner_without_space_for_committed_records_requests_a_takeover() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.fakes.get_mut(&1).expect("it is there").silent = true;
     script.request(write(1, 7));
     assert!(script.done(1), "two of three have it");
-    script.say(1, FULL);
-    script.pass(milliseconds(700));
-    assert_eq!(script.passed_on, [], "room may come at any moment");
-    script.say(1, FULL);
-    script.pass(milliseconds(700));
-    assert_eq!(script.passed_on, [NodeId(2), NodeId(3)]);
+    script.reply_from(1, FULL);
+    script.advance(milliseconds(700));
+    assert_eq!(script.takeover_candidates, [], "room may come at any moment");
+    script.reply_from(1, FULL);
+    script.advance(milliseconds(700));
+    assert_eq!(script.takeover_candidates, [NodeId(2), NodeId(3)]);
     script.call(|o, now, out| o.propose_takeover(now, NodeId(3), ProcessIncarnation(1), out));
     let Some((_, SegmentCommand::Grant { owner, set, reason, .. })) = script.proposals.last() else {
         panic!("{:?}", script.proposals);
@@ -63,19 +63,19 @@ fn an_owner_whose_own_disk_hangs_while_it_serves_passes_the_segment_on() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.fakes.get_mut(&1).expect("it is there").silent = true;
     script.request(write(1, 7));
-    script.pass(milliseconds(9_000));
-    assert_eq!(script.passed_on, []);
-    script.pass(milliseconds(2_000));
-    assert_eq!(script.passed_on, [NodeId(2), NodeId(3)]);
+    script.advance(milliseconds(9_000));
+    assert_eq!(script.takeover_candidates, []);
+    script.advance(milliseconds(2_000));
+    assert_eq!(script.takeover_candidates, [NodeId(2), NodeId(3)]);
 }
 
 /// Neither does ownership follow the I/O to a copy that cannot follow: it would come back at once.
 #[test]
-fn ownership_does_not_follow_the_io_to_a_copy_that_lacks_room() {
+fn ownership_does_not_follow_the_io_to_a_full_copy() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.fakes.get_mut(&3).expect("it is there").silent = true;
     script.request(write(1, 7));
-    script.say(3, FULL);
+    script.reply_from(3, FULL);
     let follow = |script: &mut Script, node: u16| {
         script.call(|o, now, out| {
             o.propose_owner(now, NodeId(node), ProcessIncarnation(1), GrantReason::FollowIo, out);
@@ -94,9 +94,9 @@ fn a_copy_that_answers_and_refuses_leaves_the_set() {
     script.request(write(1, 7));
     let matched = script.fakes[&3].index.last().lsn;
     for _ in 0..25 {
-        script.say(3, FULL);
-        script.say(3, Body::Appended { matched, committed: matched });
-        script.pass(milliseconds(500));
+        script.reply_from(3, FULL);
+        script.reply_from(3, Body::Appended { matched, committed: matched });
+        script.advance(milliseconds(500));
     }
     let sets = script.proposals.iter().filter_map(|(_, c)| match c {
         SegmentCommand::Grant { set, .. } => Some(set.clone()),
@@ -114,7 +114,7 @@ fn a_check_finds_no_difference_between_blocks_that_hold_nothing() {
         for extent in 0..SEGMENT_EXTENTS {
             let first = ExtentIndex(extent).first_block();
             for node in 1..=3 {
-                let told = script.fakes[&node].told.iter().rev();
+                let told = script.fakes[&node].received.iter().rev();
                 let number = told.clone().find_map(|b| match b {
                     Body::Digest { number, extent: of } if of.0 == extent => Some(*number),
                     _ => None,
@@ -122,7 +122,7 @@ fn a_check_finds_no_difference_between_blocks_that_hold_nothing() {
                 let digest = BlockDigest { block: first, lsn: Lsn(u64::from(node) - 1), content };
                 let blocks = if extent == 0 && node > 1 { vec![digest] } else { Vec::new() };
                 let number = number.expect("every copy is asked");
-                script.say(node, Body::DigestReply { number, at: Lsn(9), blocks });
+                script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks });
             }
         }
         assert_eq!(script.checks.iter().map(|c| c.differing).collect::<Vec<_>>(), [differing]);

@@ -13,15 +13,15 @@ fn data(byte: u8) -> SegmentResult {
 #[test]
 fn a_read_needs_the_leases_of_a_write_quorum() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
-    setting.fake(2).keeps_leases = true;
-    setting.fake(3).keeps_leases = true;
+    setting.fake(2).ignores_leases = true;
+    setting.fake(3).ignores_leases = true;
     let mut script = setting.active();
     script.request(read(1));
     script.store_reads(7);
-    script.pass(milliseconds(300));
+    script.advance(milliseconds(300));
     assert!(!script.answered(1), "only the own copy granted one");
-    script.fakes.get_mut(&3).expect("copy 3").keeps_leases = false;
-    script.pass(milliseconds(300));
+    script.fakes.get_mut(&3).expect("copy 3").ignores_leases = false;
+    script.advance(milliseconds(300));
     assert_eq!(script.replies, [(1, data(7))]);
 }
 
@@ -44,16 +44,16 @@ fn data_that_comes_after_the_lease_has_passed_is_not_answered_under_it() {
 #[test]
 fn a_lease_that_is_granted_late_counts_from_when_it_was_asked_for() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
-    setting.fakes.values_mut().for_each(|f| f.keeps_leases = true);
+    setting.fakes.values_mut().for_each(|f| f.ignores_leases = true);
     let mut script = setting.active();
     script.request(read(1));
-    let Some(Body::Lease { number }) = script.fakes[&2].told.last().cloned() else {
+    let Some(Body::Lease { number }) = script.fakes[&2].received.last().cloned() else {
         panic!("a lease is asked for")
     };
     script.now += milliseconds(995);
     script.request(read(2));
     for node in [1, 2, 3] {
-        script.say(node, Body::LeaseReply { number, granted: true });
+        script.reply_from(node, Body::LeaseReply { number, granted: true });
     }
     script.store_reads(7);
     script.store_reads(7);
@@ -72,11 +72,11 @@ fn with_reads_quorum_an_answer_to_an_older_question_proves_nothing() {
     script.fakes.values_mut().for_each(|f| f.silent = true);
     script.request(read(2));
     script.store_reads(7);
-    script.pass(milliseconds(300));
+    script.advance(milliseconds(300));
     assert!(!script.answered(2));
-    script.speak(2);
+    script.unmute(2);
     assert!(!script.answered(2), "one of three");
-    script.speak(3);
+    script.unmute(3);
     assert!(script.answered(2));
 }
 
@@ -90,7 +90,7 @@ fn a_read_waits_until_the_own_copy_has_what_is_committed() {
     assert!(script.done(1));
     script.request(read(2));
     assert!(script.orders.is_empty(), "the own copy would answer from before the write");
-    script.say(1, Body::Appended { matched: Lsn(2), committed: Lsn(2) });
+    script.reply_from(1, Body::Appended { matched: Lsn(2), committed: Lsn(2) });
     script.store_reads(7);
     assert_eq!(script.replies.last(), Some(&(2, data(7))));
 }
@@ -111,9 +111,9 @@ fn a_read_that_is_at_the_store_when_another_grant_comes_is_sent_back() {
 
 /// Without a quorum its gateway asks again every few seconds, for hours perhaps, and initiators hang up and come back.
 #[test]
-fn what_waits_for_its_proof_is_read_once_and_bounded() {
+fn unproved_reads_are_deduplicated_and_bounded() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
-    setting.fakes.values_mut().for_each(|f| f.keeps_leases = true);
+    setting.fakes.values_mut().for_each(|f| f.ignores_leases = true);
     let mut script = setting.active();
     let long = |seq| request(seq, SegmentOp::Read { offset: 0, len: MAX_RECORD_BYTES as u32 });
     for seq in 1..=8 {
@@ -130,8 +130,8 @@ fn what_waits_for_its_proof_is_read_once_and_bounded() {
         .request(request(10, SegmentOp::Write { offset: 0, data: vec![Bytes::from(vec![5; SECTOR_BYTES])] }));
     script.store_reads(7);
     assert!(script.done(10), "what a write needs is read all the same");
-    script.fakes.values_mut().for_each(|f| f.keeps_leases = false);
-    script.pass(milliseconds(200));
+    script.fakes.values_mut().for_each(|f| f.ignores_leases = false);
+    script.advance(milliseconds(200));
     assert_eq!(script.replies.len(), 9, "each is answered once");
     script.store_reads(7);
     assert_eq!(script.replies.last(), Some(&(9, data(7))));

@@ -22,7 +22,10 @@ fn learning(incomplete_since: Option<Lsn>) -> Script {
     script.orders.clear();
     let (index, applied) = (log(&[(7, 1)]), Lsn(1));
     let lease_left = Duration::ZERO;
-    script.say(3, Body::SealReply(SealState { index, applied, lease_left, incomplete_since, repeats: None }));
+    script.reply_from(
+        3,
+        Body::SealReply(SealState { index, applied, lease_left, incomplete_since, dedup: None }),
+    );
     learns(&mut script, incomplete_since.unwrap_or(applied));
     script
 }
@@ -40,13 +43,13 @@ fn list(script: &mut Script) {
 
 /// It does what it was last told, and the own store is asked what it misses.
 fn learns(script: &mut Script, since: Lsn) {
-    let base = script.fakes[&3].told.iter().rev().find_map(|b| match b {
+    let base = script.fakes[&3].received.iter().rev().find_map(|b| match b {
         Body::Learn { base } => Some(*base),
         _ => None,
     });
     let base = base.expect("it was told to learn");
-    script.say(3, Body::LearnReply { base, since });
-    script.pass(milliseconds(500));
+    script.reply_from(3, Body::LearnReply { base, since });
+    script.advance(milliseconds(500));
     assert_eq!(script.orders.first().map(|(_, o)| o), Some(&StoreOrder::Changed { since }));
 }
 
@@ -65,13 +68,13 @@ fn compare(script: &mut Script, lacking: &[ExtentIndex]) -> Vec<ExtentIndex> {
     let at = script.owner.status().commit;
     while let Some((_, StoreOrder::Digest { extent })) = script.orders.first() {
         let extent = *extent;
-        let asked = script.fakes[&3].told.iter().rev().find_map(|b| match b {
+        let asked = script.fakes[&3].received.iter().rev().find_map(|b| match b {
             Body::Digest { number, extent: e } if *e == extent => Some(*number),
             _ => None,
         });
         let number = asked.expect("the learner is asked too");
         let theirs = if lacking.contains(&extent) { Vec::new() } else { digest(extent, 5) };
-        script.say(3, Body::DigestReply { number, at, blocks: theirs });
+        script.reply_from(3, Body::DigestReply { number, at, blocks: theirs });
         script.store(StoreOutcome::Digest { at, blocks: digest(extent, 5) });
         compared.push(extent);
     }
@@ -98,19 +101,21 @@ fn a_copy_that_was_interrupted_is_compared_first_and_only_what_it_lacks_is_copie
 
 /// What a log that began anew forgot may be half in its place: no checksum of it is right, and none is needed.
 #[test]
-fn of_a_block_that_is_older_than_its_image_it_is_no_matter_whether_it_is_damaged() {
+fn damage_in_a_block_older_than_its_image_is_ignored() {
     for (lsn, damaged) in [(0, 0), (1, 1)] {
         let mut script = listed(Some(Lsn(0)));
         script.events.clear();
         let block = EXTENTS[0].first_block();
-        let number = script.fakes[&3].told.iter().find_map(|b| match b {
+        let number = script.fakes[&3].received.iter().find_map(|b| match b {
             Body::Digest { number, extent } if *extent == EXTENTS[0] => Some(*number),
             _ => None,
         });
         let at = script.owner.status().commit;
         let theirs = vec![BlockDigest { block, lsn: Lsn(lsn), content: BlockContent::Bad(9) }];
-        script
-            .say(3, Body::DigestReply { number: number.expect("the learner is asked"), at, blocks: theirs });
+        script.reply_from(
+            3,
+            Body::DigestReply { number: number.expect("the learner is asked"), at, blocks: theirs },
+        );
         script.store(StoreOutcome::Digest { at, blocks: digest(EXTENTS[0], 5) });
         let bad = |e: &&ReplicationEvent| matches!(e, ReplicationEvent::BadBlock { .. });
         assert_eq!(script.events.iter().filter(bad).count(), damaged, "{:?}", script.events);
@@ -124,12 +129,12 @@ fn of_a_block_that_is_older_than_its_image_it_is_no_matter_whether_it_is_damaged
 fn a_copy_whose_answers_are_late_goes_on_from_what_it_has() {
     let mut script = listed(None);
     script.orders.clear();
-    script.pass(milliseconds(3000));
+    script.advance(milliseconds(3000));
     learns(&mut script, Lsn(1));
     list(&mut script);
     assert_eq!(read(&script), [], "it may have installed what it did not acknowledge");
     assert_eq!(compare(&mut script, &[]), EXTENTS);
-    let told = &script.fakes[&3].told;
+    let told = &script.fakes[&3].received;
     assert!(matches!(told.last(), Some(Body::Finish { .. })), "{told:?}");
 }
 
@@ -140,26 +145,26 @@ fn a_copy_whose_answers_are_late_gets_more_time_each_time() {
     let mut script = listed(None);
     for seconds in [2, 4, 8, 16, 32, 64, 64] {
         script.orders.clear();
-        let asked = told_to_learn(&script);
-        script.pass(milliseconds(seconds * 1000 - 100));
-        assert_eq!(told_to_learn(&script), asked, "{seconds} s are not over");
-        script.pass(milliseconds(200));
-        assert_eq!(told_to_learn(&script), asked + 1, "{seconds} s are over");
+        let asked = learn_count(&script);
+        script.advance(milliseconds(seconds * 1000 - 100));
+        assert_eq!(learn_count(&script), asked, "{seconds} s are not over");
+        script.advance(milliseconds(200));
+        assert_eq!(learn_count(&script), asked + 1, "{seconds} s are over");
         learns(&mut script, Lsn(1));
         list(&mut script);
     }
     let started = |e: &&ReplicationEvent| matches!(e, ReplicationEvent::ResyncStarted { .. });
     assert_eq!(script.events.iter().filter(started).count(), 1, "{:?}", script.events);
     assert_eq!(compare(&mut script, &[]), EXTENTS);
-    assert!(matches!(script.fakes[&3].told.last(), Some(Body::Finish { .. })), "it ends");
+    assert!(matches!(script.fakes[&3].received.last(), Some(Body::Finish { .. })), "it ends");
 }
 
 /// A write that the copy on node 2 acknowledges only after `latency`.
 fn slow_write(script: &mut Script, seq: u64, latency: Duration) {
     script.request(write(seq, 7));
-    script.pass(latency);
+    script.advance(latency);
     let (matched, committed) = (script.owner.status().last, Lsn(0));
-    script.say(2, Body::Appended { matched, committed });
+    script.reply_from(2, Body::Appended { matched, committed });
     assert!(script.done(seq), "write {seq} is committed");
 }
 
@@ -173,7 +178,7 @@ fn pause_at(latency: Duration) -> Duration {
     let (at, began) = (script.owner.status().commit, script.now);
     script.store(StoreOutcome::Image { at, blocks: Vec::new() });
     while read(&script).is_empty() {
-        script.pass(Duration::from_micros(100));
+        script.advance(Duration::from_micros(100));
         assert!(
             script.now.since(began) < milliseconds(100),
             "the resync goes on, however slow the disks are"
@@ -194,26 +199,26 @@ fn a_resync_gives_way_to_clients_by_their_latency_and_within_a_bound() {
     assert!(around(stuck, 20_000), "a disk that is slow for itself does not stop a resync: {stuck:?}");
 }
 
-fn told_to_learn(script: &Script) -> usize {
-    script.fakes[&3].told.iter().filter(|b| matches!(b, Body::Learn { .. })).count()
+fn learn_count(script: &Script) -> usize {
+    script.fakes[&3].received.iter().filter(|b| matches!(b, Body::Learn { .. })).count()
 }
 
 /// A record that the learner acknowledges, as the others do.
-fn takes_a_record(script: &mut Script, seq: u64) {
+fn write_acked_by_learner(script: &mut Script, seq: u64) {
     script.request(write(seq, 7));
     let matched = script.owner.status().last;
-    script.say(3, Body::Appended { matched, committed: Lsn(0) });
+    script.reply_from(3, Body::Appended { matched, committed: Lsn(0) });
 }
 
 #[test]
-fn an_answer_that_is_lost_is_not_waited_for_as_long_as_clients_write() {
+fn a_lost_reply_times_out_even_while_clients_write() {
     let mut script = listed(None);
     script.orders.clear();
     let began = script.now;
     for seq in 2.. {
-        takes_a_record(&mut script, seq);
-        script.pass(milliseconds(500));
-        if told_to_learn(&script) == 2 {
+        write_acked_by_learner(&mut script, seq);
+        script.advance(milliseconds(500));
+        if learn_count(&script) == 2 {
             break;
         }
         assert!(script.now.since(began) < Duration::from_secs(12), "it waits for ever");
@@ -222,42 +227,42 @@ fn an_answer_that_is_lost_is_not_waited_for_as_long_as_clients_write() {
 }
 
 #[test]
-fn a_learner_that_was_made_anew_under_its_old_name_begins_anew() {
+fn a_recreated_learner_restarts_its_resync() {
     let mut script = listed(None);
     script.orders.clear();
-    takes_a_record(&mut script, 2);
+    write_acked_by_learner(&mut script, 2);
     for _ in 0..4 {
-        assert_eq!(told_to_learn(&script), 1, "one such answer may have been overtaken");
-        script.say(3, Body::Need { index: LogIndex::default() });
+        assert_eq!(learn_count(&script), 1, "one such answer may have been overtaken");
+        script.reply_from(3, Body::Need { index: LogIndex::default() });
     }
-    assert_eq!(told_to_learn(&script), 2);
+    assert_eq!(learn_count(&script), 2);
     learns(&mut script, Lsn(0));
 }
 
 /// So many images and comparisons are under way at the other owners of this node.
-fn others_have(script: &mut Script, under_way: usize) {
-    script.call(|o: &mut Owner, _, _: &mut Vec<OwnerOutput>| o.note_under_way(under_way));
+fn set_other_resync_ops(script: &mut Script, under_way: usize) {
+    script.call(|o: &mut Owner, _, _: &mut Vec<OwnerOutput>| o.note_other_resync_ops(under_way));
 }
 
 #[test]
-fn the_resyncs_of_a_node_take_turns_and_who_waits_for_his_is_not_late() {
+fn resyncs_share_a_node_limit_and_do_not_time_out_while_throttled() {
     for (clients, most) in [(true, 4), (false, 16)] {
         let mut script = learning(None);
-        others_have(&mut script, most);
+        set_other_resync_ops(&mut script, most);
         if clients {
             script.request(write(2, 7));
         }
         list(&mut script);
         for seq in 3..63 {
-            script.pass(milliseconds(50));
+            script.advance(milliseconds(50));
             if clients {
                 script.request(write(seq, 7));
             }
         }
         assert_eq!(read(&script), [], "clients: {clients}");
-        assert_eq!(told_to_learn(&script), 1, "clients: {clients}");
-        others_have(&mut script, most - 1);
-        script.pass(milliseconds(20));
+        assert_eq!(learn_count(&script), 1, "clients: {clients}");
+        set_other_resync_ops(&mut script, most - 1);
+        script.advance(milliseconds(20));
         assert_eq!(read(&script), EXTENTS[..1], "clients: {clients}");
     }
 }
@@ -269,8 +274,8 @@ fn comparisons_give_way_to_clients_as_images_do() {
     (2..60).for_each(|seq| slow_write(&mut script, seq, milliseconds(5)));
     list(&mut script);
     assert_eq!(compare(&mut script, &[]), EXTENTS[..1], "one at a time");
-    script.pass(milliseconds(8));
+    script.advance(milliseconds(8));
     assert_eq!(compare(&mut script, &[]), []);
-    script.pass(milliseconds(4));
+    script.advance(milliseconds(4));
     assert_eq!(compare(&mut script, &[]), EXTENTS[1..2], "after a pause of two write latencies");
 }

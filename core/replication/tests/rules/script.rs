@@ -58,9 +58,9 @@ pub struct Fake {
     /// It answers appends, and says that it applied nothing of them.
     pub lags: bool,
     /// It does not answer when it is asked for a lease.
-    pub keeps_leases: bool,
+    pub ignores_leases: bool,
     /// What it was told.
-    pub told: Vec<Body>,
+    pub received: Vec<Body>,
 }
 
 impl Fake {
@@ -71,7 +71,7 @@ impl Fake {
             applied: Lsn(0),
             lease_left: self.lease_left,
             incomplete_since: self.incomplete_since,
-            repeats: Some(Default::default()),
+            dedup: Some(Default::default()),
         })
     }
 }
@@ -92,7 +92,7 @@ pub struct Script {
     /// Fences that are committed.
     pub fenced: Vec<u64>,
     /// The nodes that the owner last said could serve in its place.
-    pub passed_on: Vec<NodeId>,
+    pub takeover_candidates: Vec<NodeId>,
     /// Checks that ended.
     pub checks: Vec<CheckReport>,
     pub events: Vec<ReplicationEvent>,
@@ -146,7 +146,7 @@ impl Setting {
             proposals,
             orders,
             fenced,
-            passed_on,
+            takeover_candidates: passed_on,
             checks,
             events,
         };
@@ -174,29 +174,29 @@ impl Script {
         let mut answers = Vec::new();
         for output in out {
             match output {
-                OwnerOutput::Send { to, message } => answers.extend(self.told(to, message)),
+                OwnerOutput::Send { to, message } => answers.extend(self.deliver(to, message)),
                 OwnerOutput::Reply { reply, .. } => self.replies.push((reply.id.seq, reply.result)),
                 OwnerOutput::Propose { number, command } => self.proposals.push((number, command)),
                 OwnerOutput::Store { number, order } => self.orders.push((number, order)),
                 OwnerOutput::Fenced { number } => self.fenced.push(number),
                 OwnerOutput::Event(event) => self.events.push(event),
-                OwnerOutput::PassOn { nodes } => self.passed_on = nodes,
+                OwnerOutput::RequestTakeover { nodes } => self.takeover_candidates = nodes,
                 OwnerOutput::CheckDone(report) => self.checks.push(report),
                 OwnerOutput::CheckProgress { .. } => {}
             }
         }
         for (from, body) in answers {
-            self.say(from, body);
+            self.reply_from(from, body);
         }
     }
 
     /// A copy is told something; its answer, if it has one.
-    fn told(&mut self, to: NodeId, message: Envelope) -> Option<(u16, Body)> {
+    fn deliver(&mut self, to: NodeId, message: Envelope) -> Option<(u16, Body)> {
         let fake = self.fakes.get_mut(&to.0)?;
-        fake.told.push(message.body.clone());
+        fake.received.push(message.body.clone());
         // There is always room: what these scripts are about comes after that.
-        if let Body::Room { number, .. } = message.body {
-            return Some((to.0, Body::RoomReply { number, refusal: None, spare: 1 << 20 }));
+        if let Body::ReserveSpace { number, .. } = message.body {
+            return Some((to.0, Body::ReserveSpaceReply { number, refusal: None, spare: 1 << 20 }));
         }
         if fake.silent {
             return None;
@@ -218,7 +218,7 @@ impl Script {
                 let committed = if fake.lags { Lsn(0) } else { commit.min(matched) };
                 Body::Appended { matched, committed }
             }
-            Body::Lease { .. } if fake.keeps_leases => return None,
+            Body::Lease { .. } if fake.ignores_leases => return None,
             Body::Lease { number } => Body::LeaseReply { number, granted: true },
             Body::Probe { number } => Body::ProbeReply { number },
             Body::Fetch { number, after, .. } => {
@@ -231,19 +231,19 @@ impl Script {
     }
 
     /// A copy says something, in the owner's epoch.
-    pub fn say(&mut self, from: u16, body: Body) {
+    pub fn reply_from(&mut self, from: u16, body: Body) {
         let message = Envelope { segment: key(), epoch: Epoch(self.epoch), replica: copy(from), body };
         self.call(|o, now, out| o.receive(now, NodeId(from), message, out));
     }
 
     /// A silent copy answers again; everything is asked again in time.
-    pub fn speak(&mut self, node: u16) {
+    pub fn unmute(&mut self, node: u16) {
         self.fakes.get_mut(&node).expect("a copy of the script").silent = false;
-        self.pass(milliseconds(1500));
+        self.advance(milliseconds(1500));
     }
 
     /// Time goes by, with every timer on its way.
-    pub fn pass(&mut self, time: Duration) {
+    pub fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(next) = self.owner.next_timer().filter(|at| *at <= end) {
             self.now = next.max(self.now + Duration(1));

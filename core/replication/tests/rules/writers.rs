@@ -18,7 +18,7 @@ fn superseded(seq: u64) -> (u64, SegmentResult) {
 
 fn fences(script: &Script) -> Vec<Generation> {
     let of = |record: &&Record| match record.body {
-        RecordBody::Fence { gateway, .. } => Generation::of_fence(gateway),
+        RecordBody::Fence { gateway, .. } => Generation::from_fence(gateway),
         _ => None,
     };
     script.records(2).iter().filter_map(of).collect()
@@ -64,7 +64,7 @@ fn a_read_waits_until_the_fence_before_it_is_committed() {
     script.request(by(NEW, read(1)));
     script.request(by(OLD, write(2, 8)));
     assert!(script.orders.is_empty() && script.replies.is_empty(), "{:?}", script.replies);
-    [2, 3].into_iter().for_each(|node| script.speak(node));
+    [2, 3].into_iter().for_each(|node| script.unmute(node));
     assert_eq!(script.orders.len(), 1, "now it is read");
     assert_eq!(script.replies, [superseded(2)]);
     assert_eq!(script.writes(2), []);

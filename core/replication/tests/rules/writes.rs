@@ -2,8 +2,8 @@
 
 use crate::script::*;
 use bytes::Bytes;
+use holdfast_replication::dedup::MAX_FENCED_SESSIONS;
 use holdfast_replication::index::LogIndex;
-use holdfast_replication::repeats::MAX_FENCED_SESSIONS;
 use holdfast_replication::{Body, SegmentOp, SegmentRequest, SegmentResult};
 use holdfast_types::*;
 
@@ -14,18 +14,18 @@ fn a_learners_acknowledgement_does_not_count() {
     setting.members.push(3);
     setting.fake(3).incomplete_since = Some(Lsn(0));
     let mut script = setting.active();
-    let learn = script.fakes[&3].told.iter().find_map(|body| match body {
+    let learn = script.fakes[&3].received.iter().find_map(|body| match body {
         Body::Learn { base } => Some(*base),
         _ => None,
     });
     let base = learn.expect("its log is to start anew");
     script.fakes.get_mut(&3).expect("copy 3").index = LogIndex::starting_at(base);
-    script.say(3, Body::LearnReply { base, since: Lsn(0) });
+    script.reply_from(3, Body::LearnReply { base, since: Lsn(0) });
     script.fakes.get_mut(&2).expect("copy 2").silent = true;
     script.request(write(1, 7));
     assert_eq!(script.writes(3), [1], "it gets the write, and has acknowledged it");
     assert!(!script.done(1), "of the two copies of S one has it");
-    script.say(2, Body::Appended { matched: Lsn(2), committed: Lsn(0) });
+    script.reply_from(2, Body::Appended { matched: Lsn(2), committed: Lsn(0) });
     assert!(script.done(1));
 }
 
@@ -42,7 +42,7 @@ fn a_repeated_write_is_answered_and_not_applied_again() {
 
 /// A gateway's run is over with its node's first write under a later one: its repeats come late, and nothing of it is kept.
 #[test]
-fn however_often_a_gateway_begins_anew_only_its_last_run_is_remembered() {
+fn only_the_last_incarnation_of_a_gateway_is_remembered() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     let run = |n, byte| {
         let mut request = write(1, byte);
@@ -87,8 +87,8 @@ fn a_compare_waits_for_the_write_before_it() {
     script.request(write(1, 7));
     script.request(compare_and_write(2, 7, 8));
     assert!(script.orders.is_empty(), "write 1 is not committed");
-    script.say(2, Body::Appended { matched: Lsn(2), committed: Lsn(0) });
-    script.say(1, Body::Appended { matched: Lsn(2), committed: Lsn(2) });
+    script.reply_from(2, Body::Appended { matched: Lsn(2), committed: Lsn(0) });
+    script.reply_from(1, Body::Appended { matched: Lsn(2), committed: Lsn(2) });
     assert!(script.done(1));
     assert_eq!(script.orders.len(), 1, "now it is read");
 }
@@ -97,13 +97,13 @@ fn a_compare_waits_for_the_write_before_it() {
 #[test]
 fn a_miscompare_is_answered_only_under_a_lease() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
-    setting.fakes.values_mut().for_each(|f| f.keeps_leases = true);
+    setting.fakes.values_mut().for_each(|f| f.ignores_leases = true);
     let mut script = setting.active();
     script.request(compare_and_write(1, 9, 8));
     script.store_reads(7);
     assert!(!script.answered(1));
-    script.fakes.values_mut().for_each(|f| f.keeps_leases = false);
-    script.pass(milliseconds(200));
+    script.fakes.values_mut().for_each(|f| f.ignores_leases = false);
+    script.advance(milliseconds(200));
     assert_eq!(script.replies, [(1, SegmentResult::Failed(BlockError::Miscompare { at: 0 }))]);
     assert_eq!(script.writes(1), []);
 }
@@ -113,7 +113,7 @@ fn a_miscompare_is_answered_only_under_a_lease() {
 #[test]
 fn a_repeated_compare_and_write_that_had_found_another_content_is_not_compared_again() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
-    setting.fakes.values_mut().for_each(|f| f.keeps_leases = true);
+    setting.fakes.values_mut().for_each(|f| f.ignores_leases = true);
     let mut script = setting.active();
     let miscompare = (1, SegmentResult::Failed(BlockError::Miscompare { at: 0 }));
     script.request(compare_and_write(1, 9, 8));
@@ -121,8 +121,8 @@ fn a_repeated_compare_and_write_that_had_found_another_content_is_not_compared_a
     script.request(compare_and_write(1, 9, 8));
     assert!(script.orders.is_empty(), "it is not read again");
     assert!(!script.answered(1), "neither is proved");
-    script.fakes.values_mut().for_each(|f| f.keeps_leases = false);
-    script.pass(milliseconds(200));
+    script.fakes.values_mut().for_each(|f| f.ignores_leases = false);
+    script.advance(milliseconds(200));
     assert_eq!(script.replies, [miscompare.clone(), miscompare]);
     assert_eq!(script.writes(2), []);
 }
@@ -143,7 +143,7 @@ fn a_write_that_comes_after_its_sessions_fence_is_refused() {
 
 /// Each is one that died with writes under way. The others of the gateway go on under its next run.
 #[test]
-fn a_gateway_of_which_too_many_sessions_are_fenced_begins_anew() {
+fn too_many_session_fences_fence_the_whole_gateway() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     let most = MAX_FENCED_SESSIONS as u64;
     let fence = |script: &mut Script, n| {
@@ -194,15 +194,15 @@ fn nothing_is_merged_into_a_damaged_block_before_it_is_healed() {
     script.request(request(1, SegmentOp::Write { offset: 512, data: vec![sector] }));
     script.store(StoreOutcome::BadBlocks { blocks: vec![BlockIndex(0)] });
     assert_eq!(script.writes(1), [], "nothing is merged into it");
-    let Some(Body::Read { number, .. }) = script.fakes[&2].told.last().cloned() else {
-        panic!("another copy is asked: {:?}", script.fakes[&2].told)
+    let Some(Body::Read { number, .. }) = script.fakes[&2].received.last().cloned() else {
+        panic!("another copy is asked: {:?}", script.fakes[&2].received)
     };
     let good = ImageBlock { block: BlockIndex(0), lsn: Lsn(1), crc: 0, data: Some(block(3)) };
-    script.say(2, Body::ReadReply { number, block: Some(good) });
-    let Some(Body::Heal { number, .. }) = script.fakes[&1].told.last().cloned() else {
-        panic!("the own copy is healed: {:?}", script.fakes[&1].told)
+    script.reply_from(2, Body::ReadReply { number, block: Some(good) });
+    let Some(Body::Heal { number, .. }) = script.fakes[&1].received.last().cloned() else {
+        panic!("the own copy is healed: {:?}", script.fakes[&1].received)
     };
-    script.say(1, Body::HealReply { number, replaced: true });
+    script.reply_from(1, Body::HealReply { number, replaced: true });
     script.store_reads(3);
     assert!(script.done(1));
     let RecordBody::Write(data) = &script.records(2).last().expect("the write").body else {
@@ -220,9 +220,9 @@ fn a_source_of_a_damaged_block_hears_of_the_commit_before_it_is_asked() {
     assert!(script.done(1));
     script.request(read(2));
     script.store(StoreOutcome::BadBlocks { blocks: vec![BlockIndex(0)] });
-    script.pass(milliseconds(100));
+    script.advance(milliseconds(100));
     assert!(!script.answered(2), "{:?}", script.replies);
-    let told = [2, 3].map(|n| script.fakes[&n].told.clone());
+    let told = [2, 3].map(|n| script.fakes[&n].received.clone());
     let asked = told.iter().find_map(|told| {
         let at = told.iter().position(|b| matches!(b, Body::Read { .. }))?;
         Some((&told[..at], told[at].clone()))
@@ -239,12 +239,12 @@ fn a_damaged_block_waits_for_a_copy_that_is_out_of_reach() {
     script.request(read(1));
     script.call(|o, now, out| o.link(now, NodeId(2), false, out));
     script.store(StoreOutcome::BadBlocks { blocks: vec![BlockIndex(0)] });
-    script.pass(milliseconds(100));
+    script.advance(milliseconds(100));
     assert!(!script.answered(1), "{:?}", script.replies);
     script.call(|o, now, out| o.link(now, NodeId(2), true, out));
-    script.pass(milliseconds(100));
-    let is_asked = script.fakes[&2].told.iter().any(|b| matches!(b, Body::Read { .. }));
-    assert!(is_asked, "{:?}", script.fakes[&2].told);
+    script.advance(milliseconds(100));
+    let is_asked = script.fakes[&2].received.iter().any(|b| matches!(b, Body::Read { .. }));
+    assert!(is_asked, "{:?}", script.fakes[&2].received);
 }
 
 /// H22. With fewer copies in S than min_copies reads go on and writes wait.
@@ -257,12 +257,12 @@ fn below_min_copies_writes_wait_and_reads_go_on() {
     script.request(write(1, 7));
     script.request(read(2));
     assert!(!script.answered(1) && script.writes(1).is_empty());
-    script.fakes.get_mut(&1).expect("own").keeps_leases = false;
-    script.pass(milliseconds(100));
+    script.fakes.get_mut(&1).expect("own").ignores_leases = false;
+    script.advance(milliseconds(100));
     assert!(!script.answered(1));
     let info = SegmentInfo { min_copies: 1, ..script.info.clone() };
     script.call(|o, now, out| o.info_changed(now, &info, out));
-    script.pass(milliseconds(100));
+    script.advance(milliseconds(100));
     assert!(script.done(1), "an operator said that one is enough");
 }
 
@@ -274,7 +274,7 @@ fn writes_go_on_while_control_says_nothing() {
     for seq in 1..=20 {
         script.request(write(seq, seq as u8));
         assert!(script.done(seq));
-        script.pass(milliseconds(1000));
+        script.advance(milliseconds(1000));
     }
     assert!(!script.proposals.is_empty(), "it asked to drop the copy that is silent, and got no answer");
 }
@@ -286,7 +286,7 @@ fn one_silent_copy_of_three_stalls_nothing_and_is_dropped_by_a_grant() {
     script.fakes.get_mut(&3).expect("copy 3").silent = true;
     script.request(write(1, 7));
     assert!(script.done(1), "before any time has passed");
-    script.pass(milliseconds(11_000));
+    script.advance(milliseconds(11_000));
     let Some((_, SegmentCommand::Grant { expect, set, reason, owner_incarnation, .. })) =
         script.proposals.first()
     else {

@@ -177,7 +177,7 @@ fn what_moves_data_is_as_recorded() {
 }
 
 #[test]
-fn a_unit_attention_is_told_by_the_first_command_that_tells_them() {
+fn a_unit_attention_is_reported_once_by_the_first_eligible_command() {
     let mut attentions = Attentions::power_on();
     let quiet: [&[u8]; 2] = [&[0x12, 0, 0, 0, 36, 0], &[0xa0, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0]];
     for cdb in quiet {

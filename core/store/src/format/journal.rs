@@ -5,13 +5,13 @@
 //! carries. It names the ring offset that it was written for, so that a copy of it in somebody's data is not
 //! taken for it.
 
-use super::{Put, Reader, has_magic, is_sealed, seal};
-use crate::ring::Place;
+use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
+use crate::ring::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, Epoch, GatewayId, LogPosition, Lsn, MAX_RECORD_BYTES, NodeId,
-    ProcessIncarnation, Record, RecordBody, RepeatState, RequestTag, SegmentKey, SessionId, WriteData,
+    BLOCK_BYTES, BlockIndex, BlockRange, DedupState, Epoch, GatewayId, LogPosition, Lsn, MAX_RECORD_BYTES,
+    NodeId, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey, SessionId, WriteData,
 };
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +74,7 @@ pub struct SegmentState {
     /// Extents without a page count as changed here.
     pub floor: Lsn,
     /// Repeats as of `trim`.
-    pub repeats: RepeatState,
+    pub repeats: DedupState,
 }
 
 const KIND_START: u8 = 1;
@@ -243,7 +243,7 @@ pub struct BatchHeader {
     /// Where it lies on the disk.
     pub offset: u64,
     /// The oldest batch needed when it was written.
-    pub tail: Place,
+    pub tail: BatchPosition,
     /// How many blocks the header and the entries take.
     pub header_blocks: u32,
     /// How many blocks of data follow.
@@ -280,7 +280,7 @@ impl BatchHeader {
         let mut header = Self {
             sequence: r.u64()?,
             offset: r.u64()?,
-            tail: Place { sequence: r.u64()?, offset: r.u64()? },
+            tail: BatchPosition { sequence: r.u64()?, offset: r.u64()? },
             header_blocks: r.u32()?,
             data_blocks: r.u32()?,
             entries: r.u32()?,
@@ -298,16 +298,16 @@ impl BatchHeader {
     }
 
     /// Whether the header blocks pass their checksum.
-    pub fn header_holds(&self, batch: &[u8]) -> bool {
-        batch.get(..self.header_blocks as usize * BLOCK_BYTES).is_some_and(is_sealed)
+    pub fn header_is_valid(&self, batch: &[u8]) -> bool {
+        batch.get(..self.header_blocks as usize * BLOCK_BYTES).is_some_and(has_valid_checksum)
     }
 }
 
 /// Makes the header blocks of a batch from its encoded entries.
 pub fn encode_batch(
     format_nonce: u64,
-    place: Place,
-    tail: Place,
+    place: BatchPosition,
+    tail: BatchPosition,
     pages: u64,
     entries: &[u8],
     count: u32,
@@ -333,7 +333,7 @@ pub fn encode_batch(
     debug_assert_eq!(b.len(), BATCH_HEADER_BYTES);
     b.bytes(entries);
     b.resize(blocks * BLOCK_BYTES, 0);
-    seal(&mut b);
+    write_checksum(&mut b);
     b
 }
 
@@ -348,7 +348,7 @@ pub struct Batch {
 
 impl Batch {
     /// The writes whose data lies outside the batch, each with its first byte on the disk.
-    pub fn elsewhere(&self) -> impl Iterator<Item = (u64, &WriteData)> {
+    pub fn direct_writes(&self) -> impl Iterator<Item = (u64, &WriteData)> {
         self.entries.iter().filter_map(|(_, entry)| match entry {
             Entry::Record { record: Record { body: RecordBody::Write(w), .. }, direct: Some(at), .. } => {
                 Some((*at, w))
@@ -359,14 +359,14 @@ impl Batch {
 }
 
 /// Whether these bytes are all of a write's data, and pass its checksums.
-pub fn is_whole(w: &WriteData, data: &[u8]) -> bool {
+pub fn is_intact(w: &WriteData, data: &[u8]) -> bool {
     let mut blocks = data.chunks_exact(BLOCK_BYTES).zip(w.crcs.iter());
     data.len() == w.range.bytes() && blocks.all(|(block, crc)| holdfast_checksum::crc32c(block) == *crc)
 }
 
 /// Reads the entries of a batch whose bytes are all there, and checks its data. None: the entries cannot be relied on.
 pub fn decode_batch(header: &BatchHeader, batch: &[u8]) -> Option<Batch> {
-    if batch.len() as u64 != header.bytes() || !header.header_holds(batch) {
+    if batch.len() as u64 != header.bytes() || !header.header_is_valid(batch) {
         return None;
     }
     let (head, data) = batch.split_at_checked(header.header_blocks as usize * BLOCK_BYTES)?;
@@ -379,7 +379,7 @@ pub fn decode_batch(header: &BatchHeader, batch: &[u8]) -> Option<Batch> {
         {
             let start = *data_block as usize * BLOCK_BYTES;
             let data = data.get(start..start + w.range.bytes())?;
-            if !is_whole(w, data) {
+            if !is_intact(w, data) {
                 damaged.push((key, record.position));
             }
         }
@@ -445,8 +445,8 @@ mod tests {
         let mut bytes = Vec::new();
         let mut entries: Vec<_> = records.chain(control).chain(elsewhere).map(|e| (key(), e)).collect();
         entries.iter().for_each(|(k, e)| encode_entry(&mut bytes, *k, e));
-        let place = Place { sequence: 20, offset: 0x20000 };
-        let tail = Place { sequence: 18, offset: 0x10000 };
+        let place = BatchPosition { sequence: 20, offset: 0x20000 };
+        let tail = BatchPosition { sequence: 18, offset: 0x10000 };
         let mut batch = encode_batch(0x55, place, tail, 7, &bytes, entries.len() as u32, 1);
         batch.extend_from_slice(&[9; BLOCK_BYTES]);
         for (_, entry) in &mut entries {
@@ -476,7 +476,7 @@ mod tests {
         old[12..14].copy_from_slice(&1u16.to_le_bytes());
         let end = u32::from_le_bytes([head[68], head[69], head[70], head[71]]) - 8;
         old[68..72].copy_from_slice(&end.to_le_bytes());
-        seal(&mut old);
+        write_checksum(&mut old);
         let header = BatchHeader::peek(&old, 0x55).expect("it is a batch");
         assert_eq!((header.sequence, header.pages), (20, 0));
         let old = [&old, data].concat();
@@ -500,7 +500,7 @@ mod tests {
     const GOLDEN_CRC: u32 = 2_150_922_616;
 
     #[test]
-    fn a_flipped_bit_in_the_entries_makes_them_worthless_and_one_in_the_data_is_of_its_record() {
+    fn a_flipped_bit_invalidates_all_entries_or_damages_one_records_data() {
         let (batch, entries) = known();
         let damaged = vec![(key(), records()[1].position)];
         for bit in (0..batch.len() * 8).step_by(101) {
@@ -518,7 +518,7 @@ mod tests {
         for _ in 0..3000 {
             // A header that passes its checksum over entries that are noise.
             let noise: Vec<u8> = (0..rng.below(400)).map(|_| (rng.draw() % 24) as u8).collect();
-            let place = Place { sequence: 1, offset: 0 };
+            let place = BatchPosition { sequence: 1, offset: 0 };
             let mut batch = encode_batch(1, place, place, 0, &noise, rng.below(9) as u32, 1);
             batch.resize(batch.len() + BLOCK_BYTES, 0);
             if let Some(header) = BatchHeader::peek(&batch[..BLOCK_BYTES], 1) {

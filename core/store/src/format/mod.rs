@@ -15,7 +15,7 @@ const CRC_AT: usize = 8;
 const CRC_COVERS_FROM: usize = 12;
 
 /// Puts the checksum of `bytes` where it belongs.
-pub(crate) fn seal(bytes: &mut [u8]) {
+pub(crate) fn write_checksum(bytes: &mut [u8]) {
     let crc = crc32c(&bytes[CRC_COVERS_FROM..]);
     bytes[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&crc.to_le_bytes());
 }
@@ -26,7 +26,7 @@ pub(crate) fn has_magic(bytes: &[u8], magic: &[u8; 8]) -> bool {
 }
 
 /// Whether the checksum holds.
-pub(crate) fn is_sealed(bytes: &[u8]) -> bool {
+pub(crate) fn has_valid_checksum(bytes: &[u8]) -> bool {
     bytes.len() > CRC_COVERS_FROM
         && bytes[CRC_AT..CRC_COVERS_FROM] == crc32c(&bytes[CRC_COVERS_FROM..]).to_le_bytes()
 }

@@ -6,7 +6,7 @@
 //!
 //! Where a page says whose it is has a checksum of its own: a page that is damaged elsewhere still says so.
 
-use super::{Put, Reader, has_magic, is_sealed, seal};
+use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_checksum::crc32c;
 use holdfast_types::{BLOCK_BYTES, EXTENT_BLOCKS, ExtentIndex, Lsn, SEGMENT_EXTENTS, SegmentKey};
@@ -15,14 +15,14 @@ const MAGIC: &[u8; 8] = b"HFEXTENT";
 /// Version 1 has no checksum of the names.
 const VERSION: u16 = 2;
 /// The names, with all that is about the page and not about its blocks, and behind them their checksum.
-const NAMES: core::ops::Range<usize> = 12..76;
+const HEADER_FIELDS: core::ops::Range<usize> = 12..76;
 const BLOCKS: usize = EXTENT_BLOCKS as usize;
 /// Where the table of blocks starts; what is before it is the header and room for later.
 const TABLE_AT: usize = 128;
 const TABLE_BYTES: usize = BLOCKS / 8 + BLOCKS * 4 + BLOCKS * 8;
 const _: () = assert!(TABLE_AT + TABLE_BYTES <= BLOCK_BYTES);
 /// On the disk, "no place".
-const NOWHERE: u32 = u32::MAX;
+const NO_LOCATION: u32 = u32::MAX;
 
 /// A page's content.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,23 +102,23 @@ impl Page {
         b.key(self.key);
         b.u64(self.life);
         b.u32(self.extent.0);
-        b.u32(self.location.unwrap_or(NOWHERE));
+        b.u32(self.location.unwrap_or(NO_LOCATION));
         b.u32(self.references);
         b.u32(self.key_id);
         b.u32(self.compression);
-        b.u32(crc32c(&b[NAMES]));
+        b.u32(crc32c(&b[HEADER_FIELDS]));
         b.resize(TABLE_AT, 0);
         self.present.iter().for_each(|w| b.u64(*w));
         self.crcs.iter().for_each(|c| b.u32(*c));
         self.lsns.iter().for_each(|l| b.u64(l.0));
         b.resize(BLOCK_BYTES, 0);
-        seal(&mut b);
+        write_checksum(&mut b);
         b
     }
 
     /// Reads a block; None when it is not a sound page of this formatting.
     pub fn decode(block: &[u8], format_nonce: u64) -> Option<Box<Self>> {
-        if block.len() != BLOCK_BYTES || !has_magic(block, MAGIC) || !is_sealed(block) {
+        if block.len() != BLOCK_BYTES || !has_magic(block, MAGIC) || !has_valid_checksum(block) {
             return None;
         }
         Self::fields(block, format_nonce)
@@ -140,7 +140,7 @@ impl Page {
         }
         let mut page = Self::empty(key, life, extent);
         page.sequence = sequence;
-        page.location = Some(r.u32()?).filter(|l| *l != NOWHERE);
+        page.location = Some(r.u32()?).filter(|l| *l != NO_LOCATION);
         (page.references, page.key_id, page.compression) = (r.u32()?, r.u32()?, r.u32()?);
         let mut r = Reader::new(&block[TABLE_AT..]);
         for word in &mut page.present {
@@ -157,22 +157,22 @@ impl Page {
 
     /// What a block that does not decode says of itself, if it looks like a page of this formatting that was torn or
     /// damaged, rather than one never written.
-    pub fn remains(block: &[u8], format_nonce: u64) -> Option<Remains> {
+    pub fn salvage(block: &[u8], format_nonce: u64) -> Option<PageSummary> {
         if block.len() != BLOCK_BYTES || !has_magic(block, MAGIC) {
             return None;
         }
-        let sum = block[NAMES.end..].first_chunk().map(|sum| u32::from_le_bytes(*sum));
-        let has_sum = block[NAMES.start..].first_chunk() != Some(&1u16.to_le_bytes());
-        if has_sum && sum != Some(crc32c(&block[NAMES])) {
+        let sum = block[HEADER_FIELDS.end..].first_chunk().map(|sum| u32::from_le_bytes(*sum));
+        let has_sum = block[HEADER_FIELDS.start..].first_chunk() != Some(&1u16.to_le_bytes());
+        if has_sum && sum != Some(crc32c(&block[HEADER_FIELDS])) {
             return None;
         }
-        Self::fields(block, format_nonce).map(|page| Remains::of(&page))
+        Self::fields(block, format_nonce).map(|page| PageSummary::from_page(&page))
     }
 }
 
 /// What a page says of itself, also when it does not pass its checksum. All but `newest` lies in its first sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Remains {
+pub struct PageSummary {
     /// Whose extent.
     pub key: SegmentKey,
     /// Which life of the copy.
@@ -187,8 +187,8 @@ pub struct Remains {
     pub newest: Lsn,
 }
 
-impl Remains {
-    pub(crate) fn of(page: &Page) -> Self {
+impl PageSummary {
+    pub(crate) fn from_page(page: &Page) -> Self {
         Self {
             key: page.key,
             life: page.life,
@@ -241,9 +241,9 @@ mod tests {
         let mut bad = bytes.clone();
         bad[2000] ^= 1;
         assert_eq!(Page::decode(&bad, 0x55), None);
-        let remains = Page::remains(&bad, 0x55).expect("it looks like a page");
+        let remains = Page::salvage(&bad, 0x55).expect("it looks like a page");
         assert_eq!((remains.extent, remains.sequence, remains.has_blocks), (ExtentIndex(9), 10, true));
-        assert!(Page::remains(&bad, 0x56).is_none() && Page::remains(&[0; BLOCK_BYTES], 0x55).is_none());
+        assert!(Page::salvage(&bad, 0x56).is_none() && Page::salvage(&[0; BLOCK_BYTES], 0x55).is_none());
     }
 
     #[test]

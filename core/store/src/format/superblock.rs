@@ -3,10 +3,10 @@
 //! checksum counts. Either may be lost, so nothing is done that one of them does not allow: no page is written from its
 //! limit on, and nothing over the journal from its tail on.
 
-use super::{Put, Reader, has_magic, is_sealed, seal};
+use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use crate::api::DiskIdentity;
-use crate::layout::{GROWTHS_MAX, Layout, Piece};
-use crate::ring::Place;
+use crate::layout::{GROWTHS_MAX, Layout, Region};
+use crate::ring::BatchPosition;
 use alloc::vec::Vec;
 use holdfast_types::{BLOCK_BYTES, ClusterId, DiskId, DiskIncarnation, NodeId};
 
@@ -31,7 +31,7 @@ pub struct Superblock {
     /// Pages from here on were never written since formatting.
     pub page_limit: u32,
     /// A batch that is valid, and no later than the oldest one needed.
-    pub tail: Place,
+    pub tail: BatchPosition,
     /// A page is written to both of its slots the first time. Not on disks that were formatted before that was so.
     pub has_twins: bool,
 }
@@ -76,7 +76,7 @@ impl Superblock {
             b.u64(range.end);
         }
         b.resize(BLOCK_BYTES, 0);
-        seal(&mut b);
+        write_checksum(&mut b);
         b
     }
 
@@ -85,7 +85,7 @@ impl Superblock {
         if block.iter().all(|b| *b == 0) {
             return Err(SuperblockError::Blank);
         }
-        if block.len() != BLOCK_BYTES || !has_magic(block, MAGIC) || !is_sealed(block) {
+        if block.len() != BLOCK_BYTES || !has_magic(block, MAGIC) || !has_valid_checksum(block) {
             return Err(SuperblockError::Damaged);
         }
         let mut r = Reader::new(&block[12..]);
@@ -109,12 +109,12 @@ impl Superblock {
         let journal = r.u64()?..r.u64()?;
         let metadata = r.u64()?..r.u64()?;
         let extents = r.u64()?..r.u64()?;
-        let tail = Place { sequence: r.u64()?, offset: r.u64()? };
+        let tail = BatchPosition { sequence: r.u64()?, offset: r.u64()? };
         let mut grown = Vec::new();
         let (pieces, flags) = (r.u32()?, r.u32()?);
         let pieces = if version > 1 { pieces as usize } else { 0 };
         for _ in 0..pieces.min(GROWTHS_MAX + 1) {
-            grown.push(Piece { metadata: r.u64()?..r.u64()?, extents: r.u64()?..r.u64()? });
+            grown.push(Region { metadata: r.u64()?..r.u64()?, extents: r.u64()?..r.u64()? });
         }
         Some(Self {
             generation,
@@ -152,7 +152,7 @@ mod tests {
             format_nonce: 0x2222,
             layout: layout(128 << 20, &StoreConfig::default()).expect("fits"),
             page_limit: 64,
-            tail: Place { sequence: 9, offset: 0x2_0000 },
+            tail: BatchPosition { sequence: 9, offset: 0x2_0000 },
             has_twins: true,
         }
     }
@@ -178,7 +178,7 @@ mod tests {
         for (version, superblock) in [(1, known()), (2, grown.clone()), (3, grown)] {
             let mut bytes = superblock.encode();
             bytes[12] = version;
-            seal(&mut bytes);
+            write_checksum(&mut bytes);
             assert_eq!(Superblock::decode(&bytes), Ok(Superblock { has_twins: false, ..superblock }));
         }
     }
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(Superblock::decode(&[1; BLOCK_BYTES]), Err(SuperblockError::Damaged));
         let mut newer = known().encode();
         newer[12] = 5;
-        seal(&mut newer);
+        write_checksum(&mut newer);
         assert_eq!(Superblock::decode(&newer), Err(SuperblockError::Version(5)));
     }
 
@@ -218,7 +218,7 @@ mod tests {
             if at > 160 {
                 bad[at..at + 8].fill(0);
             }
-            seal(&mut bad);
+            write_checksum(&mut bad);
             assert_eq!(Superblock::decode(&bad), Err(SuperblockError::Damaged), "byte {at}");
         }
     }

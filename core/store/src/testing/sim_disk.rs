@@ -124,10 +124,10 @@ impl SimDisk {
             return None;
         }
         let order = self.waiting.swap_remove(free[self.rng.below(free.len() as u64) as usize]);
-        Some(DiskDone { token: order.token, result: self.carry_out(order.kind) })
+        Some(DiskDone { token: order.token, result: self.execute(order.kind) })
     }
 
-    fn carry_out(&mut self, kind: DiskOrderKind) -> Result<Bytes, DiskFault> {
+    fn execute(&mut self, kind: DiskOrderKind) -> Result<Bytes, DiskFault> {
         match kind {
             DiskOrderKind::Read { offset, len } => self.read(offset, len),
             DiskOrderKind::Write { offset, data, durable } => {

@@ -17,7 +17,7 @@ const MAX_READ_BYTES: u64 = 4 * MAX_FILE_BYTES;
 const SUFFIX: &str = ".jsonl";
 
 pub(super) struct Files {
-    written: Written,
+    written: LogReader,
     current: Option<(File, u64)>,
     next_seq: u64,
     damaged: u64,
@@ -25,7 +25,7 @@ pub(super) struct Files {
 
 /// What is in the files, for who reads them while they are written.
 #[derive(Clone)]
-pub(super) struct Written {
+pub(super) struct LogReader {
     folder: PathBuf,
     /// First event number of each file, rising; the last one is written to.
     starts: Arc<Mutex<Vec<u64>>>,
@@ -36,7 +36,7 @@ impl Files {
     pub(super) fn open(folder: &Path, keep: usize) -> Result<(Self, VecDeque<Event>), EventLogError> {
         fs::create_dir_all(folder).map_err(|e| error(folder, e))?;
         let starts = starts(folder)?;
-        let written = Written { folder: folder.into(), starts: Arc::new(Mutex::new(starts.clone())) };
+        let written = LogReader { folder: folder.into(), starts: Arc::new(Mutex::new(starts.clone())) };
         let mut files = Self { written, current: None, next_seq: 1, damaged: 0 };
         let mut newest = VecDeque::new();
         for start in starts {
@@ -64,7 +64,7 @@ impl Files {
     pub(super) fn folder(&self) -> &Path {
         &self.written.folder
     }
-    pub(super) fn written(&self) -> Written {
+    pub(super) fn written(&self) -> LogReader {
         self.written.clone()
     }
 
@@ -82,7 +82,7 @@ impl Files {
 
     pub(super) fn append(&mut self, event: &Event) -> Result<(), EventLogError> {
         if self.current.as_ref().is_none_or(|(_, len)| *len >= MAX_FILE_BYTES) {
-            self.turn(event.seq)?;
+            self.rotate(event.seq)?;
         }
         let path = self.written.path(self.written.starts().last().copied().unwrap_or(event.seq));
         let line = line(event).map_err(|e| error(&path, e))?;
@@ -106,14 +106,14 @@ impl Files {
     }
 
     /// Starts a new file and drops the oldest.
-    fn turn(&mut self, seq: u64) -> Result<(), EventLogError> {
+    fn rotate(&mut self, seq: u64) -> Result<(), EventLogError> {
         let flushed = self.flush();
         // One that cannot be flushed is not gone on with.
         self.current = None;
         flushed?;
         let path = self.written.path(seq);
         let file = OpenOptions::new().create(true).append(true).open(&path).map_err(|e| error(&path, e))?;
-        holdfast_net::atomic::sync_folder(self.folder()).map_err(|e| error(self.folder(), e))?;
+        holdfast_net::atomic::sync_dir(self.folder()).map_err(|e| error(self.folder(), e))?;
         self.current = Some((file, 0));
         let mut starts = self.written.starts();
         starts.push(seq);
@@ -127,7 +127,7 @@ impl Files {
     }
 }
 
-impl Written {
+impl LogReader {
     fn starts(&self) -> MutexGuard<'_, Vec<u64>> {
         // Nothing panics while it is held.
         self.starts.lock().unwrap_or_else(|poisoned| poisoned.into_inner())

@@ -9,11 +9,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 /// Events that wait for the disk. More are only in memory.
-pub(super) const WAITING_MOST: usize = 4096;
+pub(super) const MAX_QUEUED: usize = 4096;
 /// How long the end of a log, and whoever flushes it, waits for the rest to be written.
-pub(super) const FLUSHED_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-enum Order {
+enum WriterCommand {
     Write(Event),
     /// Everything before it is to be on stable storage. Dropped without a word if it cannot be.
     Flush(SyncSender<()>),
@@ -22,7 +22,7 @@ enum Order {
 /// Gives events to the thread.
 pub(super) struct Writer {
     /// None: the log ends.
-    orders: Option<SyncSender<Order>>,
+    orders: Option<SyncSender<WriterCommand>>,
     ended: Receiver<()>,
     /// The number of the last event that is in the files.
     written: Arc<AtomicU64>,
@@ -32,7 +32,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn start(files: Files) -> Result<Self, EventLogError> {
-        let (orders, queue) = sync_channel(WAITING_MOST);
+        let (orders, queue) = sync_channel(MAX_QUEUED);
         // Closed when the thread ends.
         let (alive, ended) = sync_channel(0);
         let folder = files.folder().to_owned();
@@ -48,7 +48,8 @@ impl Writer {
     }
 
     pub(super) fn write(&mut self, event: Event) {
-        let taken = self.orders.as_ref().is_some_and(|orders| orders.try_send(Order::Write(event)).is_ok());
+        let taken =
+            self.orders.as_ref().is_some_and(|orders| orders.try_send(WriterCommand::Write(event)).is_ok());
         if !taken && !self.is_behind {
             tracing::error!("more events than the disk takes: the newest are in memory only");
         }
@@ -64,7 +65,7 @@ impl Writer {
         let (done, flushed) = sync_channel(1);
         if let Some(orders) = &self.orders {
             // A queue that is full is not written soon either.
-            let _ = orders.try_send(Order::Flush(done));
+            let _ = orders.try_send(WriterCommand::Flush(done));
         }
         flushed
     }
@@ -73,16 +74,18 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         self.orders = None;
-        let _ = self.ended.recv_timeout(FLUSHED_WITHIN);
+        let _ = self.ended.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
-fn run(mut files: Files, queue: &Receiver<Order>, written: &AtomicU64) {
+fn run(mut files: Files, queue: &Receiver<WriterCommand>, written: &AtomicU64) {
     let mut fails = false;
     while let Ok(order) = queue.recv() {
         let result = match order {
-            Order::Write(event) => files.append(&event).map(|()| written.store(event.seq, Ordering::Release)),
-            Order::Flush(done) => files.flush().map(|()| {
+            WriterCommand::Write(event) => {
+                files.append(&event).map(|()| written.store(event.seq, Ordering::Release))
+            }
+            WriterCommand::Flush(done) => files.flush().map(|()| {
                 // Who waited may have given up.
                 let _ = done.send(());
             }),

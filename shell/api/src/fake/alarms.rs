@@ -1,7 +1,7 @@
 //! The made-up cluster's alarms: one that nobody has taken up.
 
-use super::{Fake, MADE_MS, answer};
-use crate::alarms::{Acknowledged, Alarm, Alarms, CreateMute, Mute, SetTarget, Target};
+use super::{FIXED_TIME_MS, Fake, answer};
+use crate::alarms::{Acknowledged, Alarm, AlarmTarget, Alarms, CreateMute, Mute, SetTarget};
 use crate::backend::Answer;
 use crate::cluster::{Code, Noun, Severity, Subject};
 use crate::error::ApiError;
@@ -17,11 +17,11 @@ fn an_alarm() -> Alarm {
         summary: "node 2 (beta) does not answer".into(),
         impact: entry.impact.into(),
         advice: entry.advice.into(),
-        since_ms: MADE_MS,
+        since_ms: FIXED_TIME_MS,
         ended_ms: None,
         acknowledged: None,
         muted_until_ms: None,
-        told_ms: Some(MADE_MS + 30_000),
+        told_ms: Some(FIXED_TIME_MS + 30_000),
     }
 }
 
@@ -33,7 +33,7 @@ impl Alarms for Fake {
         answer(if id == 4 { Ok(an_alarm()) } else { Err(ApiError::not_found("alarm", &id.to_string())) })
     }
     fn acknowledge_alarm(&self, _id: u64) -> Answer<'_, Alarm> {
-        let acknowledged = Some(Acknowledged { who: self.caller.who.clone(), at_ms: MADE_MS + 60_000 });
+        let acknowledged = Some(Acknowledged { who: self.caller.who.clone(), at_ms: FIXED_TIME_MS + 60_000 });
         answer(Ok(Alarm { acknowledged, ..an_alarm() }))
     }
     fn mutes(&self, query: ListQuery) -> Answer<'_, List<Mute>> {
@@ -41,7 +41,7 @@ impl Alarms for Fake {
             id: 5,
             code: Some(Code::DiskSlow),
             subject: None,
-            until_ms: MADE_MS + 14_400_000,
+            until_ms: FIXED_TIME_MS + 14_400_000,
             reason: "they are being replaced".into(),
             who: "operator".into(),
         };
@@ -53,9 +53,13 @@ impl Alarms for Fake {
     fn unmute(&self, _id: u64) -> Answer<'_, ()> {
         answer(Ok(()))
     }
-    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<Target>> {
+    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<AlarmTarget>> {
         let (name, kind, to) = ("night".into(), "mail".into(), "night@example.org".into());
-        answer(query.page(vec![Target { name, kind, to, least: Severity::Critical }], 12, |t| t.name.clone()))
+        answer(
+            query.page(vec![AlarmTarget { name, kind, to, least: Severity::Critical }], 12, |t| {
+                t.name.clone()
+            }),
+        )
     }
     fn set_alarm_target(&self, _name: String, _request: SetTarget) -> Answer<'_, ()> {
         answer(Ok(()))

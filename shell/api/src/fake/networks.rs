@@ -1,6 +1,6 @@
 //! The made-up cluster's networks: one that two of its hosts have.
 
-use super::{Fake, MADE_MS, answer};
+use super::{FIXED_TIME_MS, Fake, answer};
 use crate::backend::Answer;
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
@@ -15,7 +15,7 @@ fn a_network(name: &str) -> Network {
         nodes: vec![1, 2],
         missing: vec![MissingBridge { node: 3, reason: "there is no device eth1".into() }],
         vms: vec!["web".into()],
-        created_ms: MADE_MS,
+        created_ms: FIXED_TIME_MS,
     }
 }
 
@@ -29,7 +29,7 @@ impl Networks for Fake {
     fn add_network(&self, request: AddNetwork) -> Answer<'_, Network> {
         let AddNetwork { name, bridge, uplink, vlan } = request;
         let bridge = bridge.unwrap_or_else(|| "hfb-1f".into());
-        answer(Ok(Network { name, bridge, uplink, vlan, created_ms: MADE_MS, ..Network::default() }))
+        answer(Ok(Network { name, bridge, uplink, vlan, created_ms: FIXED_TIME_MS, ..Network::default() }))
     }
     fn delete_network(&self, _name: String) -> Answer<'_, ()> {
         answer(Ok(()))

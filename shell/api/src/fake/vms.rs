@@ -1,20 +1,20 @@
 //! The made-up cluster's virtual machines: one that runs, one that waits; what is asked of them is remembered in their state.
 
-use super::{CHECK, Fake, MADE_MS, answer};
+use super::{CHECK, FIXED_TIME_MS, Fake, answer};
 use crate::backend::Answer;
 use crate::console::Console;
 use crate::error::ApiError;
 use crate::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
 use crate::images::{AddImage, Image, Images};
 use crate::list::{List, ListQuery};
-use crate::maintenance::{Leaving, Maintain, Maintenance, Maintenances};
-use crate::stats::{Chart, Line, Stats, StatsOf, StatsQuery, Unit};
+use crate::maintenance::{Maintain, Maintenance, Maintenances, VmRelocation};
+use crate::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
 use crate::tasks::{Progress, Task, TaskState, Tasks, Wait};
 use crate::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
 use crate::vms::{
     CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction, VmDisk, VmState, Vms,
 };
-use crate::watch::{Change, ChangeStream, Noun, Watch};
+use crate::watch::{Noun, Watch, WatchEvent, WatchEventStream};
 use crate::why::{Account, Claim, Evidence, Missing, Source, Verdict, Why, WhyQuery};
 use futures::stream::{self, StreamExt};
 
@@ -32,7 +32,7 @@ fn some_vms() -> Vec<Vm> {
         high_availability: true,
         image: Some("tiny".into()),
         disks: vec![VmDisk { volume: name.into(), size: 64 << 20, ..VmDisk::default() }],
-        created_ms: MADE_MS,
+        created_ms: FIXED_TIME_MS,
         ..Vm::default()
     };
     let waits = Some("no host has 256 MiB of memory free for it");
@@ -41,14 +41,14 @@ fn some_vms() -> Vec<Vm> {
 
 pub(super) fn a_task(what: String) -> Task {
     let progress = Some(Progress { done_bytes: 64 << 20, total_bytes: 64 << 20 });
-    let (state, ended_ms) = (TaskState::Done, Some(MADE_MS + 900));
+    let (state, ended_ms) = (TaskState::Done, Some(FIXED_TIME_MS + 900));
     Task {
         id: 7,
         what,
         node: 1,
         state,
         progress,
-        began_ms: MADE_MS,
+        began_ms: FIXED_TIME_MS,
         ended_ms,
         error: None,
         who: Some("operator".into()),
@@ -132,8 +132,15 @@ impl VmDevices for Fake {
 impl Images for Fake {
     fn images(&self, query: ListQuery) -> Answer<'_, List<Image>> {
         let (name, volume, source) = ("tiny".to_owned(), "image-tiny".into(), "/srv/tiny.img".into());
-        let image =
-            Image { name, size: 32 << 20, volume, source, checksum: None, task: None, created_ms: MADE_MS };
+        let image = Image {
+            name,
+            size: 32 << 20,
+            volume,
+            source,
+            checksum: None,
+            task: None,
+            created_ms: FIXED_TIME_MS,
+        };
         answer(query.page(vec![image], 12, |image| image.name.clone()))
     }
     fn add_image(&self, request: AddImage) -> Answer<'_, Task> {
@@ -162,11 +169,11 @@ impl Tasks for Fake {
 
 impl Maintenances for Fake {
     fn maintenance(&self, _node: String) -> Answer<'_, Maintenance> {
-        answer(Ok(Maintenance { node: 2, since_ms: Some(MADE_MS), ..Maintenance::default() }))
+        answer(Ok(Maintenance { node: 2, since_ms: Some(FIXED_TIME_MS), ..Maintenance::default() }))
     }
     fn maintain(&self, _node: String, request: Maintain) -> Answer<'_, Maintenance> {
         let is_done = request.on && !self.caller.dry_run;
-        let leaving = |vm: &str, to, why: Option<&str>| Leaving {
+        let leaving = |vm: &str, to, why: Option<&str>| VmRelocation {
             vm: vm.into(),
             to,
             task: None,
@@ -174,7 +181,7 @@ impl Maintenances for Fake {
         };
         let why = "node 3: it has 100 MiB of memory free, not 256";
         let vms = vec![leaving("mail", None, Some(why)), leaving("web", Some(3), None)];
-        let since_ms = is_done.then_some(MADE_MS);
+        let since_ms = is_done.then_some(FIXED_TIME_MS);
         answer(Ok(Maintenance { node: 2, since_ms, vms, is_needed: false }))
     }
 }
@@ -182,22 +189,22 @@ impl Maintenances for Fake {
 impl HighAvailability for Fake {
     fn ha(&self) -> Answer<'_, HaStatus> {
         let why = Some("no host has 256 MiB of memory free for it".to_owned());
-        let vms = vec![Leaving { vm: "web".into(), why, ..Leaving::default() }];
+        let vms = vec![VmRelocation { vm: "web".into(), why, ..VmRelocation::default() }];
         answer(Ok(HaStatus { disarmed_until_ms: None, without_a_place: vec![HostLoss { node: 2, vms }] }))
     }
     fn what_if(&self, _node: String) -> Answer<'_, HostLoss> {
-        let vms = vec![Leaving { vm: "web".into(), to: Some(3), ..Leaving::default() }];
+        let vms = vec![VmRelocation { vm: "web".into(), to: Some(3), ..VmRelocation::default() }];
         answer(Ok(HostLoss { node: 2, vms }))
     }
     fn disarm(&self, request: Disarm) -> Answer<'_, HaStatus> {
-        let disarmed_until_ms = (request.seconds > 0).then_some(MADE_MS + request.seconds * 1000);
+        let disarmed_until_ms = (request.seconds > 0).then_some(FIXED_TIME_MS + request.seconds * 1000);
         answer(Ok(HaStatus { disarmed_until_ms, without_a_place: Vec::new() }))
     }
 }
 
 impl Why for Fake {
     fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Account> {
-        let at_ms = query.at_ms.unwrap_or(MADE_MS);
+        let at_ms = query.at_ms.unwrap_or(FIXED_TIME_MS);
         let text = "the last second on record".into();
         let evidence = vec![Evidence { node: 1, at_ms, source: Source::Recorder, text }];
         let claim = Claim { at_ms, text: "Node 1 was reset or lost its power.".into(), evidence };
@@ -216,25 +223,25 @@ impl Why for Fake {
     }
 }
 
-impl StatsOf for Fake {
+impl Statistics for Fake {
     fn stats(&self, _object: Option<String>, query: StatsQuery) -> Answer<'_, Stats> {
         let line = |name: &str, points: &[Option<f64>]| Line { name: name.into(), points: points.to_vec() };
         let lines =
             vec![line("reads", &[None, Some(0.0), Some(120.5)]), line("writes", &[None, Some(1.0), None])];
         let charts = vec![Chart { title: "Reads and writes".into(), unit: Unit::PerSecond, lines }];
         let step_ms = u64::from(query.hours.unwrap_or(1)) * 60_000;
-        answer(Ok(Stats { from_ms: MADE_MS, step_ms, charts, silent: vec![2] }))
+        answer(Ok(Stats { from_ms: FIXED_TIME_MS, step_ms, charts, silent: vec![2] }))
     }
 }
 
 impl Watch for Fake {
-    fn watch(&self) -> Answer<'_, ChangeStream> {
-        let set = |vm: Vm| Change::Set {
+    fn watch(&self) -> Answer<'_, WatchEventStream> {
+        let set = |vm: Vm| WatchEvent::Set {
             noun: Noun::Vm,
             id: vm.name.clone(),
             object: serde_json::to_value(vm).unwrap_or_default(),
         };
-        let current = Change::Current { revision: 12 };
+        let current = WatchEvent::Current { revision: 12 };
         answer(Ok(stream::iter(some_vms().into_iter().map(set).chain([current])).boxed()))
     }
 }

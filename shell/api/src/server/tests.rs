@@ -14,10 +14,10 @@ use crate::joining::JoinRequest;
 use crate::login::CreateLoginLink;
 use crate::networks::AddNetwork;
 use crate::tasks::{TaskState, Wait};
-use crate::token::{Accepted, AdminToken, JoinToken, NamedToken, Secret};
+use crate::token::{AcceptedTokens, AdminToken, JoinToken, NamedToken, Secret};
 use crate::vms::{CreateVm, VmAction};
 use crate::volumes::CreateVolume;
-use crate::watch::Change;
+use crate::watch::WatchEvent;
 use futures::StreamExt;
 use holdfast_net::{CaPin, Identity};
 use holdfast_types::NodeId;
@@ -28,22 +28,22 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinHandle;
 
 /// A served fake cluster.
-struct Served {
+struct TestServer {
     folder: TempDir,
     fake: Arc<Fake>,
     events: EventLog,
-    accepted: Accepted,
+    accepted: AcceptedTokens,
     address: SocketAddr,
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Drop for Served {
+impl Drop for TestServer {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
-impl Served {
+impl TestServer {
     fn unix(&self) -> Client {
         Client::unix(&self.folder.path().join("api.sock"))
     }
@@ -52,7 +52,7 @@ impl Served {
     }
 }
 
-async fn serve() -> Served {
+async fn serve() -> TestServer {
     let folder = tempfile::tempdir().unwrap();
     let events = EventLog::open(&folder.path().join("events"), 1).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -61,11 +61,11 @@ async fn serve() -> Served {
     let identity = Identity::create(folder.path(), &fake.authority, NodeId(1)).unwrap();
     let socket = bind_unix(&folder.path().join("api.sock")).await.unwrap();
     let open = router(fake.clone(), Access::Socket);
-    let accepted = Accepted::of(fake.admin_token);
+    let accepted = AcceptedTokens::new(fake.admin_token);
     let guarded = router(fake.clone(), Access::Token(accepted.clone()));
     let tls = identity.api_acceptor().unwrap();
     let tasks = vec![tokio::spawn(serve_unix(socket, open)), tokio::spawn(serve_tls(listener, tls, guarded))];
-    Served { folder, fake, events, accepted, address, tasks }
+    TestServer { folder, fake, events, accepted, address, tasks }
 }
 
 fn create(name: &str, size: u64) -> CreateVolume {
@@ -157,7 +157,7 @@ async fn a_client_that_knows_another_cluster_gives_its_token_to_nobody_here() {
 }
 
 #[tokio::test]
-async fn nobody_at_the_socket_or_address_is_said_with_what_to_do() {
+async fn an_unreachable_daemon_is_reported_with_a_hint() {
     let folder = tempfile::tempdir().unwrap();
     let error = Client::unix(&folder.path().join("none")).status().await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Unreachable);
@@ -191,7 +191,7 @@ async fn a_follower_of_events_gets_old_and_new_ones() {
 }
 
 #[tokio::test]
-async fn the_socket_is_for_its_owner_and_taken_over_only_from_the_dead() {
+async fn the_socket_is_private_and_replaced_only_when_stale() {
     let served = serve().await;
     let path = served.folder.path().join("api.sock");
     let mode = std::fs::metadata(&path).unwrap().permissions().mode();
@@ -203,7 +203,7 @@ async fn the_socket_is_for_its_owner_and_taken_over_only_from_the_dead() {
 }
 
 /// Sends bytes as they are and returns what comes back.
-async fn raw(served: &Served, bytes: &[u8]) -> String {
+async fn raw(served: &TestServer, bytes: &[u8]) -> String {
     let mut stream = UnixStream::connect(served.folder.path().join("api.sock")).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut answer = Vec::new();
@@ -287,7 +287,7 @@ async fn machines_images_networks_and_tasks_answer_the_same_over_both_sockets() 
         let changes: Vec<_> = client.watch().await.unwrap().collect().await;
         assert!(matches!(
             changes[..],
-            [Ok(Change::Set { .. }), Ok(Change::Set { .. }), Ok(Change::Current { .. })]
+            [Ok(WatchEvent::Set { .. }), Ok(WatchEvent::Set { .. }), Ok(WatchEvent::Current { .. })]
         ));
     }
 }
@@ -309,7 +309,7 @@ async fn a_console_carries_bytes_both_ways_over_both_sockets_and_needs_the_token
 }
 
 #[tokio::test]
-async fn a_role_is_let_do_what_it_may_and_no_more() {
+async fn roles_limit_the_permitted_operations() {
     let served = serve().await;
     let token = |byte: u8| AdminToken {
         pin: served.fake.admin_token.pin,
@@ -321,7 +321,9 @@ async fn a_role_is_let_do_what_it_may_and_no_more() {
         role,
         expires: None,
     };
-    served.accepted.name(vec![named("graphs", 1, Role::Viewer), named("night", 2, Role::Operator)]);
+    served
+        .accepted
+        .set_named_tokens(vec![named("graphs", 1, Role::Viewer), named("night", 2, Role::Operator)]);
     let [viewer, operator] = [1, 2].map(|byte| Client::tls(served.address, token(byte)));
     assert_eq!(viewer.vms().await.unwrap().len(), 2);
     let refused = viewer.act_on_vm("web", VmAction::Stop).await.unwrap_err();
@@ -341,7 +343,13 @@ async fn a_role_is_let_do_what_it_may_and_no_more() {
 }
 
 /// A request as a script makes it; the head of the answer and its body.
-async fn script(served: &Served, method: &str, path: &str, headers: &str, body: &str) -> (String, String) {
+async fn http_request(
+    served: &TestServer,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> (String, String) {
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{headers}content-length: {length}\r\n\r\n{body}"
@@ -355,24 +363,29 @@ async fn script(served: &Served, method: &str, path: &str, headers: &str, body: 
 async fn a_request_under_a_key_is_carried_out_once() {
     let served = serve().await;
     let (key, body) = ("idempotency-key: 7f1c\r\n", r#"{"name":"db","size":4096}"#);
-    let (first, made) = script(&served, "POST", "/v1/volumes", key, body).await;
+    let (first, made) = http_request(&served, "POST", "/v1/volumes", key, body).await;
     assert!(first.starts_with("http/1.1 200") && !first.contains("replayed"), "{first}");
-    let (again, same) = script(&served, "POST", "/v1/volumes", key, body).await;
+    let (again, same) = http_request(&served, "POST", "/v1/volumes", key, body).await;
     assert!(again.starts_with("http/1.1 200") && again.contains("idempotency-replayed: true"), "{again}");
     assert_eq!(made, same);
-    let (other, _) = script(&served, "POST", "/v1/volumes", key, r#"{"name":"web","size":4096}"#).await;
+    let (other, _) = http_request(&served, "POST", "/v1/volumes", key, r#"{"name":"web","size":4096}"#).await;
     assert!(other.starts_with("http/1.1 409"), "{other}");
     assert_eq!(served.unix().volumes().await.unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn what_is_asked_beside_the_body_comes_to_the_node_or_is_refused() {
+async fn request_options_reach_the_backend_or_are_rejected() {
     let served = serve().await;
     served.unix().create_volume(&create("db", 4096)).await.unwrap();
     let path = "/v1/volumes/db/resize";
-    let (head, _) =
-        script(&served, "POST", &format!("{path}?dry_run=true"), "if-match: \"1f\"\r\n", r#"{"size":8192}"#)
-            .await;
+    let (head, _) = http_request(
+        &served,
+        "POST",
+        &format!("{path}?dry_run=true"),
+        "if-match: \"1f\"\r\n",
+        r#"{"size":8192}"#,
+    )
+    .await;
     assert!(head.starts_with("http/1.1 200"), "{head}");
     let last = served.fake.callers().pop().unwrap();
     assert_eq!((last.dry_run, last.if_match.as_deref(), last.who.as_str()), (true, Some("1f"), "operator"));
@@ -386,32 +399,32 @@ async fn what_is_asked_beside_the_body_comes_to_the_node_or_is_refused() {
         ("GET", "/v1/tasks/seven", "", "the path"),
         ("GET", "/v1/vms/web/console", "", "only there as a WebSocket"),
     ] {
-        let (head, body) = script(&served, method, path, headers, "").await;
+        let (head, body) = http_request(&served, method, path, headers, "").await;
         assert!(
             head.starts_with("http/1.1 400") && head.contains("application/problem+json"),
             "{path}: {head}"
         );
         assert!(body.contains(says), "{path}: {body}");
     }
-    let (_, body) = script(&served, "POST", "/v1/volumes", "", r#"{"name":"x","size":"big"}"#).await;
+    let (_, body) = http_request(&served, "POST", "/v1/volumes", "", r#"{"name":"x","size":"big"}"#).await;
     assert!(body.contains(r#""field":"size""#), "{body}");
 }
 
 #[tokio::test]
 async fn pages_about_errors_and_problems_need_no_token() {
     let served = serve().await;
-    let (_, page) = script(&served, "GET", "/docs/errors/not-found", "", "").await;
+    let (_, page) = http_request(&served, "GET", "/docs/errors/not-found", "", "").await;
     assert!(page.starts_with("It does not exist"), "{page}");
-    let (_, page) = script(&served, "GET", "/docs/problems/disk-silent", "", "").await;
+    let (_, page) = http_request(&served, "GET", "/docs/problems/disk-silent", "", "").await;
     assert!(page.contains("What to do\nits host's kernel log"), "{page}");
-    let (head, _) = script(&served, "GET", "/docs/problems/none", "", "").await;
+    let (head, _) = http_request(&served, "GET", "/docs/problems/none", "", "").await;
     assert!(head.starts_with("http/1.1 404"), "{head}");
 }
 
 #[tokio::test]
 async fn a_browser_gets_events_and_many_requests_over_one_connection() {
     let served = serve().await;
-    let (head, body) = script(&served, "GET", "/v1/watch", "accept: text/event-stream\r\n", "").await;
+    let (head, body) = http_request(&served, "GET", "/v1/watch", "accept: text/event-stream\r\n", "").await;
     assert!(head.contains("content-type: text/event-stream"), "{head}");
     assert!(body.contains("data: {\"set\":"), "{body}");
     // As a browser does it: HTTP/2, chosen while TLS begins.

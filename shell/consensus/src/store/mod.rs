@@ -11,7 +11,7 @@ mod writer;
 pub(crate) use log::LogStore;
 pub(crate) use pair::{Pair, open, put_both_aside};
 pub(crate) use rewrite::{Rewritten, rewrite};
-pub(crate) use writer::{Loaded, StoredSnapshot, Writer, Writing};
+pub(crate) use writer::{Loaded, StoredSnapshot, WriteMonitor, Writer};
 
 use holdfast_types::NodeId;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use thiserror::Error;
 
 /// What became of a database file that could not be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct DatabaseDamage {
     /// What was found.
     pub what: String,
     /// Where it is kept.

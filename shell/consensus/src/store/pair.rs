@@ -4,8 +4,8 @@
 //! number counts (a crash fell between the two flushes, or somebody put an older file back).
 
 use super::rewrite::{put_aside, replace};
-use super::writer::{Loaded, Read, read_file};
-use super::{Damage, StoreError};
+use super::writer::{Loaded, LoadedFile, read_file};
+use super::{DatabaseDamage, StoreError};
 use holdfast_types::NodeId;
 use redb::Database;
 use std::fs::File;
@@ -28,15 +28,15 @@ pub(crate) struct Opened {
     pub(crate) pair: Pair,
     pub(crate) loaded: Loaded,
     /// One file was damaged, and was replaced by a copy of the other one.
-    pub(crate) mended: Option<Damage>,
+    pub(crate) repaired: Option<DatabaseDamage>,
 }
 
 /// One of the files, as it was found.
-enum Found {
+enum FileState {
     /// There is none, or an empty one.
     Nothing,
     /// It was read, and is open.
-    Good(Box<Read>),
+    Good(Box<LoadedFile>),
     Damaged(String),
 }
 
@@ -46,28 +46,28 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
     std::fs::create_dir_all(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
     let mut mended = None;
     // Which file is made anew, and from which.
-    let (from, to) = match (look(&main, node)?, look(&copy, node)?) {
-        (Found::Good(a), Found::Good(b)) if a.number == b.number => return Ok(opened(*a, *b, None)),
-        (Found::Good(a), Found::Good(b)) if a.number < b.number => (&copy, &main),
-        (Found::Good(_), Found::Damaged(what)) => {
+    let (from, to) = match (inspect_file(&main, node)?, inspect_file(&copy, node)?) {
+        (FileState::Good(a), FileState::Good(b)) if a.number == b.number => return Ok(opened(*a, *b, None)),
+        (FileState::Good(a), FileState::Good(b)) if a.number < b.number => (&copy, &main),
+        (FileState::Good(_), FileState::Damaged(what)) => {
             mended = Some(what);
             (&main, &copy)
         }
-        (Found::Damaged(what), Found::Good(_)) => {
+        (FileState::Damaged(what), FileState::Good(_)) => {
             mended = Some(what);
             (&copy, &main)
         }
-        (Found::Good(_), _) => (&main, &copy),
-        (Found::Nothing, Found::Good(_)) => (&copy, &main),
-        (Found::Nothing, Found::Nothing) => {
+        (FileState::Good(_), _) => (&main, &copy),
+        (FileState::Nothing, FileState::Good(_)) => (&copy, &main),
+        (FileState::Nothing, FileState::Nothing) => {
             drop(read_file(&main, node)?);
             (&main, &copy)
         }
-        (Found::Damaged(what), _) => return Err(StoreError::Corrupt { path: main, what }),
-        (_, Found::Damaged(what)) => return Err(StoreError::Corrupt { path: copy, what }),
+        (FileState::Damaged(what), _) => return Err(StoreError::Corrupt { path: main, what }),
+        (_, FileState::Damaged(what)) => return Err(StoreError::Corrupt { path: copy, what }),
     };
     // Both files are closed by now.
-    let mended = mended.map(|what| put_aside(to).map(|kept| Damage { what, kept })).transpose()?;
+    let mended = mended.map(|what| put_aside(to).map(|kept| DatabaseDamage { what, kept })).transpose()?;
     replace(to, from)?;
     // A new file is there after a power cut only when its directory is flushed.
     let flushed = File::open(dir).and_then(|d| d.sync_all());
@@ -78,7 +78,7 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
 /// Opens the database after a write or a flush of it failed. What the kernel holds of its files need not be on the disk,
 /// although a flush may say so from now on: both are made anew of what can be read, and are whole before they take the place
 /// of the old ones.
-pub(crate) fn open_anew(dir: &Path, node: NodeId) -> Result<Pair, StoreError> {
+pub(crate) fn reopen_after_failure(dir: &Path, node: NodeId) -> Result<Pair, StoreError> {
     drop(open(dir, node)?);
     let (main, copy) = (dir.join(FILE), dir.join(COPY));
     replace(&main, &main)?;
@@ -86,9 +86,9 @@ pub(crate) fn open_anew(dir: &Path, node: NodeId) -> Result<Pair, StoreError> {
     open(dir, node).map(|opened| opened.pair)
 }
 
-fn opened(main: Read, copy: Read, mended: Option<Damage>) -> Opened {
-    let Read { database, number, loaded } = main;
-    Opened { pair: Pair { copy: copy.database, main: database, number }, loaded, mended }
+fn opened(main: LoadedFile, copy: LoadedFile, mended: Option<DatabaseDamage>) -> Opened {
+    let LoadedFile { database, number, loaded } = main;
+    Opened { pair: Pair { copy: copy.database, main: database, number }, loaded, repaired: mended }
 }
 
 /// Puts what is there of the database out of the way: both files are of no use. Where the first is kept.
@@ -98,16 +98,16 @@ pub(crate) fn put_both_aside(dir: &Path) -> Result<PathBuf, StoreError> {
     Ok(kept.into_iter().next().unwrap_or_else(|| dir.join(FILE)))
 }
 
-fn look(path: &Path, node: NodeId) -> Result<Found, StoreError> {
+fn inspect_file(path: &Path, node: NodeId) -> Result<FileState, StoreError> {
     if path.metadata().map_or(true, |m| m.len() == 0) {
-        return Ok(Found::Nothing);
+        return Ok(FileState::Nothing);
     }
     // The library panics on some kinds of damage.
     match catch_unwind(AssertUnwindSafe(|| read_file(path, node))) {
-        Ok(Ok(read)) => Ok(Found::Good(Box::new(read))),
-        Ok(Err(StoreError::Corrupt { what, .. })) => Ok(Found::Damaged(what)),
+        Ok(Ok(read)) => Ok(FileState::Good(Box::new(read))),
+        Ok(Err(StoreError::Corrupt { what, .. })) => Ok(FileState::Damaged(what)),
         // What is of another node, of another version or in use is not mended.
         Ok(Err(error)) => Err(error),
-        Err(_) => Ok(Found::Damaged("the database library gave up on it".into())),
+        Err(_) => Ok(FileState::Damaged("the database library gave up on it".into())),
     }
 }

@@ -7,7 +7,7 @@ use super::writer::{
     COMMITTED, Failure, LOG, META, PURGED, SNAPSHOT, StoredSnapshot, VOTE, number_in, open_error, put_number,
 };
 use crate::raft_types::LogId;
-use crate::{codec, recover::Generation};
+use crate::{codec, recover::GroupGeneration};
 use holdfast_types::NodeId;
 use redb::Database;
 use std::fs::{self, File};
@@ -21,9 +21,9 @@ const PIECE_BYTES: usize = 4096;
 /// What a database holds from now on.
 pub(crate) enum Rewritten {
     /// This snapshot, up to `last`, and no log after it. What was promised to candidates stays.
-    Alone { last: LogId, snapshot: StoredSnapshot, generation: Generation },
+    Alone { last: LogId, snapshot: StoredSnapshot, generation: GroupGeneration },
     /// Nothing but whose group it waits for.
-    Empty { generation: Generation },
+    Empty { generation: GroupGeneration },
 }
 
 /// Does it, and says where the file as it was is kept.
@@ -49,7 +49,7 @@ pub(crate) fn rewrite(dir: &Path, pair: Pair, node: NodeId, state: Rewritten) ->
 /// the other at any moment.
 pub(super) fn put_aside(path: &Path) -> Result<PathBuf, StoreError> {
     let io = |source| StoreError::Io { path: path.into(), source };
-    let (dir, name) = (folder(path), path.file_name().unwrap_or_default().to_string_lossy());
+    let (dir, name) = (parent_dir(path), path.file_name().unwrap_or_default().to_string_lossy());
     let free = |n: &u32| !dir.join(format!("{name}.damaged-{n}")).exists();
     let kept = dir.join(format!("{name}.damaged-{}", (1..u32::MAX).find(free).unwrap_or(u32::MAX)));
     fs::rename(path, &kept).map_err(io)?;
@@ -73,7 +73,7 @@ fn copy(path: &Path, to: &Path) -> io::Result<()> {
         let _ = fs::remove_file(&unfinished);
     }
     done?;
-    File::open(folder(to))?.sync_all()
+    File::open(parent_dir(to))?.sync_all()
 }
 
 fn write_copy(content: &[u8], to: &Path) -> io::Result<()> {
@@ -87,7 +87,7 @@ fn write_copy(content: &[u8], to: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-fn folder(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("."))
 }
 

@@ -1,8 +1,8 @@
 //! The database: openraft's own test suite for stores, and what damage is answered with.
 
 use super::*;
-use crate::machine::Machine;
 use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
+use crate::state_machine::StateMachine;
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
 use std::path::Path;
@@ -12,11 +12,11 @@ const FILES: [&str; 2] = ["control.redb", "control.copy.redb"];
 
 struct Builder;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (writer, loaded, _) = Writer::open(dir.path(), NodeId(1)).expect("a new database opens");
-        let (machine, _) = Machine::new(writer.clone(), None).expect("an empty machine");
+        let (machine, _) = StateMachine::new(writer.clone(), None).expect("an empty machine");
         Ok((dir, LogStore::new(writer, loaded), machine))
     }
 }
@@ -26,7 +26,7 @@ fn the_store_passes_the_librarys_own_suite() {
     Suite::test_all(Builder).expect("every test of the suite passes");
 }
 
-fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<Damage>), StoreError> {
+fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
     // The thread of an earlier writer closes the database when its last handle is gone.
     for _ in 0..500 {
         match Writer::open(dir.path(), NodeId(node)) {
@@ -38,7 +38,7 @@ fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<Damage>), 
 }
 
 /// The vote that is there, and what was mended.
-fn open(dir: &TempDir, node: u16) -> Result<(Option<Vote>, Option<Damage>), StoreError> {
+fn open(dir: &TempDir, node: u16) -> Result<(Option<Vote>, Option<DatabaseDamage>), StoreError> {
     writer(dir, node).map(|(_, loaded, mended)| (loaded.vote, mended))
 }
 
@@ -138,7 +138,7 @@ fn cut(path: &Path) {
 }
 
 #[test]
-fn one_file_that_is_damaged_or_gone_is_mended_from_the_other_one() {
+fn a_damaged_or_missing_file_is_repaired_from_its_mirror() {
     type Damaging = fn(&Path);
     let damages: [(&str, Damaging); 5] = [
         ("cut", cut),
@@ -157,7 +157,7 @@ fn one_file_that_is_damaged_or_gone_is_mended_from_the_other_one() {
             let (vote, mended) = open(&dir, 1).unwrap_or_else(|e| panic!("{file}, {what}: {e}"));
             assert_eq!(vote, Some(Vote::new(3, 1)), "{file}, {what}");
             match mended {
-                Some(Damage { kept, .. }) => {
+                Some(DatabaseDamage { kept, .. }) => {
                     assert_eq!(kept, dir.path().join(format!("{file}.damaged-1")), "{what}");
                     assert!(kept.exists(), "what was damaged is evidence");
                 }

@@ -7,10 +7,10 @@
 //! elected. What a failed write or flush left behind is not built upon, since the kernel may have taken pages for written
 //! that are not: both files are made anew before it is tried again.
 
-use super::pair::{Pair, open, open_anew};
-use super::{Damage, StoreError};
+use super::pair::{Pair, open, reopen_after_failure};
+use super::{DatabaseDamage, StoreError};
 use crate::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
-use crate::{codec, recover::Generation};
+use crate::{codec, recover::GroupGeneration};
 use holdfast_types::NodeId;
 use openraft::storage::LogFlushed;
 use redb::{Database, Durability, ReadableTable, Table, TableDefinition};
@@ -43,12 +43,12 @@ const QUEUE: usize = 64;
 /// A disk on which half of the last ten writes took so long is slow: an idle hard disk flushes in a tenth of it.
 const SLOW_WRITE: Duration = Duration::from_millis(200);
 const SLOW_WRITES: u32 = 5;
-const LOOKED_AT: u32 = 10;
+const WRITE_WINDOW: u32 = 10;
 /// How long a slow disk is left alone.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 
 /// After a failure.
-const TRY_AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A snapshot as it is stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub(crate) struct Loaded {
     pub(crate) log: BTreeMap<u64, Entry>,
     pub(crate) snapshot: Option<StoredSnapshot>,
     /// The group that this is of. None: it is of none yet, and will be of the first that speaks to it.
-    pub(crate) generation: Option<Generation>,
+    pub(crate) generation: Option<GroupGeneration>,
 }
 
 impl Loaded {
@@ -84,42 +84,42 @@ impl Loaded {
 }
 
 /// Who is told that a job is done.
-enum Done {
+enum JobCallback {
     Appended(LogFlushed<TypeConfig>),
     Waiter(oneshot::Sender<io::Result<()>>),
     Nobody,
 }
 
-enum Change {
+enum WriteOp {
     Append(Vec<(u64, Vec<u8>)>),
     Put(&'static str, Vec<u8>),
     Truncate(u64),
     /// With the snapshot that takes the place of what is removed, if that is new.
     Purge(u64, Vec<u8>, Option<Vec<u8>>),
     /// Only the flush, to see how long it takes.
-    Nothing,
+    Flush,
     /// Panics, as the library may, that many times.
     #[cfg(test)]
     Panic(std::sync::atomic::AtomicU32),
 }
 
 struct Job {
-    change: Change,
-    done: Done,
+    change: WriteOp,
+    done: JobCallback,
 }
 
 /// Gives jobs to the thread. The thread ends, and closes the database, when the last of these is dropped.
 #[derive(Clone)]
 pub(crate) struct Writer {
     jobs: SyncSender<Job>,
-    progress: Writing,
+    progress: WriteMonitor,
     /// Up to where the newest snapshot goes that the thread was given.
     snapshot: Arc<Mutex<Option<LogId>>>,
 }
 
 /// How the writing goes. Clones are the same.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Writing {
+pub(crate) struct WriteMonitor {
     progress: Arc<Mutex<Progress>>,
     fails: Arc<Notify>,
 }
@@ -134,7 +134,7 @@ struct Progress {
     slow: u32,
 }
 
-impl Writing {
+impl WriteMonitor {
     fn lock(&self) -> MutexGuard<'_, Progress> {
         // Nothing panics while it is held.
         self.progress.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
@@ -149,7 +149,7 @@ impl Writing {
         let took = progress.since.take().map_or(Duration::ZERO, |since| since.elapsed());
         progress.failed = None;
         if is_flushed {
-            progress.slow = (progress.slow << 1 | u32::from(took >= SLOW_WRITE)) & ((1 << LOOKED_AT) - 1);
+            progress.slow = (progress.slow << 1 | u32::from(took >= SLOW_WRITE)) & ((1 << WRITE_WINDOW) - 1);
         }
     }
 
@@ -159,7 +159,7 @@ impl Writing {
     }
 
     /// Why what is to be written is not: it failed, or takes longer than that.
-    pub(crate) fn trouble(&self, patience: Duration) -> Option<String> {
+    pub(crate) fn stall_reason(&self, patience: Duration) -> Option<String> {
         let progress = self.lock();
         let is_slow = progress.since.is_some_and(|since| since.elapsed() >= patience);
         let silent = || is_slow.then(|| "its disk does not answer".to_owned());
@@ -167,12 +167,12 @@ impl Writing {
     }
 
     /// Returns once there is that trouble. A write that has not begun yet cannot have taken that long before that time is over.
-    pub(crate) async fn until_trouble(&self, patience: Duration) {
+    pub(crate) async fn until_stalled(&self, patience: Duration) {
         loop {
             let fails = self.fails.notified();
             let since = self.lock().since;
             let left = patience.saturating_sub(since.map_or(Duration::ZERO, |since| since.elapsed()));
-            if self.trouble(patience).is_some() {
+            if self.stall_reason(patience).is_some() {
                 return;
             }
             let _ = timeout(left, fails).await;
@@ -189,17 +189,20 @@ impl Writing {
 
 impl Writer {
     /// Opens, or creates, the database of that node in `dir`; says what was mended.
-    pub(crate) fn open(dir: &Path, node: NodeId) -> Result<(Writer, Loaded, Option<Damage>), StoreError> {
+    pub(crate) fn open(
+        dir: &Path,
+        node: NodeId,
+    ) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
         let path = dir.to_owned();
         let (jobs, queue) = sync_channel(QUEUE);
         let (ready, opened) = sync_channel(1);
         let thread_dir = dir.to_owned();
-        let progress = Writing::default();
+        let progress = WriteMonitor::default();
         let thread_progress = progress.clone();
         let thread = std::thread::Builder::new().name("control-db".into());
         let spawned = thread.spawn(move || match open(&thread_dir, node) {
             Ok(opened) => {
-                if ready.send(Ok((opened.loaded, opened.mended))).is_ok() {
+                if ready.send(Ok((opened.loaded, opened.repaired))).is_ok() {
                     let database = Files { dir: thread_dir, node, pair: Some(opened.pair) };
                     run(database, &queue, &thread_progress);
                 }
@@ -218,20 +221,20 @@ impl Writer {
     }
 
     /// How the writing goes.
-    pub(crate) fn writing(&self) -> Writing {
+    pub(crate) fn monitor(&self) -> WriteMonitor {
         self.progress.clone()
     }
 
     /// Appends entries; `done` is called when they are flushed.
     pub(crate) fn append(&self, entries: Vec<(u64, Vec<u8>)>, done: LogFlushed<TypeConfig>) {
-        let job = Job { change: Change::Append(entries), done: Done::Appended(done) };
+        let job = Job { change: WriteOp::Append(entries), done: JobCallback::Appended(done) };
         if let Err(gone) = self.jobs.send(job) {
             finish(gone.0.done, Err(writer_gone()));
         }
     }
 
     pub(crate) async fn put_vote(&self, bytes: Vec<u8>) -> io::Result<()> {
-        self.wait(Change::Put(VOTE, bytes)).await
+        self.wait(WriteOp::Put(VOTE, bytes)).await
     }
 
     /// Stores a snapshot that goes up to `last`, unless a later one is on its way. One that this node did not make itself
@@ -245,9 +248,9 @@ impl Writer {
         let change = match last {
             Some(last) if replaces_log => {
                 let purged = codec::encode(&last).map_err(io::Error::other)?;
-                Change::Purge(last.index, purged, Some(bytes))
+                WriteOp::Purge(last.index, purged, Some(bytes))
             }
-            _ => Change::Put(SNAPSHOT, bytes),
+            _ => WriteOp::Put(SNAPSHOT, bytes),
         };
         let waiter = {
             let mut newest = self.newest_snapshot();
@@ -267,18 +270,18 @@ impl Writer {
     }
 
     pub(crate) async fn put_generation(&self, bytes: Vec<u8>) -> io::Result<()> {
-        self.wait(Change::Put(GENERATION, bytes)).await
+        self.wait(WriteOp::Put(GENERATION, bytes)).await
     }
 
     /// Goes down with the next flush: it only saves the wait for a leader after a restart.
     pub(crate) fn put_committed(&self, bytes: Vec<u8>) -> io::Result<()> {
-        let job = Job { change: Change::Put(COMMITTED, bytes), done: Done::Nobody };
+        let job = Job { change: WriteOp::Put(COMMITTED, bytes), done: JobCallback::Nobody };
         self.jobs.send(job).map_err(|_| writer_gone())
     }
 
     /// Removes entries from `from` on.
     pub(crate) async fn truncate(&self, from: u64) -> io::Result<()> {
-        self.wait(Change::Truncate(from)).await
+        self.wait(WriteOp::Truncate(from)).await
     }
 
     /// Removes entries up to `upto`, itself included. openraft also asks for that while the snapshot that has them is still
@@ -286,28 +289,28 @@ impl Writer {
     /// flush is waited for all the same, so that what openraft appends next comes after that snapshot.
     pub(crate) async fn purge(&self, upto: LogId, purged: Vec<u8>) -> io::Result<()> {
         let is_covered = *self.newest_snapshot() >= Some(upto);
-        self.wait(if is_covered { Change::Purge(upto.index, purged, None) } else { Change::Nothing }).await
+        self.wait(if is_covered { WriteOp::Purge(upto.index, purged, None) } else { WriteOp::Flush }).await
     }
 
-    async fn wait(&self, change: Change) -> io::Result<()> {
+    async fn wait(&self, change: WriteOp) -> io::Result<()> {
         self.send(change)?.await.map_err(|_| writer_gone())?
     }
 
-    fn send(&self, change: Change) -> io::Result<oneshot::Receiver<io::Result<()>>> {
+    fn send(&self, change: WriteOp) -> io::Result<oneshot::Receiver<io::Result<()>>> {
         let (done, waiter) = oneshot::channel();
-        self.jobs.send(Job { change, done: Done::Waiter(done) }).map_err(|_| writer_gone())?;
+        self.jobs.send(Job { change, done: JobCallback::Waiter(done) }).map_err(|_| writer_gone())?;
         Ok(waiter)
     }
 
     #[cfg(test)]
     pub(super) async fn append_and_wait(&self, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()> {
-        self.wait(Change::Append(entries)).await
+        self.wait(WriteOp::Append(entries)).await
     }
 
     /// A write in which the library panics that many times.
     #[cfg(test)]
     pub(super) async fn panic(&self, times: u32) -> io::Result<()> {
-        self.wait(Change::Panic(times.into())).await
+        self.wait(WriteOp::Panic(times.into())).await
     }
 }
 
@@ -315,14 +318,14 @@ fn writer_gone() -> io::Error {
     io::Error::other("the thread that writes control's database is gone")
 }
 
-fn finish(done: Done, result: io::Result<()>) {
+fn finish(done: JobCallback, result: io::Result<()>) {
     match done {
-        Done::Appended(flushed) => flushed.log_io_completed(result),
-        Done::Waiter(waiter) => {
+        JobCallback::Appended(flushed) => flushed.log_io_completed(result),
+        JobCallback::Waiter(waiter) => {
             // The one who waited may have been dropped with its runtime.
             let _ = waiter.send(result);
         }
-        Done::Nobody => {}
+        JobCallback::Nobody => {}
     }
 }
 
@@ -334,13 +337,13 @@ struct Files {
     pair: Option<Pair>,
 }
 
-fn run(mut files: Files, queue: &Receiver<Job>, progress: &Writing) {
+fn run(mut files: Files, queue: &Receiver<Job>, progress: &WriteMonitor) {
     while let Some(first) = next(queue, progress) {
         let mut jobs = vec![first];
         jobs.extend(queue.try_iter().take(QUEUE - 1));
         progress.begins();
         let written = write(&mut files, &mut jobs, queue, progress);
-        progress.ends(is_flushed(&jobs));
+        progress.ends(needs_flush(&jobs));
         for job in jobs {
             let result = written.as_ref().map_err(|gone| io::Error::other(gone.to_string()));
             finish(job.done, result.copied());
@@ -349,13 +352,13 @@ fn run(mut files: Files, queue: &Receiver<Job>, progress: &Writing) {
 }
 
 /// The next job. A disk that was slow is tried now and then, or it would stay so where nothing changes. None: there are no more.
-fn next(queue: &Receiver<Job>, progress: &Writing) -> Option<Job> {
+fn next(queue: &Receiver<Job>, progress: &WriteMonitor) -> Option<Job> {
     if !progress.is_slow() {
         return queue.recv().ok();
     }
     match queue.recv_timeout(PROBE_AFTER) {
         Ok(job) => Some(job),
-        Err(RecvTimeoutError::Timeout) => Some(Job { change: Change::Nothing, done: Done::Nobody }),
+        Err(RecvTimeoutError::Timeout) => Some(Job { change: WriteOp::Flush, done: JobCallback::Nobody }),
         Err(RecvTimeoutError::Disconnected) => None,
     }
 }
@@ -366,7 +369,7 @@ fn write(
     files: &mut Files,
     jobs: &mut Vec<Job>,
     queue: &Receiver<Job>,
-    progress: &Writing,
+    progress: &WriteMonitor,
 ) -> io::Result<()> {
     loop {
         let error = match try_write(files, jobs) {
@@ -377,10 +380,10 @@ fn write(
             tracing::error!(%error, "control's database cannot be written; it is tried again");
         }
         if jobs.len() >= QUEUE {
-            std::thread::sleep(TRY_AGAIN);
+            std::thread::sleep(RETRY_DELAY);
             continue;
         }
-        match queue.recv_timeout(TRY_AGAIN) {
+        match queue.recv_timeout(RETRY_DELAY) {
             Ok(job) => jobs.push(job),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other(error)),
@@ -394,7 +397,7 @@ fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
     // itself, since the library writes to them when they are closed at any other time, and would wait for the transaction
     // that was cut short.
     let written = catch_unwind(AssertUnwindSafe(move || {
-        let mut pair = pair.map_or_else(|| open_anew(dir, node), Ok)?;
+        let mut pair = pair.map_or_else(|| reopen_after_failure(dir, node), Ok)?;
         commit_to_both(&mut pair, jobs).map_err(|failure| failure.at(dir))?;
         Ok(pair)
     }));
@@ -427,8 +430,8 @@ impl<E: Into<redb::Error>> From<E> for Failure {
 }
 
 /// Whether somebody waits for these.
-fn is_flushed(jobs: &[Job]) -> bool {
-    jobs.iter().any(|j| !matches!(j.done, Done::Nobody) || matches!(j.change, Change::Nothing))
+fn needs_flush(jobs: &[Job]) -> bool {
+    jobs.iter().any(|j| !matches!(j.done, JobCallback::Nobody) || matches!(j.change, WriteOp::Flush))
 }
 
 /// Neither file waits for the other's flush.
@@ -444,7 +447,7 @@ fn commit_to_both(pair: &mut Pair, jobs: &[Job]) -> Result<(), Failure> {
 
 fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure> {
     let mut transaction = database.begin_write()?;
-    if !is_flushed(jobs) {
+    if !needs_flush(jobs) {
         transaction.set_durability(Durability::None);
     }
     {
@@ -452,17 +455,17 @@ fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure>
         let mut meta = transaction.open_table(META)?;
         for job in jobs {
             match &job.change {
-                Change::Append(entries) => {
+                WriteOp::Append(entries) => {
                     for (index, bytes) in entries {
                         log.insert(index, bytes.as_slice())?;
                     }
                 }
-                Change::Put(key, bytes) => {
+                WriteOp::Put(key, bytes) => {
                     meta.insert(*key, bytes.as_slice())?;
                 }
-                Change::Nothing => {}
-                Change::Truncate(from) => log.retain_in(*from.., |_, _| false)?,
-                Change::Purge(upto, purged, snapshot) => {
+                WriteOp::Flush => {}
+                WriteOp::Truncate(from) => log.retain_in(*from.., |_, _| false)?,
+                WriteOp::Purge(upto, purged, snapshot) => {
                     log.retain_in(..=*upto, |_, _| false)?;
                     meta.insert(PURGED, purged.as_slice())?;
                     if let Some(snapshot) = snapshot {
@@ -470,7 +473,7 @@ fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure>
                     }
                 }
                 #[cfg(test)]
-                Change::Panic(left) => {
+                WriteOp::Panic(left) => {
                     use std::sync::atomic::Ordering::Relaxed;
                     let is_left = left.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok();
                     assert!(!is_left, "the library gives up");
@@ -498,7 +501,7 @@ pub(super) fn put_number(
 }
 
 /// One file, open, and what it held.
-pub(super) struct Read {
+pub(super) struct LoadedFile {
     pub(super) database: Database,
     /// The number of its last transaction.
     pub(super) number: u64,
@@ -506,7 +509,7 @@ pub(super) struct Read {
 }
 
 /// Opens, or creates, one file and reads all of it.
-pub(super) fn read_file(path: &Path, node: NodeId) -> Result<Read, StoreError> {
+pub(super) fn read_file(path: &Path, node: NodeId) -> Result<LoadedFile, StoreError> {
     let mut database =
         Database::builder().create_with_file_format_v3(true).create(path).map_err(|e| open_error(path, e))?;
     // One of an earlier build: the library's next version does not read its format any more.
@@ -531,7 +534,7 @@ pub(super) fn read_file(path: &Path, node: NodeId) -> Result<Read, StoreError> {
             StoreError::Corrupt { path: path.into(), what }
         }
     })?;
-    Ok(Read { database, number, loaded })
+    Ok(LoadedFile { database, number, loaded })
 }
 
 pub(super) fn open_error(path: &Path, error: redb::DatabaseError) -> StoreError {
@@ -602,7 +605,7 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
         committed: read_one(&meta, COMMITTED)?,
         purged: read_one(&meta, PURGED)?,
         snapshot: read_one(&meta, SNAPSHOT)?,
-        generation: read_one(&meta, GENERATION)?.map(Generation),
+        generation: read_one(&meta, GENERATION)?.map(GroupGeneration),
         log: BTreeMap::new(),
     };
     // An earlier version could be cut short between the two. What is in neither was acknowledged, and is forgotten.
@@ -629,7 +632,7 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
         loaded.log.insert(index, entry);
     }
     // Until there was more than one group, none was named.
-    loaded.generation = loaded.generation.or((!loaded.is_empty()).then_some(Generation::default()));
+    loaded.generation = loaded.generation.or((!loaded.is_empty()).then_some(GroupGeneration::default()));
     let number = number_in(&meta).map_err(|e| ReadError::Database(e.0))?;
     Ok((number, loaded))
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, DetectorConfig, Format, NewNode, PathConfig};
 use holdfast_consensus::*;
-use holdfast_director::Terms;
+use holdfast_director::LeaderTimeouts;
 use holdfast_types::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
 
-type Beats = mpsc::UnboundedSender<HeartbeatFact>;
+type Beats = mpsc::UnboundedSender<HeartbeatEvent>;
 
 struct Line {
     control: Control,
@@ -43,7 +43,7 @@ impl Net {
 struct Wire {
     net: Arc<Net>,
     me: NodeId,
-    heard: tokio::sync::Mutex<mpsc::UnboundedReceiver<HeartbeatFact>>,
+    heard: tokio::sync::Mutex<mpsc::UnboundedReceiver<HeartbeatEvent>>,
     beats: Beats,
     /// The nodes of which a beat was believed since this was last emptied.
     believed: Mutex<BTreeSet<NodeId>>,
@@ -83,8 +83,8 @@ impl HeartbeatNetwork for Wire {
             return;
         }
         let _ = match self.net.lines.lock().unwrap().get(&to) {
-            Some(line) => line.beats.send(HeartbeatFact::Beat { from: self.me, path, beat }),
-            None => self.beats.send(HeartbeatFact::Refused { node: to }),
+            Some(line) => line.beats.send(HeartbeatEvent::Beat { from: self.me, path, beat }),
+            None => self.beats.send(HeartbeatEvent::Refused { node: to }),
         };
     }
     fn keep_paths(&self, _: &BTreeSet<NodeId>) {}
@@ -92,10 +92,10 @@ impl HeartbeatNetwork for Wire {
     fn broken(&self) -> Vec<NodeId> {
         Vec::new()
     }
-    fn heard(&self, from: NodeId, _: Said) {
+    fn record_status(&self, from: NodeId, _: HeartbeatStatus) {
         self.believed.lock().unwrap().insert(from);
     }
-    fn receive(&self) -> BoxFuture<'_, HeartbeatFact> {
+    fn receive(&self) -> BoxFuture<'_, HeartbeatEvent> {
         async {
             match self.heard.lock().await.recv().await {
                 Some(fact) => fact,
@@ -285,8 +285,8 @@ impl Cluster {
             detector: DetectorConfig::default(),
             paths: PathConfig::default(),
             incarnation,
-            knows,
-            terms: Terms {
+            max_format: knows,
+            terms: LeaderTimeouts {
                 stuck_after: holdfast_types::Duration::from_secs(2),
                 replace_after: holdfast_types::Duration::from_secs(600),
             },

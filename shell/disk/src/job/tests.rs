@@ -75,27 +75,27 @@ fn job(disk: &Arc<OpenDisk>, kind: DiskOrderKind) -> Job {
 fn a_short_write_goes_on_where_it_stopped() {
     let (_folder, disk) = file(4);
     let mut job = job(&disk, DiskOrderKind::Write { offset: 4096, data: block_pieces(3), durable: true });
-    assert_eq!(job.answered(4096 + 512), None, "half a block counts as not written");
+    assert_eq!(job.handle_result(4096 + 512), None, "half a block counts as not written");
     let Call::Write { offset, durable, .. } = job.call() else { panic!("a write") };
     assert_eq!((offset, durable), (2 * 4096, true));
-    assert_eq!(job.answered(2 * 4096), Some(Ok(Bytes::new())));
+    assert_eq!(job.handle_result(2 * 4096), Some(Ok(Bytes::new())));
 }
 
 #[test]
 fn a_write_that_makes_no_progress_is_an_error() {
     let (_folder, disk) = file(1);
     let mut job = job(&disk, DiskOrderKind::Write { offset: 0, data: block_pieces(1), durable: false });
-    assert_eq!(job.answered(0), Some(Err(DiskFault::Io(libc::EIO))));
+    assert_eq!(job.handle_result(0), Some(Err(DiskFault::Io(libc::EIO))));
 }
 
 #[test]
 fn a_read_that_ends_early_is_short() {
     let (_folder, disk) = file(4);
     let mut job = job(&disk, DiskOrderKind::Read { offset: 0, len: 4 * 4096 });
-    assert_eq!(job.answered(4096), None);
+    assert_eq!(job.handle_result(4096), None);
     let Call::Read { offset, len, .. } = job.call() else { panic!("a read") };
     assert_eq!((offset, len), (4096, 3 * 4096));
-    assert_eq!(job.answered(0), Some(Err(DiskFault::Short)));
+    assert_eq!(job.handle_result(0), Some(Err(DiskFault::Short)));
 }
 
 #[test]
@@ -103,14 +103,14 @@ fn an_interrupted_call_is_made_again_but_not_for_ever() {
     let (_folder, disk) = file(1);
     let mut job = job(&disk, DiskOrderKind::Flush);
     for _ in 0..RETRIES_MAX {
-        assert_eq!(job.answered(-i64::from(libc::EINTR)), None);
+        assert_eq!(job.handle_result(-i64::from(libc::EINTR)), None);
     }
-    assert_eq!(job.answered(-i64::from(libc::EAGAIN)), Some(Err(DiskFault::Io(libc::EAGAIN))));
+    assert_eq!(job.handle_result(-i64::from(libc::EAGAIN)), Some(Err(DiskFault::Io(libc::EAGAIN))));
 }
 
 #[test]
 fn an_error_is_reported_with_its_number() {
     let (_folder, disk) = file(1);
     let mut job = job(&disk, DiskOrderKind::Flush);
-    assert_eq!(job.answered(-i64::from(libc::EIO)), Some(Err(DiskFault::Io(libc::EIO))));
+    assert_eq!(job.handle_result(-i64::from(libc::EIO)), Some(Err(DiskFault::Io(libc::EIO))));
 }

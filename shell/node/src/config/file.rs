@@ -1,7 +1,7 @@
 //! The grammar of `holdfast.toml`: its keys, what is allowed for each, and the text that `init` writes.
 
-use super::{BUSY_POLL, Config, MAX_NAME, Ports, is_name, local_address};
-use holdfast_data::POLL_MOST;
+use super::{BUSY_POLL, Config, MAX_NAME, Ports, is_valid_name, local_address};
+use holdfast_data::MAX_BUSY_POLL;
 use holdfast_net::hello::DATA_PORT_OFFSET;
 use holdfast_replication::ReadCheck;
 use holdfast_types::Duration;
@@ -75,17 +75,17 @@ struct FileListen {
 }
 
 /// A line and what is wrong there.
-type Mistake = (usize, String);
+type LineError = (usize, String);
 
 /// Reads the configuration.
-pub(super) fn parse(text: &str) -> Result<Config, Mistake> {
+pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     let file: FileConfig = toml::from_str(text).map_err(|e| {
         let line = e.span().map_or(1, |span| line_of(text, span.start));
         (line, e.message().replace('\n', " "))
     })?;
     let at = |span: std::ops::Range<usize>, reason: String| (line_of(text, span.start), reason);
     let name = file.name.as_ref();
-    if !is_name(name) {
+    if !is_valid_name(name) {
         let reason = format!("name {name:?} is not 1 to {MAX_NAME} of a-z, 0-9 and inner hyphens");
         return Err(at(file.name.span(), reason));
     }
@@ -110,8 +110,8 @@ pub(super) fn parse(text: &str) -> Result<Config, Mistake> {
     let busy_poll = match &file.busy_poll_us {
         None => BUSY_POLL,
         Some(given) => {
-            let us = u64::try_from(*given.as_ref()).ok().filter(|us| *us <= POLL_MOST.as_micros());
-            let most = POLL_MOST.as_micros();
+            let us = u64::try_from(*given.as_ref()).ok().filter(|us| *us <= MAX_BUSY_POLL.as_micros());
+            let most = MAX_BUSY_POLL.as_micros();
             let wrong = || format!("busy_poll_us {} is not 0 to {most} microseconds", given.as_ref());
             Duration::from_micros(us.ok_or_else(|| at(given.span(), wrong()))?)
         }
@@ -131,7 +131,7 @@ pub(super) fn parse(text: &str) -> Result<Config, Mistake> {
     })
 }
 
-fn ports(text: &str, file: &FilePorts) -> Result<Ports, Mistake> {
+fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
     let mut ports = Ports::default();
     let keys = [
         ("ports.node", &file.node, &mut ports.node),

@@ -18,7 +18,7 @@ fn mistake(text: &str) -> String {
 }
 
 #[test]
-fn what_init_writes_reads_back_the_same() {
+fn rendered_config_round_trips() {
     for (address, ports) in
         [("127.0.0.2", Ports::default()), ("192.0.2.9", Ports { api: 9, ..Ports::default() })]
     {
@@ -110,7 +110,7 @@ fn bootstrap_reads_back_and_is_gone_once_done() {
         node: NodeId(2),
         disks: vec![LocalDisk { path: "/d".into(), id: DiskId(3) }],
         pool: DEFAULT_POOL.into(),
-        start: Start::Join,
+        start: BootstrapMode::Join,
     };
     dir.save_bootstrap(&bootstrap).unwrap();
     dir.save_bootstrap(&bootstrap).unwrap();
@@ -120,7 +120,7 @@ fn bootstrap_reads_back_and_is_gone_once_done() {
 }
 
 #[test]
-fn members_read_back_and_a_key_that_is_none_is_refused() {
+fn members_round_trip_and_a_malformed_key_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let dir = DataDir::new(folder.path());
     assert_eq!(dir.load_members().unwrap(), None);
@@ -150,9 +150,9 @@ fn a_second_daemon_on_the_same_folder_is_refused_until_the_first_ends() {
 #[test]
 fn names_are_short_lower_case_words() {
     for good in ["a", "node-1", "0", &"x".repeat(MAX_NAME)] {
-        assert!(is_name(good), "{good}");
+        assert!(is_valid_name(good), "{good}");
     }
     for bad in ["", "-a", "a-", "A", "a.b", "ä", "a b", &"x".repeat(MAX_NAME + 1)] {
-        assert!(!is_name(bad), "{bad}");
+        assert!(!is_valid_name(bad), "{bad}");
     }
 }

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How often it looks. What it finds twice is abandoned.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// A segment that does not serve is left for the next time.
-const FENCED_WITHIN: Duration = Duration::from_secs(5);
+const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs for as long as the daemon.
 pub async fn end_abandoned_sessions(shared: Arc<Shared>) {
     let mut before = BTreeMap::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(SCAN_INTERVAL).await;
         let map = shared.map();
         if map.sessions.values().all(|s| s.ended) {
             continue;
@@ -25,20 +25,20 @@ pub async fn end_abandoned_sessions(shared: Arc<Shared>) {
         let open = status.sessions.iter().map(|s| s.session).collect();
         let found = abandoned_sessions(&map, shared.node, &open);
         for (key, target) in found.iter().filter(|(key, target)| before.get(*key) == Some(*target)) {
-            end(&shared, key, *target).await;
+            fence_and_forget(&shared, key, *target).await;
         }
         before = found;
     }
 }
 
 /// One segment after the other, since each fence is a record in three journals. With it goes what it had still to fence itself.
-async fn end(shared: &Arc<Shared>, key: &SessionKey, target: FenceTarget) {
+async fn fence_and_forget(shared: &Arc<Shared>, key: &SessionKey, target: FenceTarget) {
     let map = shared.map();
     let unfenced = map.sessions.get(key).map(|s| s.unfenced.clone()).unwrap_or_default();
     for segment in map.segments_of(key.volume) {
         for target in unfenced.iter().chain([&target]) {
             let fenced = sessions::fence(shared, segment.key, *target);
-            if tokio::time::timeout(FENCED_WITHIN, fenced).await.is_err() {
+            if tokio::time::timeout(FENCE_TIMEOUT, fenced).await.is_err() {
                 return;
             }
         }

@@ -3,7 +3,7 @@
 
 use super::Shared;
 use super::api::NodeBackend;
-use super::asking::{NodeAnswer, NodeRequest};
+use super::node_requests::{NodeAnswer, NodeRequest};
 use anyhow::Context;
 use holdfast_api::token::{AdminToken, NamedToken};
 use holdfast_cluster::{ApiToken, Command, TokenHash, UnixSeconds};
@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Between looks at which tokens were used.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const USAGE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Control hears of a token's use so often, in seconds.
-const TOLD_EVERY: u64 = 3600;
+const USAGE_REPORT_SECONDS: u64 = 3600;
 /// Between questions for a token that this node does not have yet.
-const AGAIN: Duration = Duration::from_secs(1);
+const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// This node's token, if it is the one that counts.
 pub fn current(shared: &Shared) -> Option<AdminToken> {
@@ -27,7 +27,7 @@ pub fn current(shared: &Shared) -> Option<AdminToken> {
 }
 
 /// Has the API take the tokens with a name that the map has, and tells control when they are used, for as long as this node runs.
-pub async fn keep_named(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let mut known = None;
     loop {
@@ -39,37 +39,38 @@ pub async fn keep_named(shared: Arc<Shared>) -> anyhow::Result<()> {
                 role: token.role,
                 expires: token.expires.map(|at| at.0),
             };
-            shared.accepted.name(map.api_tokens.values().map(token).collect());
+            shared.accepted.set_named_tokens(map.api_tokens.values().map(token).collect());
             known = Some(map.api_tokens.clone());
         }
         for (name, at) in shared.accepted.take_used() {
-            let is_news = map.api_tokens.get(&name).is_some_and(|token| at >= token.used.0 + TOLD_EVERY);
+            let is_news =
+                map.api_tokens.get(&name).is_some_and(|token| at >= token.used.0 + USAGE_REPORT_SECONDS);
             let command = Command::ApiTokenUsed { name, at: UnixSeconds(at) };
             if is_news && let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "control does not know that a token was used");
             }
         }
-        if let Ok(ended) = timeout(LOOK_EVERY, maps.changed()).await {
+        if let Ok(ended) = timeout(USAGE_POLL_INTERVAL, maps.changed()).await {
             ended.context("consensus has ended")?;
         }
     }
 }
 
 /// Follows the map for as long as this node runs.
-pub async fn keep(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn sync_admin_token(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let mut settled = None;
     loop {
         let counts = maps.borrow_and_update().admin_token;
         if let Some(hash) = counts {
-            shared.accepted.replace(hash.0);
+            shared.accepted.set_admin_hash(hash.0);
         }
         if settled != counts && (current(&shared).is_some() || fetch(&shared).await) {
             settled = counts;
         }
         if settled == counts {
             maps.changed().await.context("consensus has ended")?;
-        } else if let Ok(ended) = timeout(AGAIN, maps.changed()).await {
+        } else if let Ok(ended) = timeout(FETCH_RETRY_DELAY, maps.changed()).await {
             ended.context("consensus has ended")?;
         }
     }
@@ -79,7 +80,7 @@ pub async fn keep(shared: Arc<Shared>) -> anyhow::Result<()> {
 async fn fetch(shared: &Arc<Shared>) -> bool {
     let others: Vec<_> = shared.map().nodes.keys().copied().filter(|n| *n != shared.node).collect();
     for node in others {
-        let answer = NodeBackend::of(shared).ask(node, &NodeRequest::AdminToken).await;
+        let answer = NodeBackend::new(shared).call_node(node, &NodeRequest::AdminToken).await;
         let Ok(NodeAnswer::AdminToken(Some(text))) = answer else { continue };
         let Ok(token) = text.parse::<AdminToken>() else { continue };
         if Some(TokenHash(token.secret.hash())) != shared.map().admin_token {

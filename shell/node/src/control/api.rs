@@ -12,35 +12,35 @@ mod nodes;
 pub(super) mod stats;
 mod volumes;
 
-use super::events::About;
+use super::events::EventAttributes;
 use super::{Shared, group};
 use holdfast_api::endpoint::Caller;
 use holdfast_api::server::{self, Access};
 use holdfast_api::{ApiError, Backend, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, ResultOf, Single, SingleResult, apply,
+    ClusterMap, Command, CommandError, CommandResult, ResultOf, SingleCommand, SingleResult, apply,
 };
 use holdfast_consensus::ProposeError;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 /// So often a change of what was seen is proposed anew when something else changed meanwhile.
-const ATTEMPTS: usize = 50;
+const MAX_ATTEMPTS: usize = 50;
 
 /// The API's answers on this node, to one who asks.
 #[derive(Clone)]
-pub struct NodeBackend(pub(super) Arc<Shared>, Arc<Asked>);
+pub struct NodeBackend(pub(super) Arc<Shared>, Arc<RequestContext>);
 
 /// Who asks, and the cluster as it would be by now if only that is asked for.
 #[derive(Default)]
-struct Asked {
+struct RequestContext {
     caller: Caller,
-    tried: Mutex<Option<Arc<ClusterMap>>>,
+    dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
 }
 
 /// Serves the API on its socket and over TLS, and the metrics page.
 pub async fn serve(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let backend: Arc<dyn Backend> = Arc::new(NodeBackend::of(&shared));
+    let backend: Arc<dyn Backend> = Arc::new(NodeBackend::new(&shared));
     let unix = server::bind_unix(&shared.dir.api_socket()).await?;
     let tls = tokio::net::TcpListener::bind(shared.config.api_address()).await?;
     let page = tokio::net::TcpListener::bind(shared.config.metrics_address()).await?;
@@ -57,11 +57,11 @@ pub async fn serve(shared: Arc<Shared>) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
+pub(super) static NEXT_REQUEST_ID: AtomicU64 = AtomicU64::new(1);
 
 impl NodeBackend {
     /// As the node itself asks others.
-    pub(super) fn of(shared: &Arc<Shared>) -> Self {
+    pub(super) fn new(shared: &Arc<Shared>) -> Self {
         Self(shared.clone(), Arc::default())
     }
 
@@ -72,7 +72,7 @@ impl NodeBackend {
 
     /// The newest map there is, or, in a dry run, the one that there would be.
     pub(super) async fn newest_map(&self) -> Arc<ClusterMap> {
-        let tried = self.1.tried.lock().unwrap_or_else(|e| e.into_inner()).clone();
+        let tried = self.1.dry_run_map.lock().unwrap_or_else(|e| e.into_inner()).clone();
         match tried {
             Some(tried) => tried,
             None => self.0.newest_map().await,
@@ -81,45 +81,50 @@ impl NodeBackend {
 
     /// Returns the newest map, or an error without a majority. Checks before a destructive step use it.
     async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, ApiError> {
-        self.is_member()?;
+        self.check_membership()?;
         self.0.control.linearizable_map().await.ok_or_else(|| api_error(ProposeError::Unavailable))
     }
 
     /// Logs what whoever asks has done.
-    pub(super) fn did(&self, kind: &'static str, what: String) {
-        self.did_about(kind, what, []);
+    pub(super) fn audit(&self, kind: &'static str, what: String) {
+        self.audit_with(kind, what, []);
     }
 
     /// The same, with what it is about, for programs.
-    pub(super) fn did_about<const N: usize>(&self, kind: &'static str, what: String, about: About<N>) {
+    pub(super) fn audit_with<const N: usize>(
+        &self,
+        kind: &'static str,
+        what: String,
+        about: EventAttributes<N>,
+    ) {
         if !self.caller().dry_run {
-            self.0.events.done_by(self.caller(), kind, what, about);
+            self.0.events.audit(self.caller(), kind, what, about);
         }
     }
 
     pub(super) async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
         self.may_propose(&command)?;
         match self.caller().dry_run {
-            true => self.try_out(command).await,
+            true => self.simulate(command).await,
             false => self.0.control.propose(command).await.map_err(api_error),
         }
     }
 
     /// Does it to a copy of the map.
-    pub(super) async fn try_out(&self, command: Command) -> Result<CommandResult, ApiError> {
+    pub(super) async fn simulate(&self, command: Command) -> Result<CommandResult, ApiError> {
         let mut map = ClusterMap::clone(&*self.newest_map().await);
         let result = apply(&mut map, command)?;
-        *self.1.tried.lock().unwrap_or_else(|e| e.into_inner()) = Some(Arc::new(map));
+        *self.1.dry_run_map.lock().unwrap_or_else(|e| e.into_inner()) = Some(Arc::new(map));
         Ok(result)
     }
 
     /// Proposes a change of something that has a revision: only if it has the one that whoever asks has seen, if that was said.
-    pub(super) async fn propose_seen(
+    pub(super) async fn propose_if_match(
         &self,
         revision: impl Fn(&ClusterMap) -> Option<String>,
-        command: Single,
+        command: SingleCommand,
     ) -> Result<SingleResult, ApiError> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             let map = self.newest_map().await;
             let commands = vec![command.clone()];
             let command = match &self.caller().if_match {
@@ -134,15 +139,15 @@ impl NodeBackend {
             };
             self.may_propose(&command)?;
             let result = match self.caller().dry_run {
-                true => self.try_out(command).await?,
+                true => self.simulate(command).await?,
                 false => match self.0.control.propose(command).await {
                     // Something in the cluster has; perhaps not this.
                     Err(ProposeError::Rejected(CommandError::MapChanged)) => continue,
                     result => result.map_err(api_error)?,
                 },
             };
-            let ResultOf::Batch(results) = result else { return Err(odd_answer()) };
-            return Ok(results.into_iter().next().ok_or_else(odd_answer)??);
+            let ResultOf::Batch(results) = result else { return Err(unexpected_result()) };
+            return Ok(results.into_iter().next().ok_or_else(unexpected_result)??);
         }
         Err(ApiError::new(ErrorKind::Unavailable, "the cluster changes all the time")
             .hint("try again in a moment"))
@@ -151,7 +156,7 @@ impl NodeBackend {
     /// A node that has no place in the cluster any more changes nothing, and says why; and what an earlier build cannot read is
     /// proposed only once no node runs one any more.
     pub(super) fn may_propose(&self, command: &Command) -> Result<(), ApiError> {
-        self.is_member()?;
+        self.check_membership()?;
         if command.format() <= self.0.map().format {
             return Ok(());
         }
@@ -161,8 +166,8 @@ impl NodeBackend {
     }
 
     /// A node that has no place in the cluster any more changes nothing, and says why.
-    fn is_member(&self) -> Result<(), ApiError> {
-        match group::cast_out(*self.0.control.standing().borrow()) {
+    fn check_membership(&self) -> Result<(), ApiError> {
+        match group::exclusion(*self.0.control.membership_status().borrow()) {
             Some(cast_out) => Err(ApiError::new(ErrorKind::Refused, cast_out.why)),
             None => Ok(()),
         }
@@ -170,13 +175,13 @@ impl NodeBackend {
 }
 
 impl Backend for NodeBackend {
-    fn asked_by(&self, caller: Caller) -> Arc<dyn Backend> {
-        Arc::new(Self(self.0.clone(), Arc::new(Asked { caller, tried: Mutex::default() })))
+    fn with_caller(&self, caller: Caller) -> Arc<dyn Backend> {
+        Arc::new(Self(self.0.clone(), Arc::new(RequestContext { caller, dry_run_map: Mutex::default() })))
     }
 }
 
 /// For the event log: whether it was accepted that acknowledged writes are lost.
-fn accepted(request: &holdfast_api::nodes::Lose) -> &'static str {
+fn accept_loss_suffix(request: &holdfast_api::nodes::Lose) -> &'static str {
     if request.accept_loss { ", acknowledged writes or not" } else { "" }
 }
 
@@ -185,7 +190,7 @@ pub(super) fn default_copies(map: &ClusterMap) -> u8 {
     map.nodes.len().clamp(1, 3) as u8
 }
 
-pub(super) fn odd_answer() -> ApiError {
+pub(super) fn unexpected_result() -> ApiError {
     ApiError::new(ErrorKind::Internal, "control answered something else than was asked")
 }
 

@@ -3,8 +3,8 @@
 //! named, with what to do about it.
 
 use super::Shared;
-use super::api::{NEXT_NUMBER, NodeBackend};
-use super::asking::{NodeAnswer, NodeRequest};
+use super::api::{NEXT_REQUEST_ID, NodeBackend};
+use super::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
@@ -22,18 +22,18 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 /// So many findings a report lists: the others are counted.
-const FINDINGS_MOST: usize = 200;
+const MAX_FINDINGS: usize = 200;
 /// How long one check waits, in all, for copies that take no part although their nodes are up.
 const WAIT_FOR_COPIES: Duration = Duration::from_secs(30);
 /// Between attempts.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often an owner that moves is followed, and how long between.
-const FOLLOWED: u32 = 5;
-const FOLLOW_AFTER: Duration = Duration::from_millis(200);
+const MAX_OWNER_ATTEMPTS: u32 = 5;
+const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// What the check of a segment found.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Checked {
+pub(super) struct SegmentCheckResult {
     pub(super) bytes: u64,
     /// Nodes whose copies took no part.
     skipped: BTreeSet<NodeId>,
@@ -47,9 +47,13 @@ pub(super) struct Checked {
 }
 
 /// Checks a segment that this node owns, with at least that time between extents. None: it does not own it.
-pub(super) async fn check_here(shared: &Shared, segment: SegmentKey, pace: Pace) -> Option<Checked> {
+pub(super) async fn check_local(
+    shared: &Shared,
+    segment: SegmentKey,
+    pace: Pace,
+) -> Option<SegmentCheckResult> {
     let (answer, wait) = oneshot::channel();
-    let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+    let number = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed);
     shared.checks.lock().unwrap_or_else(|e| e.into_inner()).insert(number, answer);
     shared.data.input(Input::Check { number, segment, pace });
     let report = wait.await.ok()??;
@@ -77,12 +81,12 @@ pub(super) async fn check_here(shared: &Shared, segment: SegmentKey, pace: Pace)
     }
     let skipped = report.skipped.iter().map(|r| r.node).collect();
     let (unsettled, unlisted) = (report.unsettled, report.unlisted());
-    Some(Checked { bytes: report.bytes, skipped, unsettled, findings, unlisted })
+    Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
 }
 
 /// Compares every segment of a volume, one after the other. The report as JSON, or why there is none.
 pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> Result<String, String> {
-    let (backend, map) = (NodeBackend::of(shared), shared.map());
+    let (backend, map) = (NodeBackend::new(shared), shared.map());
     let volume = map.volumes.get(&id).ok_or("the volume was deleted meanwhile")?;
     let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();
     let total = segments.len() as u32;
@@ -101,21 +105,21 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
         let deadline = || Instant::now() + WAIT_FOR_COPIES;
         let is_worth_waiting = !worth_waiting(&map, &checked.skipped).is_empty();
         if is_worth_waiting && Instant::now() < *until.get_or_insert_with(deadline) {
-            sleep(TRY_AGAIN).await;
+            sleep(RETRY_DELAY).await;
             continue;
         }
         segments.pop_front();
         report.bytes += checked.bytes;
         report.unsettled += checked.unsettled;
         report.unlisted += checked.unlisted;
-        let room = FINDINGS_MOST.saturating_sub(report.findings.len()).min(checked.findings.len());
+        let room = MAX_FINDINGS.saturating_sub(report.findings.len()).min(checked.findings.len());
         report.unlisted += (checked.findings.len() - room) as u64;
         report.findings.extend(checked.findings.into_iter().take(room));
         skipped.extend(checked.skipped);
         let done = u64::from(total) - segments.len() as u64;
         let progress =
             Progress { done_bytes: done * SEGMENT_BYTES, total_bytes: u64::from(total) * SEGMENT_BYTES };
-        shared.vms.tell(task, progress);
+        shared.vms.set_progress(task, progress);
     }
     let map = shared.map();
     report.skipped = skipped.iter().map(|node| why_skipped(&map, *node)).collect();
@@ -123,14 +127,14 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
 }
 
 /// Checks one segment where it is owned. An owner that moves meanwhile is followed a few times.
-async fn check_segment(backend: &NodeBackend, info: &SegmentInfo) -> Result<Checked, ApiError> {
-    for _ in 0..FOLLOWED {
+async fn check_segment(backend: &NodeBackend, info: &SegmentInfo) -> Result<SegmentCheckResult, ApiError> {
+    for _ in 0..MAX_OWNER_ATTEMPTS {
         let owner = backend.0.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
         let owner =
             owner.ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted meanwhile"))?;
-        match backend.ask(owner, &NodeRequest::Check(info.key)).await? {
+        match backend.call_node(owner, &NodeRequest::Check(info.key)).await? {
             NodeAnswer::Checked(Some(checked)) => return Ok(checked),
-            _ => sleep(FOLLOW_AFTER).await,
+            _ => sleep(OWNER_RETRY_DELAY).await,
         }
     }
     let what = format!("segment {} has no owner that can check it now", info.key.segment.index);
@@ -175,7 +179,7 @@ mod tests {
                 incarnation: ProcessIncarnation(1),
                 state: *state,
                 boot_nonce: 1,
-                runs: 1,
+                highest_incarnation: 1,
                 key: KeyHash::default(),
             };
             map.nodes.insert(id, node);

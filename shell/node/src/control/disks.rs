@@ -8,7 +8,7 @@
 use super::{Shared, refuse_disk};
 use crate::config::LocalDisk;
 use anyhow::Context;
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, DiskState, needed_by};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, DiskState, segments_needing_disk};
 use holdfast_data::{DataHandle, boot_time};
 use holdfast_engine::{DiskOpen, EngineEvent};
 use holdfast_store::{DiskIdentity, OpenReport, SILENT_AFTER, StoreEvent};
@@ -23,12 +23,12 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 /// Between looks whether a disk that could not be opened can be.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const OPEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The nonces of a disk's openings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Openings {
+pub struct OpenNonces {
     /// The last one that control is known to have taken.
     accepted: u64,
     /// Those since, that a store may have written; control may have taken one of them or none. No copy was used
@@ -37,9 +37,9 @@ pub struct Openings {
 }
 
 /// Openings in a row without an answer of control's that are remembered.
-const TRIED_MOST: usize = 1024;
+const MAX_TRIED_NONCES: usize = 1024;
 
-impl Openings {
+impl OpenNonces {
     /// The nonce that control is asked to swap for the new one: the one before on the disk, unless this node's own
     /// unfinished openings explain why control knows another.
     fn expected(&self, on_disk: u64, at_control: u64) -> u64 {
@@ -52,7 +52,7 @@ impl Openings {
 #[derive(Default)]
 pub struct LocalDisks {
     disks: BTreeMap<DiskId, PathBuf>,
-    openings: BTreeMap<String, Openings>,
+    openings: BTreeMap<String, OpenNonces>,
 }
 
 /// A number that cannot be guessed, for an opening or a run.
@@ -71,10 +71,10 @@ fn disk_size(path: &Path) -> anyhow::Result<u64> {
 /// The file of openings cannot be written: the disk itself may be well.
 #[derive(Debug, thiserror::Error)]
 #[error("{} cannot be replaced", .0.display())]
-struct Unnoted(PathBuf);
+struct NonceFileError(PathBuf);
 
 /// Whether a disk has failed and acknowledged writes may be nowhere else.
-pub(super) fn is_needed(error: &anyhow::Error) -> bool {
+pub(super) fn would_lose_data(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(CommandError::WouldLose { .. }))
 }
 
@@ -82,7 +82,7 @@ pub(super) fn is_needed(error: &anyhow::Error) -> bool {
 /// refuse it: what it decided before there was this rule has to come to the same when its log is read again.
 fn check_needed(map: &ClusterMap, disk: DiskId) -> Result<(), CommandError> {
     let has_failed = map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
-    match if has_failed { needed_by(map, disk) } else { 0 } {
+    match if has_failed { segments_needing_disk(map, disk) } else { 0 } {
         0 => Ok(()),
         segments => Err(CommandError::WouldLose { segments }),
     }
@@ -104,18 +104,18 @@ impl LocalDisks {
     }
 
     /// What cannot be written is not known either, so that a repeat writes it.
-    fn set(&mut self, shared: &Shared, disk: DiskId, openings: Openings) -> anyhow::Result<()> {
+    fn save_nonces(&mut self, shared: &Shared, disk: DiskId, openings: OpenNonces) -> anyhow::Result<()> {
         let mut all = self.openings.clone();
         all.insert(disk.to_string(), openings);
         let text = serde_json::to_string_pretty(&all)?;
         let file = openings_file(shared);
         holdfast_net::atomic::write_checked(&file, &text, holdfast_net::atomic::PRIVATE)
-            .with_context(|| Unnoted(file))?;
+            .with_context(|| NonceFileError(file))?;
         self.openings = all;
         Ok(())
     }
 
-    fn of(&self, disk: DiskId) -> Openings {
+    fn nonces(&self, disk: DiskId) -> OpenNonces {
         self.openings.get(&disk.to_string()).cloned().unwrap_or_default()
     }
 
@@ -124,12 +124,12 @@ impl LocalDisks {
     pub async fn attach(&mut self, shared: &Arc<Shared>, disk: &LocalDisk) -> anyhow::Result<()> {
         let nonce = fresh_nonce();
         check_needed(&shared.map(), disk.id)?;
-        let mut openings = self.of(disk.id);
-        if openings.tried.len() == TRIED_MOST {
+        let mut openings = self.nonces(disk.id);
+        if openings.tried.len() == MAX_TRIED_NONCES {
             openings.tried.remove(0);
         }
         openings.tried.push(nonce);
-        self.set(shared, disk.id, openings)?;
+        self.save_nonces(shared, disk.id, openings)?;
         self.disks.insert(disk.id, disk.path.clone());
         let open = DiskOpen::Existing { boot_nonce: nonce };
         let (data, id, path) = (shared.data.clone(), disk.id, disk.path.clone());
@@ -147,7 +147,7 @@ impl LocalDisks {
                 opened
             }
             Err(_) => {
-                tokio::spawn(opens_late(shared.clone(), disk.clone(), since, opening));
+                tokio::spawn(await_hung_open(shared.clone(), disk.clone(), since, opening));
                 Ok(())
             }
         }
@@ -162,7 +162,7 @@ impl LocalDisks {
         incarnation: DiskIncarnation,
         nonce: u64,
     ) -> anyhow::Result<()> {
-        self.set(shared, disk.id, Openings { accepted: nonce, tried: Vec::new() })?;
+        self.save_nonces(shared, disk.id, OpenNonces { accepted: nonce, tried: Vec::new() })?;
         self.disks.insert(disk.id, disk.path.clone());
         let map = shared.map();
         let (cluster, node) = (map.cluster, shared.node);
@@ -207,10 +207,10 @@ impl LocalDisks {
     }
 
     /// A new disk was not added to the end: nothing is to count on it.
-    pub async fn give_up(&mut self, shared: &Shared, disk: &LocalDisk, why: &str) {
+    pub async fn abort_add(&mut self, shared: &Shared, disk: &LocalDisk, why: &str) {
         self.disks.remove(&disk.id);
         shared.data.detach(disk.id).await;
-        if !shared.newest_map_for_certain().await.disks.contains_key(&disk.id) {
+        if !shared.wait_for_newest_map().await.disks.contains_key(&disk.id) {
             return;
         }
         refuse_disk(shared, disk.id, why).await;
@@ -232,17 +232,17 @@ impl LocalDisks {
     }
 
     /// A store has opened its disk: control decides whether it is the one that it was.
-    pub async fn opened(
+    pub async fn confirm_open(
         &mut self,
         shared: &Shared,
         data: &DataHandle,
         disk: DiskId,
         report: &OpenReport,
-    ) -> anyhow::Result<Opening> {
+    ) -> anyhow::Result<OpenOutcome> {
         let identity = report.identity;
-        let openings = self.of(disk);
+        let openings = self.nonces(disk);
         if identity.boot_nonce == openings.accepted {
-            return Ok(Opening::Accepted);
+            return Ok(OpenOutcome::Accepted);
         }
         let map = shared.newest_map().await;
         check_needed(&map, disk)?;
@@ -253,8 +253,8 @@ impl LocalDisks {
             anyhow::bail!("control answered something else than an incarnation");
         };
         if incarnation == identity.incarnation {
-            self.set(shared, disk, Openings { accepted: identity.boot_nonce, tried: Vec::new() })?;
-            return Ok(Opening::Accepted);
+            self.save_nonces(shared, disk, OpenNonces { accepted: identity.boot_nonce, tried: Vec::new() })?;
+            return Ok(OpenOutcome::Accepted);
         }
         let path = self.disks.get(&disk).cloned().context("an unknown disk was opened")?;
         let local = LocalDisk { path, id: disk };
@@ -263,12 +263,12 @@ impl LocalDisks {
         // What it was opened as gives way to what it is made.
         data.detach(disk).await;
         self.format(shared, data, &local, incarnation, known.unwrap_or(identity.boot_nonce)).await?;
-        Ok(Opening::Regressed)
+        Ok(OpenOutcome::Regressed)
     }
 }
 
 /// A disk does not come to being opened: control is to know, as of one that hangs later.
-async fn opens_late(
+async fn await_hung_open(
     shared: Arc<Shared>,
     disk: LocalDisk,
     since: Time,
@@ -276,13 +276,13 @@ async fn opens_late(
 ) {
     let event = StoreEvent::DiskSilent { since };
     shared.events.engine(&EngineEvent::Store { disk: disk.id, event });
-    let ((), opened) = tokio::join!(tell_silent(&shared, disk.id), opening);
+    let ((), opened) = tokio::join!(report_silent(&shared, disk.id), opening);
     if let Err(error) = opened.map_err(anyhow::Error::from).flatten() {
         open_later(shared, disk, error);
     }
 }
 
-async fn tell_silent(shared: &Shared, disk: DiskId) {
+async fn report_silent(shared: &Shared, disk: DiskId) {
     let Some(incarnation) = shared.map().disks.get(&disk).map(|d| d.incarnation) else { return };
     let command = Command::DiskSilent { disk, incarnation, silent: true };
     if let Err(error) = shared.propose_until_done(command).await {
@@ -295,12 +295,12 @@ pub(super) fn open_later(shared: Arc<Shared>, disk: LocalDisk, mut error: anyhow
     tokio::spawn(async move {
         let mut said = String::new();
         loop {
-            let why = why_later(&error);
+            let why = describe_open_failure(&error);
             if why != said {
-                not_used(&shared, disk.id, &error, &why).await;
+                report_open_failure(&shared, disk.id, &error, &why).await;
                 said = why;
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(OPEN_RETRY_DELAY).await;
             if !shared.map().disks.contains_key(&disk.id) {
                 return;
             }
@@ -322,18 +322,18 @@ pub(super) fn open_later(shared: Arc<Shared>, disk: LocalDisk, mut error: anyhow
     });
 }
 
-async fn not_used(shared: &Shared, disk: DiskId, error: &anyhow::Error, why: &str) {
-    if !error.is::<Unnoted>() {
+async fn report_open_failure(shared: &Shared, disk: DiskId, error: &anyhow::Error, why: &str) {
+    if !error.is::<NonceFileError>() {
         return refuse_disk(shared, disk, why).await;
     }
     // The disk may be well: its copies are not placed anew at once, as those of a missing one are.
     tracing::error!(%disk, why, "a disk is not used yet");
     shared.events.disk_refused(disk, why);
-    tell_silent(shared, disk).await;
+    report_silent(shared, disk).await;
 }
 
-fn why_later(error: &anyhow::Error) -> String {
-    match is_needed(error) {
+fn describe_open_failure(error: &anyhow::Error) -> String {
+    match would_lose_data(error) {
         true => format!(
             "it has failed, and {error}: it is left as it is, and starts anew when no volume needs what it holds; \
              `holdfast status` names the volumes and what to do"
@@ -346,29 +346,31 @@ fn why_later(error: &anyhow::Error) -> String {
 pub(super) async fn disk_opened(shared: Arc<Shared>, disk: DiskId, report: OpenReport) {
     let mut said = false;
     loop {
-        let opened = shared.disks.lock().await.opened(&shared, &shared.data, disk, &report).await;
+        let opened = shared.disks.lock().await.confirm_open(&shared, &shared.data, disk, &report).await;
         let error = match opened {
-            Ok(opening) => return shared.events.disk_opened(disk, &report, opening == Opening::Regressed),
+            Ok(opening) => {
+                return shared.events.disk_opened(disk, &report, opening == OpenOutcome::Regressed);
+            }
             Err(error) => error,
         };
-        let is_unnoted = error.is::<Unnoted>();
-        if !is_unnoted && !is_needed(&error) {
+        let is_unnoted = error.is::<NonceFileError>();
+        if !is_unnoted && !would_lose_data(&error) {
             return refuse_disk(&shared, disk, &format!("{error:#}")).await;
         }
         if !said && is_unnoted {
             // Control has accepted it, so that it is in use.
             tracing::warn!(%disk, "the opening of a disk is not noted down yet: {error:#}");
         } else if !said {
-            refuse_disk(&shared, disk, &why_later(&error)).await;
+            refuse_disk(&shared, disk, &describe_open_failure(&error)).await;
         }
         said = true;
-        sleep(LOOK_AGAIN).await;
+        sleep(OPEN_RETRY_DELAY).await;
     }
 }
 
 /// What control made of an opening.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Opening {
+pub enum OpenOutcome {
     /// The disk is the one that it was.
     Accepted,
     /// It is an older copy: it starts empty, in a new incarnation.
@@ -381,7 +383,7 @@ mod tests {
 
     #[test]
     fn an_unfinished_opening_of_ours_is_not_an_old_copy() {
-        let openings = Openings { accepted: 5, tried: vec![6, 7] };
+        let openings = OpenNonces { accepted: 5, tried: vec![6, 7] };
         assert_eq!(openings.expected(5, 5), 5);
         assert_eq!(openings.expected(6, 5), 5);
         assert_eq!(openings.expected(6, 6), 6);
@@ -390,7 +392,7 @@ mod tests {
 
     #[test]
     fn an_old_copy_is_presented_as_what_it_is() {
-        let openings = Openings { accepted: 5, tried: vec![6] };
+        let openings = OpenNonces { accepted: 5, tried: vec![6] };
         assert_eq!(openings.expected(4, 5), 4);
         assert_eq!(openings.expected(6, 9), 6);
     }

@@ -1,6 +1,6 @@
 //! What goes into this node's event log: in the words of an operator, with who, what, when and why.
 
-use super::group::{CastOut, FORGOT};
+use super::group::{Exclusion, RAFT_STATE_LOST};
 use crate::config::LocalDisk;
 use holdfast_alarm::{Alarm, Code, Problem, Severity};
 use holdfast_api::EventLog;
@@ -8,13 +8,13 @@ use holdfast_api::checks::CheckFinding;
 use holdfast_api::endpoint::Caller;
 use holdfast_api::event_log::NewEvent;
 use holdfast_api::events::EventLevel;
-use holdfast_api::session::Stranger;
-use holdfast_cluster::{Ending, PathChange, PathFault, PathNews, Reason, TaskId};
-use holdfast_consensus::{Damage, DirectorEvent};
-use holdfast_director::vms::Start;
+use holdfast_api::session::SessionRejection;
+use holdfast_cluster::{PathChange, PathEvent, PathFault, ReplacementReason, TaskId, VmExitKind};
+use holdfast_consensus::{DatabaseDamage, DirectorEvent};
+use holdfast_director::vms::PlannedStart;
 use holdfast_engine::{EngineEvent, FrontEndKind};
-use holdfast_health::{no_place, share_lost};
-use holdfast_net::{ConnectError, Refusal};
+use holdfast_health::{format_packet_loss, unplaced_problems};
+use holdfast_net::{ConnectError, RefusalReason};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{OpenReport, StoreEvent};
 use holdfast_types::{DiskId, NodeId, PeerPath, ProcessIncarnation};
@@ -24,10 +24,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// What an event is about, for programs: `vm` and its name, `node` and its number.
-pub type About<'a, const N: usize> = [(&'static str, &'a dyn Display); N];
+pub type EventAttributes<'a, const N: usize> = [(&'static str, &'a dyn Display); N];
 
 /// So many volumes one event says it is about at most.
-const VOLUMES_NAMED: usize = 100;
+const MAX_LISTED_VOLUMES: usize = 100;
 
 /// Writes the event log of this node. Cheap to clone.
 #[derive(Clone)]
@@ -46,12 +46,12 @@ impl Events {
     }
 
     /// Logs what somebody did through the API.
-    pub fn done_by<const N: usize>(
+    pub fn audit<const N: usize>(
         &self,
         caller: &Caller,
         kind: &'static str,
         what: String,
-        about: About<N>,
+        about: EventAttributes<N>,
     ) {
         let from = caller.from.map(|from| ("from".to_owned(), from.to_string()));
         let about =
@@ -71,7 +71,7 @@ impl Events {
         kind: &'static str,
         what: String,
         why: String,
-        about: About<N>,
+        about: EventAttributes<N>,
     ) {
         let about = about.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).collect();
         self.log.append(NewEvent { level, who: who.into(), kind, what, why, about });
@@ -83,7 +83,7 @@ impl Events {
         let about = [("run", &incarnation.0 as &dyn Display)];
         self.append_about(EventLevel::Info, "node", "node-started", what, String::new(), about);
     }
-    fn vm_started(&self, Start { name, node, gone, .. }: &Start) {
+    fn vm_started(&self, PlannedStart { name, node, failed_host: gone, .. }: &PlannedStart) {
         let what = format!("virtual machine {name} starts on node {node}");
         let (vm, on) = (("vm", name as &dyn Display), ("node", node as &dyn Display));
         match gone {
@@ -99,29 +99,29 @@ impl Events {
         }
     }
     /// A process of a virtual machine has ended here.
-    pub fn vm_ended(&self, name: &str, ending: Ending, why: &str, pid: Option<u32>) {
+    pub fn vm_ended(&self, name: &str, ending: VmExitKind, why: &str, pid: Option<u32>) {
         let level = match ending {
-            Ending::Stopped | Ending::ShutDown => EventLevel::Info,
-            Ending::Crashed | Ending::Refused => EventLevel::Error,
+            VmExitKind::Stopped | VmExitKind::ShutDown => EventLevel::Info,
+            VmExitKind::Crashed | VmExitKind::Refused => EventLevel::Error,
         };
         let how = match ending {
-            Ending::Stopped => "stopped",
-            Ending::ShutDown => "shut-down",
-            Ending::Refused => "refused",
-            Ending::Crashed if why == super::vms::GONE => "gone",
-            Ending::Crashed if why == holdfast_vm::Ending::GuestPanicked.to_string() => "panicked",
-            Ending::Crashed => "crashed",
+            VmExitKind::Stopped => "stopped",
+            VmExitKind::ShutDown => "shut-down",
+            VmExitKind::Refused => "refused",
+            VmExitKind::Crashed if why == super::vms::PROCESS_LOST => "gone",
+            VmExitKind::Crashed if why == holdfast_vm::ExitReason::GuestPanicked.to_string() => "panicked",
+            VmExitKind::Crashed => "crashed",
         };
         let what = format!("virtual machine {name} has ended here");
         let pid = pid.map(|pid| pid.to_string()).unwrap_or_default();
-        let about: About<3> = [("vm", &name), ("how", &how), ("pid", &pid)];
+        let about: EventAttributes<3> = [("vm", &name), ("how", &how), ("pid", &pid)];
         self.append_about(level, "agent", "vm-ended", what, why.into(), about);
     }
     /// A virtual machine stands still here, as another host may run it by now.
     pub fn vm_paused(&self, name: &str) {
         let what = format!("virtual machine {name} is paused here");
         let why = "this host hears no majority of the others, which may start it elsewhere";
-        let about: About<1> = [("vm", &name)];
+        let about: EventAttributes<1> = [("vm", &name)];
         self.append_about(EventLevel::Warning, "agent", "vm-paused", what, why.into(), about);
     }
     /// A virtual machine that ran here runs on another node.
@@ -129,7 +129,7 @@ impl Events {
         let what = format!("virtual machine {name} moved to node {to}");
         let why =
             format!("in {:.1} s, for {} ms of which it stood still", took.as_secs_f64(), still.as_millis());
-        let about: About<2> = [("vm", &name), ("node", &to)];
+        let about: EventAttributes<2> = [("vm", &name), ("node", &to)];
         self.append_about(EventLevel::Info, "agent", "vm-migrated", what, why, about);
     }
     /// Something is wrong for so long that it is an alarm.
@@ -140,7 +140,7 @@ impl Events {
             Severity::Info => EventLevel::Info,
         };
         let word = problem.code.entry().word;
-        let about: About<2> = [("code", &word), ("subject", &problem.subject)];
+        let about: EventAttributes<2> = [("code", &word), ("subject", &problem.subject)];
         self.append_about(
             level,
             "alarms",
@@ -153,7 +153,7 @@ impl Events {
     /// It is over.
     pub fn alarm_ended(&self, alarm: &Alarm) {
         let (what, word) = (format!("over: {}", alarm.summary), alarm.code.entry().word);
-        let about: About<2> = [("code", &word), ("subject", &alarm.subject)];
+        let about: EventAttributes<2> = [("code", &word), ("subject", &alarm.subject)];
         self.append_about(EventLevel::Info, "alarms", "alarm-ended", what, String::new(), about);
     }
     /// A task of this node's has failed.
@@ -203,30 +203,30 @@ impl Events {
     }
 
     /// A disk of this node's list is not opened, as it was removed from the cluster.
-    pub fn disk_left_out(&self, disk: &LocalDisk) {
+    pub fn disk_skipped(&self, disk: &LocalDisk) {
         let what = format!("disk {} at {} is not opened", disk.id, disk.path.display());
         let why = "it was removed from the cluster; `disk add --wipe-disk` makes a new one of it".into();
         self.append(EventLevel::Info, "disk", "disk-left-out", what, why);
     }
     /// This node is no part of the cluster any more.
-    pub fn cast_out(&self, cast_out: &CastOut) {
+    pub fn excluded(&self, cast_out: &Exclusion) {
         let why = "another node said so".into();
         self.append(EventLevel::Error, "node", cast_out.event, cast_out.why.into(), why);
     }
 
     /// This node has forgotten its part in control.
-    pub fn control_forgotten(&self, damage: Option<&Damage>) {
+    pub fn raft_state_lost(&self, damage: Option<&DatabaseDamage>) {
         let why = match damage {
             Some(damage) => {
                 format!("control's database is damaged ({}), kept as {}", damage.what, damage.kept.display())
             }
             None => "control's database is not there, or empty".into(),
         };
-        self.append(EventLevel::Error, "control", "control-forgotten", FORGOT.into(), why);
+        self.append(EventLevel::Error, "control", "control-forgotten", RAFT_STATE_LOST.into(), why);
     }
 
     /// One file of control's database was damaged, and the other one was not.
-    pub fn control_mended(&self, damage: &Damage) {
+    pub fn raft_state_repaired(&self, damage: &DatabaseDamage) {
         let what =
             "the record of the control plane was mended from its second file, nothing of it is missing";
         let why = format!("one file is damaged ({}), kept as {}", damage.what, damage.kept.display());
@@ -234,27 +234,27 @@ impl Events {
     }
 
     /// The others let this node in again, which had forgotten its part in control.
-    pub fn let_in_again(&self) {
+    pub fn readmitted(&self) {
         let why = "a majority of the others took it out of the group and let it in anew";
         let what = "this node takes part in control again";
         self.append(EventLevel::Info, "control", "let-in-again", what.into(), why.into());
     }
 
     /// What control decides cannot be written.
-    pub fn control_unwritten(&self, why: &str) {
+    pub fn raft_write_failed(&self, why: &str) {
         let what =
             "what control decides cannot be written here; this node goes on with what it knows".to_owned();
         self.append(EventLevel::Error, "control", "control-unwritten", what, why.to_owned());
     }
 
     /// It can again.
-    pub fn control_written(&self, after: Duration) {
+    pub fn raft_write_recovered(&self, after: Duration) {
         let what = format!("what control decides is written here again, after {} ms", after.as_millis());
         self.append(EventLevel::Info, "control", "control-written", what, String::new());
     }
 
     /// A node's control has less than it had acknowledged.
-    pub fn control_reverted(&self, node: NodeId) {
+    pub fn raft_state_reverted(&self, node: NodeId) {
         let what = format!(
             "node {node}'s record of the control plane is older than what that node had acknowledged"
         );
@@ -264,7 +264,7 @@ impl Events {
     }
 
     /// A node that runs was taken for lost when control was recovered.
-    pub fn taken_for_lost(&self, node: NodeId) {
+    pub fn superseded_node_running(&self, node: NodeId) {
         let what = format!("node {node} runs, with a control plane that was given up");
         let why = "it was taken for lost when control was recovered; stop its daemon, let it follow with the line that \
                    the event control-recovery has, or wipe it";
@@ -307,13 +307,13 @@ impl Events {
     }
 
     /// So many requests of browsers were refused; the last one came from there.
-    pub fn browser_refused(&self, stranger: Stranger, count: u64, from: Option<IpAddr>) {
+    pub fn browser_refused(&self, stranger: SessionRejection, count: u64, from: Option<IpAddr>) {
         let (what, why) = match stranger {
-            Stranger::ForgedSession => (
+            SessionRejection::ForgedSession => (
                 "a login to the console was refused that this cluster did not give",
                 "somebody made it up, or it is of before the admin token was replaced",
             ),
-            Stranger::ForeignPage => (
+            SessionRejection::CrossOrigin => (
                 "a page of another server tried to use a login to the console",
                 "nothing was done; close that page, and log out where it is not known",
             ),
@@ -330,45 +330,47 @@ impl Events {
     }
 
     /// So many connections to this node were refused; the last one came from there.
-    pub fn refused(&self, refusal: Refusal, count: u64, from: IpAddr) {
+    pub fn refused(&self, refusal: RefusalReason, count: u64, from: IpAddr) {
         let times = if count == 1 { String::new() } else { format!(", {count} times") };
         let what = format!("a connection from {from} was refused{times}: {refusal}");
         let why = match refusal {
-            Refusal::Expired => {
+            RefusalReason::Expired => {
                 "compare the clocks of both hosts; a node renews its certificate while it runs"
             }
-            Refusal::OtherCluster => "a node of another cluster is configured to reach this address",
-            Refusal::OtherVersion => "run the same version on every node",
-            Refusal::OtherNode => "was a data folder copied from one node to another? Join that host anew",
-            Refusal::NotAMember => {
+            RefusalReason::OtherCluster => "a node of another cluster is configured to reach this address",
+            RefusalReason::OtherVersion => "run the same version on every node",
+            RefusalReason::OtherNode => {
+                "was a data folder copied from one node to another? Join that host anew"
+            }
+            RefusalReason::NotAMember => {
                 "`holdfast node ls` lists the members; if it is a removed node, stop its daemon and wipe its data folder"
             }
-            Refusal::OtherKey => {
+            RefusalReason::OtherKey => {
                 "somebody made a certificate with the authority's key: every host that was ever a member has it; find \
                  what runs at that address"
             }
-            Refusal::NoCertificate => {
+            RefusalReason::NoCertificate => {
                 "what is there is no node: see which program connects from that address"
             }
-            Refusal::ChapFailed => "compare its user and secret with those of `holdfast chap set`",
-            Refusal::ChapNotSet => "set one with `holdfast chap set`",
-            Refusal::TooMany => {
+            RefusalReason::ChapFailed => "compare its user and secret with those of `holdfast chap set`",
+            RefusalReason::ChapNotSet => "set one with `holdfast chap set`",
+            RefusalReason::TooMany => {
                 "`holdfast node show` lists them: end those that are idle, or give the daemon more open files (LimitNOFILE in its \
                  unit, `ulimit -Hn` in a shell)"
             }
-            Refusal::NotHoldfast | Refusal::TooSlow | Refusal::Closed => "",
+            RefusalReason::NotHoldfast | RefusalReason::TooSlow | RefusalReason::Closed => "",
         };
         self.append(EventLevel::Warning, "network", "connection-refused", what, why.into());
     }
 
     /// This node reaches another one, and is not let in; or what answers is not that node.
-    pub fn not_let_in(&self, node: NodeId, error: &ConnectError) {
+    pub fn connect_failed(&self, node: NodeId, error: &ConnectError) {
         let what = format!("no connection to node {node}");
         self.append(EventLevel::Warning, "network", "no-connection", what, error.to_string());
     }
 
     /// A disk has that much room for new data now. Only what crosses a line is an event.
-    pub fn disk_room(&self, disk: &holdfast_cluster::Disk, free: u64) {
+    pub fn disk_space_changed(&self, disk: &holdfast_cluster::Disk, free: u64) {
         let who = format!("disk {}", disk.path);
         if free == 0 && disk.free > 0 {
             let why = Code::DiskFull.entry().advice.into();
@@ -388,29 +390,29 @@ impl Events {
         }
     }
 
-    fn path(&self, news: &PathNews) {
+    fn path(&self, news: &PathEvent) {
         match news {
-            PathNews::Lossy(node, packets) => {
-                let what = format!("packets to node {node} get lost: {}", share_lost(*packets));
+            PathEvent::Lossy(node, packets) => {
+                let what = format!("packets to node {node} get lost: {}", format_packet_loss(*packets));
                 let why = "the kernel had to send them again; a cable, transceiver or port on the way".into();
                 self.append(EventLevel::Warning, "network", "path-lossy", what, why);
             }
-            PathNews::Clean(node) => {
+            PathEvent::Clean(node) => {
                 let what = format!("packets to node {node} do not get lost any more");
                 self.append(EventLevel::Info, "network", "path-clean", what, String::new());
             }
-            PathNews::Changed(PathChange { node, path: Some(PeerPath::Relayed), fault, .. }) => {
+            PathEvent::Changed(PathChange { node, path: Some(PeerPath::Relayed), fault, .. }) => {
                 let what = format!(
                     "node {node} is not reached directly: what goes there is relayed by another node"
                 );
                 let why = match fault {
                     Some(PathFault::Lossy) => "packets get lost on the direct way and not on that one".into(),
-                    Some(PathFault::SaidByPeer) => format!("node {node} finds fault with the direct way"),
+                    Some(PathFault::ReportedByPeer) => format!("node {node} finds fault with the direct way"),
                     Some(PathFault::Silent) | None => "heartbeats come and go by a third node only".into(),
                 };
                 self.append(EventLevel::Warning, "network", "path-broken", what, why);
             }
-            PathNews::Changed(PathChange { node, .. }) => {
+            PathEvent::Changed(PathChange { node, .. }) => {
                 let what = format!("node {node} is reached directly again");
                 self.append(EventLevel::Info, "network", "path-whole", what, String::new());
             }
@@ -423,7 +425,7 @@ impl Events {
             DirectorEvent::Liveness { node, liveness } => {
                 let liveness = format!("{liveness:?}").to_lowercase();
                 let (what, why) = (format!("node {node} is {liveness}"), "heartbeats".into());
-                let about: About<2> = [("node", node), ("liveness", &liveness)];
+                let about: EventAttributes<2> = [("node", node), ("liveness", &liveness)];
                 self.append_about(EventLevel::Warning, "failure detector", "liveness", what, why, about);
             }
             DirectorEvent::Path(news) => self.path(news),
@@ -458,7 +460,8 @@ impl Events {
             DirectorEvent::Waiting(waiting) => {
                 let what = format!("{} segments have too few copies in reach", waiting.len());
                 let volumes: BTreeSet<u64> = waiting.iter().map(|w| w.segment.segment.volume.0).collect();
-                let volumes: Vec<String> = volumes.iter().take(VOLUMES_NAMED).map(u64::to_string).collect();
+                let volumes: Vec<String> =
+                    volumes.iter().take(MAX_LISTED_VOLUMES).map(u64::to_string).collect();
                 let volumes = volumes.join(" ");
                 let (why, about) = ("their hosts are away".into(), [("volume", &volumes as &dyn Display)]);
                 self.append_about(EventLevel::Error, "control", "segments-wait", what, why, about);
@@ -470,11 +473,11 @@ impl Events {
                         r.segment.segment, r.from.node, r.from.disk, r.to.node, r.to.disk
                     );
                     let why = match r.reason {
-                        Reason::Failed => "its disk has failed".into(),
-                        Reason::Missing => "its node runs without its disk".into(),
-                        Reason::Silent => "its disk does not answer".into(),
-                        Reason::Away => format!("node {} stays away", r.from.node),
-                        Reason::NoRoom => "its disk is full, and it was not in sync".into(),
+                        ReplacementReason::Failed => "its disk has failed".into(),
+                        ReplacementReason::Missing => "its node runs without its disk".into(),
+                        ReplacementReason::Silent => "its disk does not answer".into(),
+                        ReplacementReason::Away => format!("node {} stays away", r.from.node),
+                        ReplacementReason::NoRoom => "its disk is full, and it was not in sync".into(),
                     };
                     self.append(EventLevel::Warning, "control", "copy-placed-anew", what, why);
                 }
@@ -485,7 +488,11 @@ impl Events {
                     [one] => format!("a lost copy has no place: segment {}", one.segment.segment),
                     many => format!("{} lost copies have no place", many.len()),
                 };
-                let why = no_place(unplaced).iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+                let why = unplaced_problems(unplaced)
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect::<Vec<_>>()
+                    .join("; ");
                 let level = if unplaced.is_empty() { EventLevel::Info } else { EventLevel::Error };
                 self.append(level, "control", "copies-without-a-place", what, why);
             }
@@ -501,14 +508,14 @@ impl Events {
                     ReplicationEvent::Unreadable { .. }
                     | ReplicationEvent::Regressed { .. }
                     | ReplicationEvent::Diverged { .. }
-                    | ReplicationEvent::NoRoom { .. }
+                    | ReplicationEvent::DiskFull { .. }
                     | ReplicationEvent::OneCopyLeft { .. } => EventLevel::Error,
                     ReplicationEvent::Activated { .. }
                     | ReplicationEvent::Adding { .. }
                     | ReplicationEvent::ResyncStarted { .. }
                     | ReplicationEvent::ResyncFinished { .. }
                     | ReplicationEvent::Healed { .. }
-                    | ReplicationEvent::RoomAgain { .. }
+                    | ReplicationEvent::SpaceAvailable { .. }
                     | ReplicationEvent::Resumed => EventLevel::Info,
                     _ => EventLevel::Warning,
                 };
@@ -519,7 +526,8 @@ impl Events {
                     _ => return self.append(level, &who, "replication", event.to_string(), String::new()),
                 };
                 let volume = segment.segment.volume;
-                let about: About<3> = [("volume", &volume), ("state", &state), ("waited_ms", &waited_ms)];
+                let about: EventAttributes<3> =
+                    [("volume", &volume), ("state", &state), ("waited_ms", &waited_ms)];
                 self.append_about(level, &who, "replication", event.to_string(), String::new(), about);
             }
             EngineEvent::Store { disk, event } => {

@@ -3,7 +3,7 @@
 //! that carries the answer carries consensus as well.
 
 use super::Shared;
-use super::api::NEXT_NUMBER;
+use super::api::NEXT_REQUEST_ID;
 use holdfast_engine::Input;
 use holdfast_types::{GatewayId, SegmentKey, SessionId};
 use std::collections::BTreeMap;
@@ -13,25 +13,25 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Then the answer is: not yet.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(200);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Whose session is fenced, and where.
 type Target = (SegmentKey, GatewayId, SessionId);
 
 /// A fence, and what came of it once that is known.
-type Fencing = (Target, watch::Sender<Option<bool>>);
+type PendingFence = (Target, watch::Sender<Option<bool>>);
 
 /// Those that the engine has under way, by number. Asked for again, one is waited for, and no second one begun.
 #[derive(Default)]
-pub struct Fences(Mutex<BTreeMap<u64, Fencing>>);
+pub struct Fences(Mutex<BTreeMap<u64, PendingFence>>);
 
 impl Fences {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Fencing>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PendingFence>> {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
     /// The engine says what came of one. False: this node does not own the segment any more.
-    pub fn ended(&self, number: u64, done: bool) {
+    pub fn complete(&self, number: u64, done: bool) {
         if let Some((_, told)) = self.lock().remove(&number) {
             told.send_replace(Some(done));
         }
@@ -46,7 +46,7 @@ pub async fn fence(shared: &Shared, target: Target) -> bool {
             Some((_, told)) => told.subscribe(),
             None => {
                 let (told, wait) = watch::channel(None);
-                let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
+                let number = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed);
                 under_way.insert(number, (target, told));
                 let (segment, gateway, session) = target;
                 shared.data.input(Input::FenceSession { number, segment, gateway, session });
@@ -54,6 +54,6 @@ pub async fn fence(shared: &Shared, target: Target) -> bool {
             }
         }
     };
-    let done = tokio::time::timeout(ANSWERED_WITHIN, wait.wait_for(Option::is_some)).await;
+    let done = tokio::time::timeout(REPLY_TIMEOUT, wait.wait_for(Option::is_some)).await;
     matches!(done, Ok(Ok(done)) if *done == Some(true))
 }

@@ -2,10 +2,10 @@
 //! in anew those that have forgotten, and gives a vote that became free to one that only followed. A node that was
 //! removed, or whose group was given up, finds out and says so, and so does one that cannot write what is decided.
 
-use super::{Shared, asking};
+use super::{Shared, node_requests};
 use anyhow::Context;
 use holdfast_cluster::ClusterMap;
-use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError, Standing};
+use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError, MembershipStatus};
 use holdfast_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Between looks at the group, and how often changes that could not be made are tried again.
-const AGAIN: Duration = Duration::from_millis(500);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 /// Between looks at what this node cannot write.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Between questions of a node that hears nobody, whether it is a member still.
-const ASK_EVERY: Duration = Duration::from_secs(5);
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What has to change so that the group is as the map says.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -42,9 +42,9 @@ fn changes(map: &ClusterMap, group: &ControlMetrics, forgetful: &BTreeSet<NodeId
 }
 
 /// The leader keeps the group as the map says, for as long as this node runs.
-pub async fn keep(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
-    let mut forgetful = shared.control.forgetful();
+    let mut forgetful = shared.control.peers_with_lost_state();
     // Nodes that run with the control of a group that was given up.
     let mut strangers = BTreeSet::new();
     loop {
@@ -64,14 +64,14 @@ pub async fn keep(shared: Arc<Shared>) -> anyhow::Result<()> {
             for node in &changes.admit {
                 let Some(entry) = map.nodes.get(node) else { continue };
                 // A voter that never ran would cost the others their majority.
-                if !asking::answers(&shared, *node).await {
+                if !node_requests::is_responsive(&shared, *node).await {
                     continue;
                 }
                 match shared.control.add_voter(*node, entry.address.clone()).await {
                     Ok(()) => drop(strangers.remove(node)),
                     Err(MembershipError::OtherGroup { .. }) => {
                         if strangers.insert(*node) {
-                            shared.events.taken_for_lost(*node);
+                            shared.events.superseded_node_running(*node);
                         }
                     }
                     Err(error) => tracing::debug!(node = node.0, %error, "not in the group yet"),
@@ -90,25 +90,25 @@ pub async fn keep(shared: Arc<Shared>) -> anyhow::Result<()> {
             }
         };
         // Also when there is nothing to do: the map does not tell that a leader left a change half done.
-        if let Ok(goes_on) = timeout(AGAIN, other).await {
+        if let Ok(goes_on) = timeout(RECONCILE_INTERVAL, other).await {
             goes_on.context("consensus has ended")?;
         }
     }
 }
 
 /// Tells when this node cannot write what control decides, and when it can again.
-pub async fn tell_unwritten(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn report_write_failures(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut since: Option<Instant> = None;
     loop {
-        sleep(LOOK_EVERY).await;
-        match (shared.control.unwritten(), since) {
+        sleep(WRITE_CHECK_INTERVAL).await;
+        match (shared.control.write_stall_reason(), since) {
             (Some(why), None) => {
                 since = Some(Instant::now());
-                shared.events.control_unwritten(&why);
+                shared.events.raft_write_failed(&why);
             }
             (None, Some(began)) => {
                 since = None;
-                shared.events.control_written(began.elapsed());
+                shared.events.raft_write_recovered(began.elapsed());
             }
             _ => {}
         }
@@ -116,13 +116,13 @@ pub async fn tell_unwritten(shared: Arc<Shared>) -> anyhow::Result<()> {
 }
 
 /// Tells of nodes whose control knows less than it said that it does.
-pub async fn tell_reversions(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn report_reversions(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut reversions = shared.control.reversions();
     let mut told = BTreeMap::new();
     loop {
         let known = reversions.borrow_and_update().clone();
         known.iter().filter(|(node, times)| told.get(*node) != Some(*times)).for_each(|(node, _)| {
-            shared.events.control_reverted(*node);
+            shared.events.raft_state_reverted(*node);
         });
         told = known;
         reversions.changed().await.context("consensus has ended")?;
@@ -132,12 +132,12 @@ pub async fn tell_reversions(shared: Arc<Shared>) -> anyhow::Result<()> {
 /// Notices that this node has no place in the cluster any more, and says so once. The daemon goes on: its initiators' I/O waits for as long as
 /// the operator lets it.
 pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let mut standing = shared.control.standing();
+    let mut standing = shared.control.membership_status();
     let asking = async {
         for turn in 0.. {
-            sleep(ASK_EVERY).await;
-            let heard = shared.heartbeats.heard();
-            if heard.values().all(|at| at.elapsed() >= ASK_EVERY) {
+            sleep(REMOVAL_CHECK_INTERVAL).await;
+            let heard = shared.heartbeats.last_received();
+            if heard.values().all(|at| at.elapsed() >= REMOVAL_CHECK_INTERVAL) {
                 let roster = shared.identity.members().roster().unwrap_or_default();
                 let known = roster.members.iter().map(|(node, member)| (*node, member.address.clone()));
                 shared.control.ask_whether_removed(turn, known.collect()).await;
@@ -145,20 +145,20 @@ pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
         }
     };
     tokio::select! {
-        told = standing.wait_for(|standing| cast_out(*standing).is_some()) => {
+        told = standing.wait_for(|standing| exclusion(*standing).is_some()) => {
             drop(told.context("consensus has ended")?);
         }
         () = asking => {}
     }
-    if let Some(cast_out) = cast_out(*standing.borrow()) {
+    if let Some(cast_out) = exclusion(*standing.borrow()) {
         tracing::error!(node = shared.node.0, "{}", cast_out.why);
-        shared.events.cast_out(&cast_out);
+        shared.events.excluded(&cast_out);
     }
     Ok(())
 }
 
 /// What a node that has no place in the cluster any more has to say of itself.
-pub struct CastOut {
+pub struct Exclusion {
     /// The kind of the event.
     pub event: &'static str,
     /// Why, and what to do.
@@ -166,11 +166,11 @@ pub struct CastOut {
 }
 
 /// What that is, if it has none.
-pub fn cast_out(standing: Standing) -> Option<CastOut> {
+pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
     match standing {
-        Standing::Member => None,
-        Standing::Removed => Some(CastOut { event: "node-was-removed", why: REMOVED }),
-        Standing::Superseded => Some(CastOut { event: "node-was-superseded", why: SUPERSEDED }),
+        MembershipStatus::Member => None,
+        MembershipStatus::Removed => Some(Exclusion { event: "node-was-removed", why: REMOVED }),
+        MembershipStatus::Superseded => Some(Exclusion { event: "node-was-superseded", why: SUPERSEDED }),
     }
 }
 
@@ -179,7 +179,7 @@ const SUPERSEDED: &str = "the control plane that this node is of was given up an
                               this daemon, then run here the `holdfast recover --follow` line that was printed there \
                               (event control-recovery of that node)";
 /// What a node has to say whose control's database is gone.
-pub const FORGOT: &str = "this node's own record of the control plane was damaged or is gone: it takes no part until the \
+pub const RAFT_STATE_LOST: &str = "this node's own record of the control plane was damaged or is gone: it takes no part until the \
                           others, a majority without it, have let it in again; its disks and their copies are untouched \
                           (of two nodes: `holdfast recover --help` on the other one)";
 const REMOVED: &str = "this node was removed from the cluster: it serves nothing any more; stop its daemon, and let \
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joined_is_let_in_and_who_was_removed_is_taken_out() {
+    fn joined_nodes_are_admitted_and_removed_nodes_are_dropped() {
         assert_eq!(wanted(&map(3, &[]), &group(&[1, 2, 3], &[])), (vec![], vec![]));
         assert_eq!(wanted(&map(4, &[2]), &group(&[1, 2, 3], &[])), (vec![4], vec![2]));
         // One that the map does not have yet, as this node's map may be late, was not removed.
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_forgotten_is_let_in_again_unless_it_was_removed() {
+    fn a_member_that_lost_its_raft_state_is_readmitted_unless_removed() {
         assert_eq!(wanted_with(&map(3, &[]), &group(&[1, 2, 3], &[]), &[3]), (vec![3], vec![]));
         assert_eq!(wanted_with(&map(3, &[3]), &group(&[1, 2, 3], &[]), &[3]), (vec![], vec![3]));
         // Once it is out, it is one that joins.
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_that_became_free_is_offered_to_those_that_followed() {
+    fn a_free_voter_slot_is_offered_to_learners() {
         let all: Vec<u16> = (1..=7).collect();
         assert_eq!(wanted(&map(9, &[]), &group(&all, &[8, 9])), (vec![], vec![]));
         assert_eq!(wanted(&map(9, &[7]), &group(&all[..6], &[8, 9])), (vec![8, 9], vec![]));

@@ -1,20 +1,20 @@
 //! What is wrong with the cluster, as this node sees it, and since when.
 
-use super::{Shared, group, unix_seconds, view::Alone};
+use super::{Shared, group, unix_seconds, view::Connectivity};
 use holdfast_alarm::{Alarm, Code, Noun, Problem, Subject};
 use holdfast_cluster::ClusterMap;
-use holdfast_health::{self as health, Facts};
+use holdfast_health::{self as health, HealthFacts};
 use holdfast_types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 /// Since when there are problems, in milliseconds since 1970.
 #[derive(Default)]
-pub struct Since(Mutex<BTreeMap<(Code, Subject), u64>>);
+pub struct FirstSeen(Mutex<BTreeMap<(Code, Subject), u64>>);
 
-impl Since {
+impl FirstSeen {
     /// Takes note of what there is now, and says since when.
-    fn look(&self, problems: &mut [Problem]) {
+    fn update(&self, problems: &mut [Problem]) {
         let now = unix_seconds().as_millis();
         let mut known = self.0.lock().unwrap_or_else(|e| e.into_inner());
         let before = std::mem::take(&mut *known);
@@ -32,34 +32,38 @@ impl Since {
 pub fn problems(
     shared: &Shared,
     map: &ClusterMap,
-    alone: Option<&Alone>,
+    alone: Option<&Connectivity>,
     preparing: Vec<(NodeId, String)>,
 ) -> Vec<Problem> {
-    let (voters, said) = (shared.control.metrics().voters, shared.heartbeats.said());
-    let own = shared.control.unwritten().map(|why| (shared.node, Some(why)));
-    let others = said.iter().filter(|(node, said)| said.unwritten && **node != shared.node);
+    let (voters, said) = (shared.control.metrics().voters, shared.heartbeats.statuses());
+    let own = shared.control.write_stall_reason().map(|why| (shared.node, Some(why)));
+    let others = said.iter().filter(|(node, said)| said.write_stalled && **node != shared.node);
     let hosts = shared.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner()).clone();
-    let room = shared.alarms.room.lock().unwrap_or_else(|e| e.into_inner()).clone();
-    let mut problems = health::problems(&Facts {
+    let room = shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).clone();
+    let mut problems = health::problems(&HealthFacts {
         me: shared.node,
         now: unix_seconds(),
         map,
         voters: &voters,
-        alone: alone.map(|alone| why_alone(shared, alone)),
-        unwritten: own.into_iter().chain(others.map(|(node, _)| (*node, None))).collect(),
-        slow_to_write: said.iter().filter(|(_, s)| s.slow && !s.unwritten).map(|(node, _)| *node).collect(),
+        isolation: alone.map(|alone| isolation_reason(shared, alone)),
+        write_failures: own.into_iter().chain(others.map(|(node, _)| (*node, None))).collect(),
+        slow_to_write: said
+            .iter()
+            .filter(|(_, s)| s.slow && !s.write_stalled)
+            .map(|(node, _)| *node)
+            .collect(),
         broken: shared.heartbeats.broken_paths(),
         lossy: shared.heartbeats.lossy_paths(),
         preparing,
         hosts: &hosts,
-        room: &room,
+        space_history: &room,
     });
-    let untold = shared.alarms.untold.lock().unwrap_or_else(|e| e.into_inner()).clone();
+    let untold = shared.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner()).clone();
     problems.extend(untold.into_iter().map(|(target, why)| {
         let what = format!("{target} does not take messages about alarms: {why}");
         Problem::new(Code::AlarmsUntold, Subject::new(Noun::Alarm, target), what)
     }));
-    shared.since.look(&mut problems);
+    shared.problems_since.update(&mut problems);
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
     for problem in &mut problems {
         // The same time everywhere.
@@ -67,20 +71,20 @@ pub fn problems(
         problem.since_ms = known.map(|alarm| alarm.since.as_millis()).or(problem.since_ms);
     }
     if !shared.control.is_leader() {
-        let missing =
-            alarms().filter(|alarm| is_leaders(alarm.code) && !problems.iter().any(|p| p.code == alarm.code));
-        let missing: Vec<Problem> = missing.map(of_alarm).collect();
+        let missing = alarms()
+            .filter(|alarm| is_leader_only(alarm.code) && !problems.iter().any(|p| p.code == alarm.code));
+        let missing: Vec<Problem> = missing.map(problem_from_alarm).collect();
         problems.extend(missing);
     }
     problems
 }
 
 /// What only the leader finds out: the others know it from the book of alarms. The leader itself must not, or these alarms never ended.
-const fn is_leaders(code: Code) -> bool {
+const fn is_leader_only(code: Code) -> bool {
     matches!(code, Code::ClockOff | Code::CertificateEnds | Code::DiskFillsUp | Code::AlarmsUntold)
 }
 
-fn of_alarm(alarm: &Alarm) -> Problem {
+fn problem_from_alarm(alarm: &Alarm) -> Problem {
     Problem {
         severity: alarm.severity,
         since_ms: Some(alarm.since.as_millis()),
@@ -88,16 +92,16 @@ fn of_alarm(alarm: &Alarm) -> Problem {
     }
 }
 
-fn why_alone(shared: &Shared, alone: &Alone) -> health::Alone {
-    if let Some(cast_out) = group::cast_out(*shared.control.standing().borrow()) {
-        return health::Alone::CastOut(cast_out.why.into());
+fn isolation_reason(shared: &Shared, alone: &Connectivity) -> health::Isolation {
+    if let Some(cast_out) = group::exclusion(*shared.control.membership_status().borrow()) {
+        return health::Isolation::Excluded(cast_out.why.into());
     }
-    if shared.control.has_forgotten() {
-        return health::Alone::Forgot(group::FORGOT.into());
+    if shared.control.has_lost_state() {
+        return health::Isolation::RaftStateLost(group::RAFT_STATE_LOST.into());
     }
     let (heard, of) = alone.voters;
     match heard * 2 > of {
-        true => health::Alone::Unanswered { heard, of },
-        false => health::Alone::NoQuorum { heard, of, seconds: alone.age.map(|age| age.as_secs()) },
+        true => health::Isolation::Unanswered { heard, of },
+        false => health::Isolation::NoQuorum { heard, of, seconds: alone.age.map(|age| age.as_secs()) },
     }
 }

@@ -2,10 +2,10 @@
 //! other one and sends its own beats there; through a third node as well when the director says so.
 
 use super::events::Events;
-use super::strangers::Unreachable;
+use super::refusals::ConnectFailureLog;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_consensus::{HeartbeatFact, HeartbeatNetwork, Said};
+use holdfast_consensus::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};
 use holdfast_net::{
     ConnectError, Dialled, FrameReader, FrameWriter, Identity, NodeStream, Purpose, connect, dial_relayed,
 };
@@ -18,25 +18,25 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 /// Facts that may wait for the director.
-const FACTS: usize = 1024;
+const FACT_QUEUE_LEN: usize = 1024;
 /// Beats that may wait for a peer: an older one is worth nothing.
-const BEATS: usize = 2;
+const SEND_QUEUE_LEN: usize = 2;
 /// A connection without a beat for so long is not needed any more.
-const IDLE: Duration = Duration::from_secs(2);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// What a node said of its paths counts as long as it is heard.
-const SAID_LATELY: Duration = Duration::from_secs(2);
+const STATUS_TTL: Duration = Duration::from_secs(2);
 
 /// See the module's text.
 pub struct Heartbeats {
     identity: Identity,
-    unreachable: Arc<Unreachable>,
+    unreachable: Arc<ConnectFailureLog>,
     peers: Mutex<BTreeMap<(NodeId, PeerPath), Peer>>,
-    facts: mpsc::Sender<HeartbeatFact>,
-    received: tokio::sync::Mutex<mpsc::Receiver<HeartbeatFact>>,
+    facts: mpsc::Sender<HeartbeatEvent>,
+    received: tokio::sync::Mutex<mpsc::Receiver<HeartbeatEvent>>,
     /// When each node's last beat came.
-    heard: Mutex<BTreeMap<NodeId, Instant>>,
+    last_received: Mutex<BTreeMap<NodeId, Instant>>,
     /// What the nodes say of themselves, this one too.
-    said: Mutex<BTreeMap<NodeId, Said>>,
+    statuses: Mutex<BTreeMap<NodeId, HeartbeatStatus>>,
     packets: Arc<Mutex<PacketTotals>>,
 }
 
@@ -49,43 +49,43 @@ type Peer = (SocketAddr, mpsc::Sender<Bytes>);
 impl Heartbeats {
     /// No connections yet.
     pub fn new(identity: Identity, events: Events) -> Arc<Self> {
-        let (facts, received) = mpsc::channel(FACTS);
+        let (facts, received) = mpsc::channel(FACT_QUEUE_LEN);
         Arc::new(Self {
             identity,
-            unreachable: Arc::new(Unreachable::new(events)),
+            unreachable: Arc::new(ConnectFailureLog::new(events)),
             peers: Mutex::default(),
             facts,
             received: tokio::sync::Mutex::new(received),
-            heard: Mutex::default(),
-            said: Mutex::default(),
+            last_received: Mutex::default(),
+            statuses: Mutex::default(),
             packets: Arc::default(),
         })
     }
 
     /// When each node was heard last, of those that were in this run.
-    pub fn heard(&self) -> BTreeMap<NodeId, Instant> {
-        self.heard.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    pub fn last_received(&self) -> BTreeMap<NodeId, Instant> {
+        self.last_received.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
     /// What this node and those that are heard say of themselves.
-    pub fn said(&self) -> BTreeMap<NodeId, Said> {
-        let (heard, now, me) = (self.heard(), Instant::now(), self.identity.node());
+    pub fn statuses(&self) -> BTreeMap<NodeId, HeartbeatStatus> {
+        let (heard, now, me) = (self.last_received(), Instant::now(), self.identity.node());
         let is_current =
-            |node: &NodeId| *node == me || heard.get(node).is_some_and(|at| now - *at < SAID_LATELY);
-        let said = self.said.lock().unwrap_or_else(|e| e.into_inner());
+            |node: &NodeId| *node == me || heard.get(node).is_some_and(|at| now - *at < STATUS_TTL);
+        let said = self.statuses.lock().unwrap_or_else(|e| e.into_inner());
         said.iter().filter(|(node, _)| is_current(node)).map(|(node, said)| (*node, said.clone())).collect()
     }
 
     /// The pairs of nodes that do not reach one another directly, as far as this node hears: the lower number first.
     pub fn broken_paths(&self) -> BTreeSet<(NodeId, NodeId)> {
-        let said = self.said();
+        let said = self.statuses();
         let pairs = said.iter().flat_map(|(from, said)| said.broken.iter().map(|to| (*from, *to)));
         pairs.map(|(a, b)| (a.min(b), a.max(b))).collect()
     }
 
     /// Between which nodes packets get lost, as far as this node hears: from, to, and how many of those lately sent.
     pub fn lossy_paths(&self) -> Vec<(NodeId, NodeId, Packets)> {
-        let said = self.said();
+        let said = self.statuses();
         let lossy = said.iter().flat_map(|(from, said)| said.lossy.iter().map(move |l| (*from, l)));
         lossy.map(|(from, (to, packets))| (from, *to, *packets)).collect()
     }
@@ -99,9 +99,9 @@ impl Heartbeats {
     pub async fn serve(self: Arc<Self>, from: NodeId, path: PeerPath, stream: NodeStream) {
         let mut reader = FrameReader::new(stream);
         while let Ok(Some(frame)) = reader.read().await {
-            self.heard.lock().unwrap_or_else(|e| e.into_inner()).insert(from, Instant::now());
+            self.last_received.lock().unwrap_or_else(|e| e.into_inner()).insert(from, Instant::now());
             // With the director behind by so much, a beat more or less says nothing.
-            let _ = self.facts.try_send(HeartbeatFact::Beat { from, path, beat: frame.payload });
+            let _ = self.facts.try_send(HeartbeatEvent::Beat { from, path, beat: frame.payload });
         }
     }
 }
@@ -112,19 +112,19 @@ impl HeartbeatNetwork for Heartbeats {
         let mut peers = self.peers.lock().unwrap_or_else(|e| e.into_inner());
         let alive = peers.get(&(to, path)).is_some_and(|(a, beats)| *a == address && !beats.is_closed());
         if !alive {
-            let (beats, receive) = mpsc::channel(BEATS);
+            let (beats, receive) = mpsc::channel(SEND_QUEUE_LEN);
             let identity = self.identity.clone();
             match path {
                 PeerPath::Direct => {
-                    let tell = Tell {
+                    let tell = ConnectionReporter {
                         to,
                         facts: self.facts.clone(),
                         packets: self.packets.clone(),
                         unreachable: self.unreachable.clone(),
                     };
-                    tokio::spawn(beat_to(identity, address, receive, tell))
+                    tokio::spawn(send_direct(identity, address, receive, tell))
                 }
-                PeerPath::Relayed => tokio::spawn(relayed_beat_to(identity, to, address, receive)),
+                PeerPath::Relayed => tokio::spawn(send_relayed(identity, to, address, receive)),
             };
             peers.insert((to, path), (address, beats));
         }
@@ -135,9 +135,9 @@ impl HeartbeatNetwork for Heartbeats {
 
     fn keep_paths(&self, nodes: &BTreeSet<NodeId>) {
         let me = self.identity.node();
-        self.identity.paths().keep(nodes);
+        self.identity.paths().retain(nodes);
         self.packets.lock().unwrap_or_else(|e| e.into_inner()).retain(|node, _| nodes.contains(node));
-        self.said
+        self.statuses
             .lock()
             .unwrap_or_else(|e| e.into_inner())
             .retain(|node, _| *node == me || nodes.contains(node));
@@ -151,11 +151,11 @@ impl HeartbeatNetwork for Heartbeats {
         self.identity.paths().relayed()
     }
 
-    fn heard(&self, from: NodeId, said: Said) {
-        self.said.lock().unwrap_or_else(|e| e.into_inner()).insert(from, said);
+    fn record_status(&self, from: NodeId, said: HeartbeatStatus) {
+        self.statuses.lock().unwrap_or_else(|e| e.into_inner()).insert(from, said);
     }
 
-    fn receive(&self) -> BoxFuture<'_, HeartbeatFact> {
+    fn receive(&self) -> BoxFuture<'_, HeartbeatEvent> {
         Box::pin(async move {
             match self.received.lock().await.recv().await {
                 Some(fact) => fact,
@@ -167,34 +167,39 @@ impl HeartbeatNetwork for Heartbeats {
 }
 
 /// To whom a connection's beats go, and who is told what becomes of it.
-struct Tell {
+struct ConnectionReporter {
     to: NodeId,
-    facts: mpsc::Sender<HeartbeatFact>,
+    facts: mpsc::Sender<HeartbeatEvent>,
     packets: Arc<Mutex<PacketTotals>>,
-    unreachable: Arc<Unreachable>,
+    unreachable: Arc<ConnectFailureLog>,
 }
 
-impl Tell {
+impl ConnectionReporter {
     fn sent(&self, packets: Packets) {
         let mut totals = self.packets.lock().unwrap_or_else(|e| e.into_inner());
         let (sent, lost) = totals.entry(self.to).or_default();
         *sent += u64::from(packets.sent);
         *lost += u64::from(packets.lost);
         // With the director behind by so much, a few packets more or less say nothing.
-        let _ = self.facts.try_send(HeartbeatFact::Sent { to: self.to, packets });
+        let _ = self.facts.try_send(HeartbeatEvent::Sent { to: self.to, packets });
     }
 }
 
 /// One attempt to connect, and beats for as long as it lasts. The next beat makes the next attempt.
-async fn beat_to(identity: Identity, address: SocketAddr, mut beats: mpsc::Receiver<Bytes>, tell: Tell) {
+async fn send_direct(
+    identity: Identity,
+    address: SocketAddr,
+    mut beats: mpsc::Receiver<Bytes>,
+    tell: ConnectionReporter,
+) {
     let stream = match connect(&identity, tell.to, address, Purpose::Heartbeat, ProcessIncarnation(0)).await {
         Ok(stream) => stream,
         Err(ConnectError::Refused { node, .. }) => {
-            let _ = tell.facts.try_send(HeartbeatFact::Refused { node });
+            let _ = tell.facts.try_send(HeartbeatEvent::Refused { node });
             return;
         }
         Err(error) => {
-            tell.unreachable.tell(tell.to, &error);
+            tell.unreachable.report(tell.to, &error);
             return tracing::debug!(node = tell.to.0, %error, "no heartbeat connection");
         }
     };
@@ -202,12 +207,7 @@ async fn beat_to(identity: Identity, address: SocketAddr, mut beats: mpsc::Recei
 }
 
 /// The same through a third node; ends when no beat has to go that way any more.
-async fn relayed_beat_to(
-    identity: Identity,
-    to: NodeId,
-    address: SocketAddr,
-    mut beats: mpsc::Receiver<Bytes>,
-) {
+async fn send_relayed(identity: Identity, to: NodeId, address: SocketAddr, mut beats: mpsc::Receiver<Bytes>) {
     match dial_relayed(&identity, to, address, Purpose::Heartbeat).await {
         Ok(Dialled { stream, route }) => {
             let paths = identity.paths();
@@ -223,7 +223,7 @@ async fn relayed_beat_to(
 async fn send_beats(stream: NodeStream, beats: &mut mpsc::Receiver<Bytes>, sent: impl Fn(Packets)) {
     let mut writer = FrameWriter::new(stream);
     let mut before = Packets::default();
-    while let Ok(Some(beat)) = timeout(IDLE, beats.recv()).await {
+    while let Ok(Some(beat)) = timeout(IDLE_TIMEOUT, beats.recv()).await {
         if writer.queue(Bytes::new(), vec![beat]).is_err() || writer.flush().await.is_err() {
             return;
         }

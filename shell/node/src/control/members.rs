@@ -3,8 +3,8 @@
 //! joined, or that forgot its control to follow a recovered one.
 
 use super::Shared;
-use super::asking::{NodeAnswer, NodeRequest};
-use super::rpc::Kind;
+use super::node_requests::{NodeAnswer, NodeRequest};
+use super::rpc::RpcKind;
 use anyhow::Context;
 use futures::future::join_all;
 use holdfast_cluster::ClusterMap;
@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// How long members may take to say whom they know.
-const ASKED_FOR: Duration = Duration::from_millis(500);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Between questions.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The members that a map has.
 pub fn roster(map: &ClusterMap) -> Roster {
@@ -27,7 +27,7 @@ pub fn roster(map: &ClusterMap) -> Roster {
 }
 
 /// What is known before anything runs: the map's, or what was known last.
-pub fn at_start(shared: &Shared) -> anyhow::Result<()> {
+pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     let map = shared.map();
     let known = if map.nodes.is_empty() { shared.dir.load_members()? } else { Some(roster(&map)) };
     shared.identity.members().set(known.unwrap_or_default());
@@ -56,26 +56,27 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
 }
 
 /// Asks the members that are known for those that are not, whenever one of these comes.
-pub async fn learn(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn refresh_on_unknown_peer(shared: Arc<Shared>) -> anyhow::Result<()> {
     let members = shared.identity.members();
     loop {
-        members.knocked().await;
+        members.unknown_peer_seen().await;
         let Some(known) = members.roster() else { continue };
         let others = known.members.iter().filter(|(node, _)| **node != shared.node);
-        let asked = others.map(|(node, member)| ask(&shared, *node, &member.address));
+        let asked = others.map(|(node, member)| fetch_roster(&shared, *node, &member.address));
         let newest = join_all(asked).await.into_iter().flatten().max_by_key(|r| r.version);
         // The map may have brought a later one meanwhile.
         let version = members.roster().map_or(0, |r| r.version);
         if let Some(newer) = newest.filter(|r| r.version > version) {
             members.set(newer);
         }
-        sleep(ASK_EVERY).await;
+        sleep(QUERY_INTERVAL).await;
     }
 }
 
-async fn ask(shared: &Shared, node: NodeId, address: &str) -> Option<Roster> {
+async fn fetch_roster(shared: &Shared, node: NodeId, address: &str) -> Option<Roster> {
     let request = serde_json::to_vec(&NodeRequest::Members).ok()?;
-    let answer = timeout(ASKED_FOR, shared.caller.ask(node, address, Kind::Node, request.into())).await;
+    let answer =
+        timeout(QUERY_TIMEOUT, shared.rpc.request(node, address, RpcKind::Node, request.into())).await;
     match serde_json::from_slice(&answer.ok()?.ok()?) {
         Ok(NodeAnswer::Members(roster)) => Some(roster),
         _ => None,

@@ -1,12 +1,12 @@
 //! This node's metrics: where the time of a write goes, how full disks and queues are, what consensus does. The
 //! engine is looked at for each page and never else: a cluster that nobody asks anything of does nothing.
 
-use super::{Shared, heartbeat::PacketTotals, scrub::Scrubbed};
+use super::{Shared, heartbeat::PacketTotals, scrub::ScrubCounters};
 use holdfast_alarm::Severity;
 use holdfast_api::{Metrics, metrics::Refresh};
 use holdfast_cluster::{ClusterMap, DiskState};
-use holdfast_engine::{route::copies::CopyTimes, route::disks::Phase, status::EngineStatus};
-use holdfast_net::{Paths, Refusal, Refusals};
+use holdfast_engine::{route::copies::CopyTimes, route::disks::DiskPhase, status::EngineStatus};
+use holdfast_net::{Paths, RefusalReason, Refusals};
 use holdfast_replication::{CopyRole, OwnerStatus};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -21,18 +21,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A page waits so long for the engine, and shows what it said last time otherwise.
-const LOOK_WITHIN: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-type Last = Arc<Mutex<Option<EngineStatus>>>;
+type LastStatus = Arc<Mutex<Option<EngineStatus>>>;
 
 /// The metrics of this node.
 pub fn make(shared: &Arc<Shared>) -> Metrics {
-    let last = Last::default();
+    let last = LastStatus::default();
     let (data, fresh) = (shared.data.clone(), last.clone());
     let refresh: Refresh = Arc::new(move || {
         let (data, fresh) = (data.clone(), fresh.clone());
         Box::pin(async move {
-            if let Ok(Some(status)) = tokio::time::timeout(LOOK_WITHIN, data.status()).await {
+            if let Ok(Some(status)) = tokio::time::timeout(STATUS_TIMEOUT, data.status()).await {
                 *fresh.lock().unwrap_or_else(|e| e.into_inner()) = Some(status);
             }
         })
@@ -44,7 +44,7 @@ pub fn make(shared: &Arc<Shared>) -> Metrics {
 }
 
 struct NodeMetrics {
-    last: Last,
+    last: LastStatus,
     shared: Arc<Shared>,
 }
 
@@ -77,7 +77,7 @@ fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u
 
 /// Whether disks answer and new data has room, for alarms.
 fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &Shared) -> fmt::Result {
-    let open = status.disks.iter().filter(|(_, phase, _)| matches!(phase, Phase::Opened { .. }));
+    let open = status.disks.iter().filter(|(_, phase, _)| matches!(phase, DiskPhase::Opened { .. }));
     let left = open.clone().map(|(_, _, usage)| usage.extents_for_new_data).sum();
     let help = "Extents that new data may still take: at zero a disk is full";
     gauge(e, "extents_for_new_data", help, None, left)?;
@@ -123,8 +123,8 @@ fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result
 fn encode_refusals(e: &mut DescriptorEncoder<'_>, refusals: &Refusals) -> fmt::Result {
     let help = "Connections of other hosts that this node refused, by reason";
     let mut metric = e.encode_descriptor("connections_refused", help, None, MetricType::Counter)?;
-    let seen = refusals.seen();
-    for reason in Refusal::ALL {
+    let seen = refusals.snapshot();
+    for reason in RefusalReason::ALL {
         let count = seen.get(&reason).map_or(0, |r| r.count);
         ConstCounter::new(count).encode(metric.encode_family(&[("reason", reason.label())])?)?;
     }
@@ -153,7 +153,7 @@ fn encode_packets(e: &mut DescriptorEncoder<'_>, packets: &PacketTotals) -> fmt:
     each("heartbeat_packets_lost", help, |(_, lost)| *lost)
 }
 
-fn encode_scrubbed(e: &mut DescriptorEncoder<'_>, scrubbed: &Scrubbed) -> fmt::Result {
+fn encode_scrubbed(e: &mut DescriptorEncoder<'_>, scrubbed: &ScrubCounters) -> fmt::Result {
     let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
     counter(
         e,

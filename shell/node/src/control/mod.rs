@@ -5,8 +5,8 @@ mod abandoned;
 pub mod admin;
 pub mod alarms;
 pub mod api;
-mod asking;
 pub mod check;
+pub mod disk_reports;
 pub mod disks;
 pub mod events;
 pub mod fences;
@@ -15,22 +15,22 @@ pub mod health;
 pub mod heartbeat;
 pub mod members;
 pub mod metrics;
+mod node_requests;
 pub mod preparing;
 pub mod proposals;
 mod recorder;
-pub mod room;
+pub mod refusals;
 pub mod rpc;
 pub mod scrub;
 pub mod sessions;
 pub mod stop;
-pub mod strangers;
 mod usage;
 pub mod view;
 pub mod vms;
 pub mod watch;
 mod why;
 
-use crate::config::{Bootstrap, Config, DataDir, Start};
+use crate::config::{Bootstrap, BootstrapMode, Config, DataDir};
 use crate::setup::check_still_unused;
 use anyhow::Context;
 use bytes::Bytes;
@@ -39,18 +39,18 @@ use events::Events;
 use futures::future::BoxFuture;
 use heartbeat::Heartbeats;
 use holdfast_api::login::Links;
-use holdfast_api::token::Accepted;
+use holdfast_api::token::AcceptedTokens;
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, Disk, DiskState, Format, NewNode, TokenHash, UnixSeconds,
 };
 use holdfast_consensus::{Control, Director, DirectorConfig, ProposeError};
 use holdfast_data::{DataHandle, Order, Peers, Report, boot_time};
-use holdfast_director::{STUCK_AFTER, Terms};
+use holdfast_director::{ACTIVATION_TIMEOUT, LeaderTimeouts};
 use holdfast_engine::{EngineConfig, EngineEvent, Input};
 use holdfast_net::{Identity, Listener, Purpose, Refusals};
 use holdfast_store::StoreEvent;
 use holdfast_types::{DiskId, NodeId, SegmentKey};
-use rpc::{Caller, Kind};
+use rpc::{RpcClient, RpcKind};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
@@ -59,15 +59,15 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 /// How often a disk that cannot be opened is tried again before anybody hears of it, and how long between.
 const ATTACH_TRIES: u32 = 10;
-const ATTACH_AGAIN: Duration = Duration::from_millis(300);
+const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Between attempts of what must succeed in the end.
-const TRY_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Directors' events that wait to be logged.
 const DIRECTOR_EVENTS: usize = 256;
 /// Between looks at the certificate.
-const RENEWAL_EVERY: Duration = Duration::from_secs(24 * 3600);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// While it cannot be renewed: whoever has mended that sees it soon.
-const RENEWAL_AGAIN: Duration = Duration::from_secs(60);
+const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// What the tasks of the control thread share.
 pub struct Shared {
@@ -84,7 +84,7 @@ pub struct Shared {
     /// Its part in consensus.
     pub control: Control,
     /// The way to other nodes.
-    pub caller: Caller,
+    pub rpc: RpcClient,
     /// Heartbeats to other nodes, and theirs.
     pub heartbeats: Arc<Heartbeats>,
     /// Whom its listeners did not let in.
@@ -100,9 +100,9 @@ pub struct Shared {
     /// The disks' openings.
     pub disks: tokio::sync::Mutex<LocalDisks>,
     /// The disk that is being added to this running node, for as long as that lasts.
-    pub adding: Mutex<Weak<preparing::NewDisk>>,
+    pub adding: Mutex<Weak<preparing::PreparingDisk>>,
     /// A disk of this node's does not answer, or answers again.
-    pub disk_news: Notify,
+    pub disk_health_changed: Notify,
     /// This node was asked to stop.
     pub stop: Notify,
     /// The copies of a node that has been away for so long are placed anew.
@@ -110,19 +110,19 @@ pub struct Shared {
     /// Every segment is read and compared once in so long; zero: never.
     pub scrub_every: Duration,
     /// What that came to.
-    pub scrubbed: scrub::Scrubbed,
+    pub scrubbed: scrub::ScrubCounters,
     /// The admin token that the API takes.
-    pub accepted: Accepted,
+    pub accepted: AcceptedTokens,
     /// Links to the web console that nobody has opened yet.
     pub links: Links,
     /// The virtual machines of this host.
-    pub vms: vms::Here,
+    pub vms: vms::LocalVms,
     /// Since when something is wrong.
-    pub since: health::Since,
+    pub problems_since: health::FirstSeen,
     /// What is known of alarms.
-    pub alarms: alarms::Here,
+    pub alarms: alarms::LocalAlarmState,
     /// What those see who watch the cluster.
-    pub watched: watch::Watched,
+    pub watched: watch::WatchState,
 }
 
 impl Shared {
@@ -140,11 +140,11 @@ impl Shared {
     }
 
     /// The newest map there is, as soon as control has a majority.
-    pub async fn newest_map_for_certain(&self) -> Arc<ClusterMap> {
+    pub async fn wait_for_newest_map(&self) -> Arc<ClusterMap> {
         loop {
             match self.control.linearizable_map().await {
                 Some(map) => return map,
-                None => tokio::time::sleep(TRY_AGAIN).await,
+                None => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -157,7 +157,9 @@ impl Shared {
                 Err(error @ (ProposeError::Rejected(_) | ProposeError::TooLong { .. })) => {
                     return Err(error.into());
                 }
-                Err(ProposeError::Unavailable | ProposeError::Unknown) => tokio::time::sleep(TRY_AGAIN).await,
+                Err(ProposeError::Unavailable | ProposeError::Unknown) => {
+                    tokio::time::sleep(RETRY_DELAY).await
+                }
             }
         }
     }
@@ -181,10 +183,10 @@ pub async fn run(
     listener: Listener,
 ) -> anyhow::Result<()> {
     let heartbeats = shared.heartbeats.clone();
-    let (record, to_record) = std::sync::mpsc::sync_channel(usage::WAITING_MOST);
+    let (record, to_record) = std::sync::mpsc::sync_channel(usage::QUEUE_LEN);
     let _recorder = recorder::start(&shared, to_record);
     // Before anybody can have let it in again.
-    let had_forgotten = shared.control.has_forgotten();
+    let had_forgotten = shared.control.has_lost_state();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(accept(shared.clone(), heartbeats.clone(), listener));
     // Bounded by what the owners have under way, as each has one grant or activation, and by the copies on this node.
@@ -193,30 +195,30 @@ pub async fn run(
     let (free, to_free) = mpsc::unbounded_channel();
     tasks.spawn(proposals::run_freed(shared.clone(), to_free));
     tasks.spawn(handle_reports(shared.clone(), reports, propose, free));
-    tasks.spawn(pass_on_maps(shared.clone()));
-    tasks.spawn(admin::keep(shared.clone()));
-    tasks.spawn(admin::keep_named(shared.clone()));
-    tasks.spawn(alarms::keep(shared.clone()));
+    tasks.spawn(forward_maps(shared.clone()));
+    tasks.spawn(admin::sync_admin_token(shared.clone()));
+    tasks.spawn(admin::sync_named_tokens(shared.clone()));
+    tasks.spawn(alarms::run(shared.clone()));
     tasks.spawn(members::follow_map(shared.clone()));
-    tasks.spawn(members::learn(shared.clone()));
-    tasks.spawn(group::keep(shared.clone()));
+    tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
+    tasks.spawn(group::reconcile(shared.clone()));
     tasks.spawn(group::notice_removal(shared.clone()));
-    tasks.spawn(group::tell_reversions(shared.clone()));
-    tasks.spawn(group::tell_unwritten(shared.clone()));
+    tasks.spawn(group::report_reversions(shared.clone()));
+    tasks.spawn(group::report_write_failures(shared.clone()));
     let control = shared.control.clone();
     tasks.spawn(async move {
-        control.follow_elsewhere().await;
+        control.follow_while_stalled().await;
         Ok(())
     });
     tasks.spawn(renew_certificate(shared.clone()));
-    tasks.spawn(room::report(shared.clone()));
+    tasks.spawn(disk_reports::report(shared.clone()));
     tasks.spawn(usage::record(shared.clone(), record));
-    tasks.spawn(strangers::report(shared.clone()));
-    tasks.spawn(strangers::report_browsers(shared.clone()));
+    tasks.spawn(refusals::report(shared.clone()));
+    tasks.spawn(refusals::report_browsers(shared.clone()));
     tasks.spawn(scrub::run(shared.clone()));
     tasks.spawn(api::serve(shared.clone()));
     tasks.spawn(vms::run(shared.clone()));
-    tasks.spawn(vms::networks::keep(shared.clone()));
+    tasks.spawn(vms::networks::maintain_bridges(shared.clone()));
     tasks.spawn(start_up(shared.clone(), heartbeats, had_forgotten));
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
@@ -249,7 +251,7 @@ async fn start_up(
 ) -> anyhow::Result<()> {
     let bootstrap = shared.dir.load_bootstrap()?;
     match &bootstrap {
-        Some(bootstrap) if matches!(bootstrap.start, Start::Init { .. }) => {
+        Some(bootstrap) if matches!(bootstrap.start, BootstrapMode::Init { .. }) => {
             first_run(&shared, bootstrap).await?
         }
         // One that was in the group and follows a recovered one has initiators, which wait.
@@ -266,13 +268,13 @@ async fn start_up(
     };
     // The engine needs the cluster's id from the map to open a disk, and every volume that there is to serve: a map of
     // before would have it refuse one that was made meanwhile.
-    let map = shared.newest_map_for_certain().await;
+    let map = shared.wait_for_newest_map().await;
     shared.data.input(Input::Map(map.clone()));
     shared.data.input(Input::Started(incarnation));
     tracing::info!(node = shared.node.0, incarnation = incarnation.0, "started");
     shared.events.started(incarnation);
     if had_forgotten {
-        shared.events.let_in_again();
+        shared.events.readmitted();
     }
     open_disks(&shared, bootstrap.as_ref(), &map).await?;
     let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
@@ -280,9 +282,9 @@ async fn start_up(
         detector: holdfast_cluster::DetectorConfig::default(),
         paths: holdfast_cluster::PathConfig::default(),
         incarnation,
-        knows: Format::KNOWN,
-        terms: Terms {
-            stuck_after: STUCK_AFTER,
+        max_format: Format::KNOWN,
+        terms: LeaderTimeouts {
+            stuck_after: ACTIVATION_TIMEOUT,
             replace_after: holdfast_types::Duration(shared.replace_after.as_nanos() as u64),
         },
         now: boot_time,
@@ -304,7 +306,7 @@ async fn start_up(
 
 /// What `init` left to do: make the cluster. A node that joined waits to be let into the group.
 async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()> {
-    let Start::Init { token_hash, token_expires_ms } = &bootstrap.start else { return Ok(()) };
+    let BootstrapMode::Init { token_hash, token_expires_ms } = &bootstrap.start else { return Ok(()) };
     let command = Command::Bootstrap {
         cluster: bootstrap.cluster,
         name: bootstrap.cluster_name.clone(),
@@ -332,7 +334,7 @@ async fn open_disks(
     let mut disks = shared.disks.lock().await;
     let (mut listed, removed): (Vec<_>, Vec<_>) =
         shared.dir.load_disks()?.into_iter().partition(|d| map.disks.contains_key(&d.id));
-    removed.iter().for_each(|disk| shared.events.disk_left_out(disk));
+    removed.iter().for_each(|disk| shared.events.disk_skipped(disk));
     // Of disks that were added at one path the last is there. Its content is not that of the others.
     let superseded = |n: usize| listed[n + 1..].iter().any(|later| later.path == listed[n].path);
     listed = (0..listed.len()).filter(|n| !superseded(*n)).map(|n| listed[n].clone()).collect();
@@ -341,11 +343,11 @@ async fn open_disks(
         let mut tries = 0;
         while let Err(error) = disks.attach(shared, &disk).await {
             tries += 1;
-            if tries > ATTACH_TRIES || disks::is_needed(&error) {
+            if tries > ATTACH_TRIES || disks::would_lose_data(&error) {
                 disks::open_later(shared.clone(), disk, error);
                 break;
             }
-            tokio::time::sleep(ATTACH_AGAIN).await;
+            tokio::time::sleep(ATTACH_RETRY_DELAY).await;
         }
     }
     // One that control knows of and the list does not: the daemon ended while it was added, or another took its path.
@@ -403,9 +405,9 @@ async fn accept(shared: Arc<Shared>, heartbeats: Arc<Heartbeats>, listener: List
                     let shared = shared.clone();
                     Box::pin(async move {
                         match kind {
-                            Kind::Consensus => shared.control.serve(from, request).await,
-                            Kind::Node if shared.map().was_removed(from) => asking::no_answer(),
-                            Kind::Node => asking::answer_node(&shared, request).await,
+                            RpcKind::Consensus => shared.control.serve(from, request).await,
+                            RpcKind::Node if shared.map().was_removed(from) => node_requests::refusal_reply(),
+                            RpcKind::Node => node_requests::handle_request(&shared, request).await,
                         }
                     })
                 };
@@ -422,7 +424,7 @@ async fn accept(shared: Arc<Shared>, heartbeats: Arc<Heartbeats>, listener: List
 }
 
 /// Every newer map goes to the engine, and the peers' addresses to the links.
-async fn pass_on_maps(shared: Arc<Shared>) -> anyhow::Result<()> {
+async fn forward_maps(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let mut known = Peers::default();
     loop {
@@ -453,7 +455,7 @@ async fn renew_certificate(shared: Arc<Shared>) -> anyhow::Result<()> {
             Err(_) if error != said => tracing::error!(error, "this node's certificate cannot be renewed"),
             _ => {}
         }
-        tokio::time::sleep(if error.is_empty() { RENEWAL_EVERY } else { RENEWAL_AGAIN }).await;
+        tokio::time::sleep(if error.is_empty() { RENEWAL_INTERVAL } else { RENEWAL_RETRY_DELAY }).await;
         said = error;
     }
 }
@@ -473,14 +475,14 @@ async fn handle_reports(
                 // Its task runs for as long as this one.
                 let _ = proposals.send((number, command));
             }
-            Report::LookForMap => drop(tokio::spawn(look_for_map(shared.clone()))),
+            Report::RefreshMap => drop(tokio::spawn(fetch_map_for_engine(shared.clone()))),
             Report::RenewGateway => drop(tokio::spawn(renew_gateway(shared.clone()))),
             Report::RegisterSession { connection, registration } => {
                 registrations.begin(&shared, connection, registration);
             }
             Report::EndSession(registration) => registrations.end(&shared, registration),
             Report::SessionFenced { number, done } => {
-                shared.fences.ended(number, done);
+                shared.fences.complete(number, done);
             }
             Report::Freed { segment, disk } => drop(freed.send((segment, disk))),
             Report::DiskOpened { disk, report } => {
@@ -509,7 +511,7 @@ async fn handle_reports(
                             | StoreEvent::DiskSlow { .. }
                             | StoreEvent::DiskKeepsUp { .. },
                         ..
-                    } => shared.disk_news.notify_one(),
+                    } => shared.disk_health_changed.notify_one(),
                     _ => {}
                 }
             }
@@ -518,15 +520,15 @@ async fn handle_reports(
     anyhow::bail!("the data thread has ended")
 }
 
-async fn look_for_map(shared: Arc<Shared>) {
+async fn fetch_map_for_engine(shared: Arc<Shared>) {
     let newest = shared.control.linearizable_map().await;
     let found = newest.is_some();
     match newest {
         Some(map) => shared.data.input(Input::Map(map)),
         // Who still needs it asks again at once.
-        None => tokio::time::sleep(TRY_AGAIN).await,
+        None => tokio::time::sleep(RETRY_DELAY).await,
     }
-    shared.data.input(Input::LookedForMap { found });
+    shared.data.input(Input::MapRefreshDone { found });
 }
 
 async fn renew_gateway(shared: Arc<Shared>) {

@@ -20,14 +20,14 @@ const WAIT_FOR_DISKS: Duration = Duration::from_secs(40);
 /// How long it waits for nodes that may prepare some and do not answer.
 const WAIT_FOR_NODES: Duration = Duration::from_secs(10);
 /// Between looks at what is being prepared.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 // Whoever asked is to hear why, and a last attempt takes some seconds where control is slow.
 const _: () = assert!(WAIT_FOR_DISKS.as_secs() + 15 <= ANSWER_TIMEOUT.as_secs());
 
 /// A disk that its node prepares.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewDisk {
+pub struct PreparingDisk {
     /// The node.
     pub node: NodeId,
     /// Where it is there.
@@ -38,15 +38,15 @@ pub struct NewDisk {
 
 /// What a volume that lacks disks may wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct ToCome {
-    disks: Vec<NewDisk>,
+struct ExpectedDisks {
+    disks: Vec<PreparingDisk>,
     /// Nodes that do not answer and have no disk yet. One that joined a moment ago may be taken for dead while it is busy.
     silent: Vec<NodeId>,
 }
 
-impl ToCome {
+impl ExpectedDisks {
     /// Until when it is waited for, of a volume that was asked for then.
-    fn limit(&self, asked: Instant) -> Instant {
+    fn deadline(&self, asked: Instant) -> Instant {
         match (self.disks.is_empty(), self.silent.is_empty()) {
             (true, true) => asked,
             (true, false) => asked + WAIT_FOR_NODES,
@@ -56,13 +56,13 @@ impl ToCome {
 }
 
 /// Those of this node: what `disk add` is at, and what is left of the first run.
-pub(super) fn here(shared: &Shared) -> Vec<NewDisk> {
+pub(super) fn local_disks(shared: &Shared) -> Vec<PreparingDisk> {
     let added = shared.adding.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
     let map = shared.map();
     let first = shared.dir.load_bootstrap().ok().flatten();
     let of_first = first.iter().flat_map(|first| {
         let disks = first.disks.iter().filter(|d| !map.disks.contains_key(&d.id));
-        disks.map(|d| NewDisk { node: shared.node, path: d.path.clone(), pool: first.pool.clone() })
+        disks.map(|d| PreparingDisk { node: shared.node, path: d.path.clone(), pool: first.pool.clone() })
     });
     added.as_deref().cloned().into_iter().chain(of_first).collect()
 }
@@ -76,7 +76,7 @@ impl NodeBackend {
     ) -> Result<CommandResult, ApiError> {
         self.may_propose(&command)?;
         if self.caller().dry_run {
-            return self.try_out(command).await;
+            return self.simulate(command).await;
         }
         let asked = Instant::now();
         let mut before = None;
@@ -89,15 +89,15 @@ impl NodeBackend {
             // A disk that has become ready since is listed no more. Thus only a list that stays the same means that
             // nothing has changed.
             let mut listed = self.being_prepared(pool).await;
-            while before.as_ref() == Some(&listed) && Instant::now() < listed.limit(asked) {
-                sleep(LOOK_EVERY).await;
+            while before.as_ref() == Some(&listed) && Instant::now() < listed.deadline(asked) {
+                sleep(POLL_INTERVAL).await;
                 listed = self.being_prepared(pool).await;
             }
             if last || before.as_ref() == Some(&listed) {
                 let refused = answer.map_err(api_error);
                 return match listed.disks.is_empty() {
                     true => refused,
-                    false => refused.map_err(|e| e.hint(what_next(&listed.disks))),
+                    false => refused.map_err(|e| e.hint(still_preparing_hint(&listed.disks))),
                 };
             }
             before = Some(listed);
@@ -105,34 +105,34 @@ impl NodeBackend {
     }
 
     /// The disks of a pool that any node prepares, or may prepare.
-    async fn being_prepared(&self, pool: &str) -> ToCome {
+    async fn being_prepared(&self, pool: &str) -> ExpectedDisks {
         let map = self.0.newest_map().await;
         let all = self.prepared_by(&map, |_| true).await;
         let is_silent = |n: &&Node| n.state == NodeState::Down && map.disks_of(n.id).next().is_none();
-        ToCome {
+        ExpectedDisks {
             disks: all.into_iter().filter(|d| d.pool == pool).collect(),
             silent: map.nodes.values().filter(is_silent).map(|n| n.id).collect(),
         }
     }
 
     /// The disks that these nodes prepare.
-    async fn prepared_by(&self, map: &ClusterMap, is_asked: impl Fn(&Node) -> bool) -> Vec<NewDisk> {
+    async fn prepared_by(&self, map: &ClusterMap, is_asked: impl Fn(&Node) -> bool) -> Vec<PreparingDisk> {
         // One that has just joined is not known to be up yet.
-        let may_prepare = |n: &&Node| (n.state.answers() || n.incarnation.0 == 0) && is_asked(n);
-        let asked = map.nodes.values().filter(may_prepare).map(|n| self.report_of(n.id));
+        let may_prepare = |n: &&Node| (n.state.is_responsive() || n.incarnation.0 == 0) && is_asked(n);
+        let asked = map.nodes.values().filter(may_prepare).map(|n| self.fetch_report(n.id));
         let reports = futures::future::join_all(asked).await.into_iter().flatten();
         reports.flat_map(|r| r.preparing).collect()
     }
 
     /// Every disk that is not in the map yet, as the list of all disks has it.
-    pub(super) async fn disks_to_come(&self, map: &ClusterMap) -> Vec<Disk> {
+    pub(super) async fn preparing_disks(&self, map: &ClusterMap) -> Vec<Disk> {
         let prepared = self.prepared_by(map, |_| true).await;
-        prepared.iter().filter(|d| !is_known(map, d)).map(to_come).collect()
+        prepared.iter().filter(|d| !is_known(map, d)).map(to_api_disk).collect()
     }
 
     /// What the cluster waits for whose nodes have no disk yet. Others that are asked for their state are not asked for
     /// this as well.
-    pub(super) async fn first_disks_to_come(&self, map: &ClusterMap) -> Vec<(NodeId, String)> {
+    pub(super) async fn preparing_first_disks(&self, map: &ClusterMap) -> Vec<(NodeId, String)> {
         let prepared = self.prepared_by(map, |n| map.disks_of(n.id).next().is_none()).await;
         let to_come = prepared.iter().filter(|d| !is_known(map, d));
         to_come.map(|d| (d.node, d.path.display().to_string())).collect()
@@ -140,11 +140,11 @@ impl NodeBackend {
 }
 
 /// Its node may have said so a moment before it was done.
-fn is_known(map: &ClusterMap, disk: &NewDisk) -> bool {
+fn is_known(map: &ClusterMap, disk: &PreparingDisk) -> bool {
     map.disks_of(disk.node).any(|d| d.serves() && disk.path == Path::new(&d.path))
 }
 
-fn to_come(disk: &NewDisk) -> Disk {
+fn to_api_disk(disk: &PreparingDisk) -> Disk {
     Disk {
         node: disk.node.0,
         path: disk.path.display().to_string(),
@@ -160,7 +160,7 @@ fn lacks_disks(error: &ProposeError) -> bool {
     matches!(error, ProposeError::Rejected(NotEnoughDisks { .. } | PoolTooSmall { .. }))
 }
 
-fn what_next(listed: &[NewDisk]) -> String {
+fn still_preparing_hint(listed: &[PreparingDisk]) -> String {
     let each = listed.iter().map(|d| format!("{} of node {}", d.path.display(), d.node));
     let each = each.collect::<Vec<_>>().join(", ");
     format!("still being prepared: {each}; try again when `holdfast disk ls` has more")
@@ -171,10 +171,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waited_in_vain_hears_for_which_disks() {
-        let disk = |n, path: &str| NewDisk { node: NodeId(n), path: path.into(), pool: "default".into() };
+    fn the_timeout_hint_names_the_disks_being_prepared() {
+        let disk =
+            |n, path: &str| PreparingDisk { node: NodeId(n), path: path.into(), pool: "default".into() };
         assert_eq!(
-            what_next(&[disk(1, "/dev/sdb"), disk(3, "/srv/disk")]),
+            still_preparing_hint(&[disk(1, "/dev/sdb"), disk(3, "/srv/disk")]),
             "still being prepared: /dev/sdb of node 1, /srv/disk of node 3; try again when `holdfast disk ls` has more"
         );
     }

@@ -4,7 +4,7 @@
 
 use super::Shared;
 use futures::future::BoxFuture;
-use holdfast_cluster::{Command, CommandError, CommandResult, Single, SingleResult};
+use holdfast_cluster::{Command, CommandError, CommandResult, SingleCommand, SingleResult};
 use holdfast_consensus::ProposeError;
 use holdfast_engine::Input;
 use holdfast_types::{DiskId, SegmentCommand, SegmentCommandResult, SegmentKey};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// The most commands of one proposal. Far below what one may be long.
-const TOGETHER_MOST: usize = 256;
+const MAX_BATCH: usize = 256;
 
 /// An owner's proposal, and the number that its answer carries.
 pub type Proposal = (u64, SegmentCommand);
@@ -23,7 +23,7 @@ pub async fn run(
     mut proposals: mpsc::UnboundedReceiver<Proposal>,
 ) -> anyhow::Result<()> {
     let mut together = Vec::new();
-    while proposals.recv_many(&mut together, TOGETHER_MOST).await > 0 {
+    while proposals.recv_many(&mut together, MAX_BATCH).await > 0 {
         let (batch, shared) = (std::mem::take(&mut together), shared.clone());
         tokio::spawn(async move {
             let control = shared.control.clone();
@@ -31,7 +31,7 @@ pub async fn run(
                 let control = control.clone();
                 Box::pin(async move { control.propose(command).await })
             };
-            for (number, result) in propose_together(batch, propose).await {
+            for (number, result) in propose_batch(batch, propose).await {
                 shared.data.input(Input::Proposed { number, result });
             }
         });
@@ -45,8 +45,9 @@ pub async fn run_freed(
     mut freed: mpsc::UnboundedReceiver<(SegmentKey, DiskId)>,
 ) -> anyhow::Result<()> {
     let mut together = Vec::new();
-    while freed.recv_many(&mut together, TOGETHER_MOST).await > 0 {
-        let commands = together.drain(..).map(|(segment, disk)| Single::SegmentFreed { segment, disk });
+    while freed.recv_many(&mut together, MAX_BATCH).await > 0 {
+        let commands =
+            together.drain(..).map(|(segment, disk)| SingleCommand::SegmentFreed { segment, disk });
         // What is not known to control is freed again when the disk is next opened.
         if let Err(error) = shared.propose_until_done(Command::Batch(commands.collect())).await {
             tracing::warn!(%error, "control does not know of copies that were freed");
@@ -55,15 +56,15 @@ pub async fn run_freed(
     Ok(())
 }
 
-async fn propose_together(
+async fn propose_batch(
     batch: Vec<Proposal>,
     propose: impl Fn(Command) -> BoxFuture<'static, Result<CommandResult, ProposeError>>,
 ) -> Vec<(u64, SegmentCommandResult)> {
-    let (numbers, commands): (Vec<u64>, Vec<Single>) =
-        batch.into_iter().map(|(number, command)| (number, Single::Segment(command))).unzip();
+    let (numbers, commands): (Vec<u64>, Vec<SingleCommand>) =
+        batch.into_iter().map(|(number, command)| (number, SingleCommand::Segment(command))).unzip();
     let results = match propose(Command::Batch(commands)).await {
         Ok(CommandResult::Batch(results)) if results.len() == numbers.len() => {
-            results.into_iter().map(of_one).collect()
+            results.into_iter().map(segment_result).collect()
         }
         Ok(_) | Err(ProposeError::Rejected(_) | ProposeError::TooLong { .. }) => {
             vec![SegmentCommandResult::Refused; numbers.len()]
@@ -75,7 +76,7 @@ async fn propose_together(
     numbers.into_iter().zip(results).collect()
 }
 
-fn of_one(result: Result<SingleResult, CommandError>) -> SegmentCommandResult {
+fn segment_result(result: Result<SingleResult, CommandError>) -> SegmentCommandResult {
     match result {
         Ok(SingleResult::Segment(result)) => result,
         Ok(_) | Err(_) => SegmentCommandResult::Refused,
@@ -98,7 +99,7 @@ mod tests {
             let said = said.clone();
             Box::pin(async move { said })
         };
-        propose_together(batch(), propose).await
+        propose_batch(batch(), propose).await
     }
 
     #[tokio::test]

@@ -3,7 +3,7 @@
 use super::Shared;
 use super::heartbeat::Heartbeats;
 use holdfast_cluster::ClusterMap;
-use holdfast_recorder::{Peer, Recorder, Source, What};
+use holdfast_recorder::{Peer, RecordData, Recorder, SampleSource};
 use holdfast_types::NodeId;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ struct Node {
     node: NodeId,
     heartbeats: Arc<Heartbeats>,
     map: watch::Receiver<Arc<ClusterMap>>,
-    notes: Receiver<Vec<What>>,
+    notes: Receiver<Vec<RecordData>>,
 }
 
 /// Records what becomes of this host, with those notes of others, for as long as the answer lives. A node that cannot goes on without.
-pub fn start(shared: &Shared, notes: Receiver<Vec<What>>) -> Option<Recorder> {
+pub fn start(shared: &Shared, notes: Receiver<Vec<RecordData>>) -> Option<Recorder> {
     let (heartbeats, map) = (shared.heartbeats.clone(), shared.control.map());
     let node = Node { node: shared.node, heartbeats, map, notes };
     let started = Recorder::start(shared.dir.recorder(), node);
@@ -44,10 +44,10 @@ pub async fn read<T: Send + 'static>(
     spawn_blocking(read).await.ok()?
 }
 
-impl Source for Node {
+impl SampleSource for Node {
     fn peers(&mut self) -> Vec<Peer> {
         let map = self.map.borrow().clone();
-        let (heard, packets) = (self.heartbeats.heard(), self.heartbeats.packets());
+        let (heard, packets) = (self.heartbeats.last_received(), self.heartbeats.packets());
         let peer = |node: &NodeId| {
             let (sent, lost) = packets.get(node).copied().unwrap_or_default();
             let silent_ms = heard.get(node).map(|at| at.elapsed().as_millis() as u64);
@@ -60,7 +60,7 @@ impl Source for Node {
         self.map.borrow().disks_of(self.node).map(|disk| PathBuf::from(&disk.path)).collect()
     }
 
-    fn notes(&mut self) -> Vec<What> {
+    fn take_records(&mut self) -> Vec<RecordData> {
         self.notes.try_iter().flatten().collect()
     }
 }

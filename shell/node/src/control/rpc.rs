@@ -20,32 +20,32 @@ const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an answer of a node may take: the check of a segment reads all of it, on every copy.
 const NODE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Requests of one peer that are answered at once; more wait in the socket.
-const SERVED_AT_ONCE: usize = 256;
+const MAX_IN_FLIGHT: usize = 256;
 
 /// What a request is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RpcKind {
     /// Of the consensus library's adapter.
     Consensus,
     /// Of another node's API.
     Node,
 }
 
-impl Kind {
+impl RpcKind {
     const fn code(self) -> u8 {
         match self {
-            Kind::Consensus => 1,
-            Kind::Node => 2,
+            RpcKind::Consensus => 1,
+            RpcKind::Node => 2,
         }
     }
     fn from_code(code: u8) -> Option<Self> {
-        [Kind::Consensus, Kind::Node].into_iter().find(|k| k.code() == code)
+        [RpcKind::Consensus, RpcKind::Node].into_iter().find(|k| k.code() == code)
     }
 }
 
 /// Calls other nodes. Cheap to clone.
 #[derive(Clone)]
-pub struct Caller(Arc<Inner>);
+pub struct RpcClient(Arc<Inner>);
 
 struct Inner {
     identity: Identity,
@@ -58,26 +58,26 @@ struct Peer {
 }
 
 /// Where an answer goes.
-type Answer = oneshot::Sender<Result<Bytes, TransportFault>>;
+type ReplySender = oneshot::Sender<Result<Bytes, TransportFault>>;
 
 struct Request {
-    kind: Kind,
+    kind: RpcKind,
     payload: Bytes,
-    answer: Answer,
+    answer: ReplySender,
 }
 
-impl Caller {
+impl RpcClient {
     /// A caller that has no connection yet.
     pub fn new(identity: Identity) -> Self {
         Self(Arc::new(Inner { identity, peers: Mutex::default() }))
     }
 
     /// Asks a node and waits for its answer.
-    pub async fn ask(
+    pub async fn request(
         &self,
         to: NodeId,
         address: &str,
-        kind: Kind,
+        kind: RpcKind,
         payload: Bytes,
     ) -> Result<Bytes, TransportError> {
         let fault = |fault| TransportError { node: to, fault };
@@ -91,8 +91,8 @@ impl Caller {
             return Err(no_answer());
         }
         let limit = match kind {
-            Kind::Consensus => CONSENSUS_TIMEOUT,
-            Kind::Node => NODE_TIMEOUT,
+            RpcKind::Consensus => CONSENSUS_TIMEOUT,
+            RpcKind::Node => NODE_TIMEOUT,
         };
         match tokio::time::timeout(limit, wait).await {
             Ok(Ok(result)) => result.map_err(fault),
@@ -106,7 +106,7 @@ impl Caller {
         match peers.get(&to) {
             Some(peer) if peer.address == address && !peer.requests.is_closed() => peer.requests.clone(),
             _ => {
-                let (requests, receive) = mpsc::channel(SERVED_AT_ONCE);
+                let (requests, receive) = mpsc::channel(MAX_IN_FLIGHT);
                 tokio::spawn(run_peer(self.0.identity.clone(), to, address, receive));
                 peers.insert(to, Peer { address, requests: requests.clone() });
                 requests
@@ -115,7 +115,7 @@ impl Caller {
     }
 }
 
-impl Transport for Caller {
+impl Transport for RpcClient {
     fn call(
         &self,
         to: NodeId,
@@ -123,7 +123,7 @@ impl Transport for Caller {
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let caller = self.clone();
-        Box::pin(async move { caller.ask(to, &address, Kind::Consensus, request).await })
+        Box::pin(async move { caller.request(to, &address, RpcKind::Consensus, request).await })
     }
 }
 
@@ -138,9 +138,9 @@ async fn run_peer(
     let Some(first) = requests.recv().await else { return };
     let Dialled { stream, route } = match dial(&identity, to, address, Purpose::Control).await {
         Ok(dialled) => dialled,
-        Err(error) => return refuse(first, requests, &error),
+        Err(error) => return fail_queued(first, requests, &error),
     };
-    let waiting: Mutex<BTreeMap<u64, Answer>> = Mutex::default();
+    let waiting: Mutex<BTreeMap<u64, ReplySender>> = Mutex::default();
     let (read, write) = stream.into_split();
     let answers = async {
         let mut reader = FrameReader::new(read);
@@ -179,7 +179,7 @@ async fn run_peer(
     }
 }
 
-fn refuse(first: Request, mut requests: mpsc::Receiver<Request>, error: &ConnectError) {
+fn fail_queued(first: Request, mut requests: mpsc::Receiver<Request>, error: &ConnectError) {
     requests.close();
     let mut next = Some(first);
     while let Some(request) = next {
@@ -191,12 +191,12 @@ fn refuse(first: Request, mut requests: mpsc::Receiver<Request>, error: &Connect
 /// Answers requests that arrive on a control connection, until it ends.
 pub async fn serve<F>(from: NodeId, stream: NodeStream, answer: F)
 where
-    F: Fn(NodeId, Kind, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync + 'static,
+    F: Fn(NodeId, RpcKind, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync + 'static,
 {
     let (read, write) = stream.into_split();
     let mut reader = FrameReader::new(read);
-    let (answers, mut to_write) = mpsc::channel::<(Bytes, Bytes)>(SERVED_AT_ONCE);
-    let permits = Arc::new(Semaphore::new(SERVED_AT_ONCE));
+    let (answers, mut to_write) = mpsc::channel::<(Bytes, Bytes)>(MAX_IN_FLIGHT);
+    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let writing = tokio::spawn(async move {
         let mut writer = FrameWriter::new(write);
         while let Some((header, payload)) = to_write.recv().await {
@@ -207,7 +207,7 @@ where
     });
     while let Ok(Some(frame)) = reader.read().await {
         let Some((number, rest)) = frame.header.split_first_chunk::<8>() else { break };
-        let Some(kind) = rest.first().and_then(|code| Kind::from_code(*code)) else { break };
+        let Some(kind) = rest.first().and_then(|code| RpcKind::from_code(*code)) else { break };
         let Ok(permit) = permits.clone().acquire_owned().await else { break };
         let header = Bytes::copy_from_slice(number);
         let (reply, answers) = (answer(from, kind, frame.payload), answers.clone());

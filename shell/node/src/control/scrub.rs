@@ -5,7 +5,7 @@
 //! What is kept over a restart is up to when all that was due is done. A node that was away catches up, one period at
 //! most.
 
-use super::{Shared, check::check_here, unix_seconds};
+use super::{Shared, check::check_local, unix_seconds};
 use crate::config::ScrubState;
 use holdfast_cluster::{UnixSeconds, due_for_scrub};
 use holdfast_types::Duration as Pace;
@@ -18,12 +18,12 @@ const PACE: Pace = Pace::from_millis(50);
 /// The same for a node that owns more than it can read so slowly, and is behind by a tenth of a period.
 const PACE_BEHIND: Pace = Pace::from_millis(10);
 /// The longest time between looks at what is due, and the shortest.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-const LOOK_EVERY_LEAST: Duration = Duration::from_millis(500);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What this node has scrubbed since it started.
 #[derive(Debug, Default)]
-pub struct Scrubbed {
+pub struct ScrubCounters {
     /// Segments.
     pub segments: AtomicU64,
     /// Bytes of one copy each.
@@ -38,7 +38,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     if every == 0 {
         std::future::pending::<()>().await;
     }
-    let look_every = (shared.scrub_every / 10).clamp(LOOK_EVERY_LEAST, LOOK_EVERY);
+    let look_every = (shared.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
     let mut through = match shared.dir.load_scrub() {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
         Err(error) => {
@@ -61,7 +61,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
             // None: another node owns it by now, and scrubs it when it is due again.
             let behind = unix_seconds().0.saturating_sub(at.0) > every / 10;
             let pace = if behind { PACE_BEHIND } else { PACE };
-            if let Some(checked) = check_here(&shared, segment, pace).await {
+            if let Some(checked) = check_local(&shared, segment, pace).await {
                 let volume = shared.map().volumes.get(&segment.segment.volume).map(|v| v.name.clone());
                 shared.events.scrubbed(&volume.unwrap_or_default(), &checked.findings, checked.unlisted);
                 shared.scrubbed.segments.fetch_add(1, Ordering::Relaxed);
@@ -69,17 +69,17 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
                 let findings = checked.findings.len() as u64 + checked.unlisted;
                 shared.scrubbed.findings.fetch_add(findings, Ordering::Relaxed);
             }
-            keep(&shared, at);
+            save_progress(&shared, at);
         }
         through = now;
         if any {
-            keep(&shared, now);
+            save_progress(&shared, now);
         }
     }
 }
 
 /// What cannot be kept is scrubbed once more after a restart; no reason to end.
-fn keep(shared: &Shared, through: UnixSeconds) {
+fn save_progress(shared: &Shared, through: UnixSeconds) {
     if let Err(error) = shared.dir.save_scrub(ScrubState { through_unix_seconds: through.0 }) {
         tracing::warn!(%error, "what was scrubbed cannot be kept");
     }

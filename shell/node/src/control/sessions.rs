@@ -5,9 +5,9 @@
 //! Left behind are the earlier sessions of the same nexus, and of those under the initiator's other ISIDs the ones that nobody
 //! uses any more (docs/decisions/0034).
 
-use super::{Shared, TRY_AGAIN, asking};
+use super::{RETRY_DELAY, Shared, node_requests};
 use futures::StreamExt;
-use holdfast_cluster::{Beside, Command, CommandResult, FenceTarget, SessionKey};
+use holdfast_cluster::{Command, CommandResult, FenceTarget, SessionKey, SiblingSessions};
 use holdfast_engine::{Input, Registration};
 use holdfast_types::{ConnectionId, SegmentKey, SessionId, VolumeId};
 use std::collections::{BTreeMap, HashMap};
@@ -17,20 +17,20 @@ use tokio::sync::Mutex;
 use tokio::task::AbortHandle;
 
 /// A volume of many segments shall not take long, and its first fences not the room of everybody else's requests.
-const FENCES_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_FENCES: usize = 32;
 /// A session of which nobody says for so long that its initiator is there counts as left. A node that stands still is declared
 /// down well before.
-const HEARD_OF_WITHIN: Duration = Duration::from_secs(5);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that has not answered by then is asked again, if it is not down.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What is asked of control for sessions, one thing at a time for each nexus and volume: an initiator may log in and hang up
 /// again and again while there is no quorum.
 #[derive(Default)]
 pub struct Registrations {
-    under_way: HashMap<(String, VolumeId), (SessionId, AbortHandle)>,
+    in_flight: HashMap<(String, VolumeId), (SessionId, AbortHandle)>,
     /// Whoever ends a session has it. They are in no hurry, and only one of them asks again and again.
-    turn: Arc<Mutex<()>>,
+    end_lock: Arc<Mutex<()>>,
 }
 
 impl Registrations {
@@ -38,27 +38,27 @@ impl Registrations {
     pub fn begin(&mut self, shared: &Arc<Shared>, connection: ConnectionId, registration: Registration) {
         let (nexus, session) = ((registration.nexus.clone(), registration.volume), registration.session);
         let task = tokio::spawn(register(shared.clone(), connection, registration));
-        self.take_over(nexus, session, task.abort_handle());
+        self.replace_task(nexus, session, task.abort_handle());
     }
 
     /// Control may forget a session that ended with nothing under way. One that was superseded meanwhile need not be forgotten.
     pub fn end(&mut self, shared: &Arc<Shared>, registration: Registration) {
         let Registration { nexus, volume, gateway, session, .. } = registration;
         let key = (nexus.clone(), volume);
-        if self.under_way.get(&key).is_some_and(|(latest, _)| *latest != session) {
+        if self.in_flight.get(&key).is_some_and(|(latest, _)| *latest != session) {
             return;
         }
-        let (shared, turn) = (shared.clone(), self.turn.clone());
+        let (shared, turn) = (shared.clone(), self.end_lock.clone());
         let task = tokio::spawn(async move {
             let _turn = turn.lock().await;
             let _ = shared.propose_until_done(Command::EndSession { nexus, gateway, session, volume }).await;
         });
-        self.take_over(key, session, task.abort_handle());
+        self.replace_task(key, session, task.abort_handle());
     }
 
-    fn take_over(&mut self, nexus: (String, VolumeId), session: SessionId, task: AbortHandle) {
-        self.under_way.retain(|_, (_, task)| !task.is_finished());
-        if let Some((_, earlier)) = self.under_way.insert(nexus, (session, task)) {
+    fn replace_task(&mut self, nexus: (String, VolumeId), session: SessionId, task: AbortHandle) {
+        self.in_flight.retain(|_, (_, task)| !task.is_finished());
+        if let Some((_, earlier)) = self.in_flight.insert(nexus, (session, task)) {
             earlier.abort();
         }
     }
@@ -75,13 +75,14 @@ async fn register(shared: Arc<Shared>, connection: ConnectionId, registration: R
     let Ok(CommandResult::Fence(targets)) = shared.propose_until_done(command).await else { return moved() };
     let (key, me) = (SessionKey { nexus: nexus.clone(), volume }, FenceTarget { gateway, session });
     // What earlier sessions left under way may be for any segment that there was when this one was registered.
-    let map = shared.newest_map_for_certain().await;
+    let map = shared.wait_for_newest_map().await;
     // One that is renewed was checked when it was registered, and its initiator has been nowhere else since.
-    let beside = if renews.is_none() { Beside::of(&map, &key, seen) } else { Beside::default() };
+    let beside =
+        if renews.is_none() { SiblingSessions::find(&map, &key, seen) } else { SiblingSessions::default() };
     if beside.is_overtaken && !is_in_use(&shared, me).await {
         return moved();
     }
-    let left = left_behind(&shared, beside.open).await;
+    let left = stale_sessions(&shared, beside.open).await;
     for target in targets.iter().chain(left.values().flatten()) {
         fence_everywhere(&shared, map.segments_of(volume).map(|s| s.key), *target).await;
     }
@@ -98,13 +99,13 @@ async fn register(shared: Arc<Shared>, connection: ConnectionId, registration: R
 }
 
 /// Of an initiator's sessions, those that it does not use any more, or whose node does not answer.
-async fn left_behind(
+async fn stale_sessions(
     shared: &Arc<Shared>,
     sessions: BTreeMap<SessionKey, Vec<FenceTarget>>,
 ) -> BTreeMap<SessionKey, Vec<FenceTarget>> {
     let ask = async |(key, targets): (SessionKey, Vec<FenceTarget>)| {
         let in_use = is_in_use(shared, *targets.last()?);
-        let in_use = tokio::time::timeout(HEARD_OF_WITHIN, in_use).await.unwrap_or(false);
+        let in_use = tokio::time::timeout(LIVENESS_TIMEOUT, in_use).await.unwrap_or(false);
         (!in_use).then_some((key, targets))
     };
     futures::future::join_all(sessions.into_iter().map(ask)).await.into_iter().flatten().collect()
@@ -112,11 +113,12 @@ async fn left_behind(
 
 /// Whether a session's initiator is still at the other end of it. Its node is asked for as long as it is up and does not know.
 async fn is_in_use(shared: &Arc<Shared>, session: FenceTarget) -> bool {
-    while shared.map().nodes.get(&session.gateway.node).is_some_and(|n| n.state.answers()) {
-        let answer = tokio::time::timeout(ANSWERS_WITHIN, asking::is_there(shared, session)).await;
+    while shared.map().nodes.get(&session.gateway.node).is_some_and(|n| n.state.is_responsive()) {
+        let answer =
+            tokio::time::timeout(QUERY_TIMEOUT, node_requests::is_initiator_alive(shared, session)).await;
         match answer {
             Ok(Some(is_there)) => return is_there,
-            Ok(None) => tokio::time::sleep(TRY_AGAIN).await,
+            Ok(None) => tokio::time::sleep(RETRY_DELAY).await,
             Err(_) => {}
         }
     }
@@ -124,13 +126,13 @@ async fn is_in_use(shared: &Arc<Shared>, session: FenceTarget) -> bool {
 }
 
 /// Whether the initiator of a session of this node is there; None: that is not known yet.
-pub(super) async fn is_there(shared: &Shared, target: FenceTarget) -> Option<bool> {
+pub(super) async fn is_initiator_alive(shared: &Shared, target: FenceTarget) -> Option<bool> {
     let run = shared.map().nodes.get(&shared.node).map(|n| n.incarnation);
     // An earlier daemon's sessions had the same numbers.
     if run.is_none_or(|run| target.gateway.incarnation < run) {
         return Some(false);
     }
-    shared.data.initiator_is_there(target.session).await
+    shared.data.initiator_is_alive(target.session).await
 }
 
 /// Has control end a session that is fenced everywhere. It refuses where the volume was deleted, or a later login did it.
@@ -150,7 +152,7 @@ pub(super) async fn fence_everywhere(
     target: FenceTarget,
 ) {
     let fence = |segment| fence(shared, segment, target);
-    futures::stream::iter(segments).for_each_concurrent(FENCES_AT_ONCE, fence).await;
+    futures::stream::iter(segments).for_each_concurrent(MAX_CONCURRENT_FENCES, fence).await;
 }
 
 /// Returns once the segment's log has the fence, or the segment is gone.
@@ -158,9 +160,9 @@ pub(super) async fn fence(shared: &Arc<Shared>, segment: SegmentKey, target: Fen
     loop {
         let map = shared.map();
         let Some(info) = map.segments.get(&segment.segment).filter(|s| s.key == segment) else { break };
-        if asking::fence(shared, info.granted.owner, segment, target).await {
+        if node_requests::fence(shared, info.granted.owner, segment, target).await {
             break;
         }
-        tokio::time::sleep(TRY_AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

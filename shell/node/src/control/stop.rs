@@ -13,13 +13,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a clean stop may take before it becomes an unclean one.
-const STOP_WITHIN: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long ownership is handed over.
-const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the others may take to do without this node's copies.
-const LET_GO_WITHIN: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between looks at how much is still owned.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Hands over what this node owns, writes everything back, and leaves consensus in order.
 pub async fn stop(shared: &Shared) {
@@ -33,16 +33,16 @@ pub async fn stop(shared: &Shared) {
         shared.control.hand_over_lead(&BTreeSet::new()).await;
         let led = began.elapsed();
         if announced {
-            let_go(shared).await;
+            release_copies(shared).await;
         }
         let free = began.elapsed();
         shared.data.checkpoint().await;
         tracing::info!(?owned, ?led, ?free, written = ?began.elapsed(), "handed over");
         shared.events.stopped();
-        vms::boots::ended_well(shared);
+        vms::boots::record_clean_stop(shared);
         shared.control.stop().await;
     };
-    if timeout(STOP_WITHIN, clean).await.is_err() {
+    if timeout(STOP_TIMEOUT, clean).await.is_err() {
         tracing::warn!("the clean stop took too long; stopping as it is");
     }
 }
@@ -57,7 +57,7 @@ async fn announce(shared: &Shared) -> bool {
 }
 
 async fn hand_over(shared: &Shared) {
-    let until = Instant::now() + HAND_OVER_WITHIN;
+    let until = Instant::now() + HANDOVER_TIMEOUT;
     let mut left = 0;
     while Instant::now() < until {
         let owned = shared.data.status().await.map_or(0, |s| s.owned.len());
@@ -69,12 +69,12 @@ async fn hand_over(shared: &Shared) {
             shared.data.input(Input::HandOver);
         }
         left = owned;
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Says that this run has ended while it still answers, and waits until no write needs a copy of this node's.
-async fn let_go(shared: &Shared) {
+async fn release_copies(shared: &Shared) {
     let map = shared.map();
     let Some(node) = map.nodes.get(&shared.node) else { return };
     let command = Command::NodeDown { node: shared.node, incarnation: node.incarnation };
@@ -84,5 +84,5 @@ async fn let_go(shared: &Shared) {
     let mut maps = shared.control.map();
     let gone = maps.wait_for(|map| !map.is_needed(shared.node));
     // Where it stays needed, as with one copy, nobody can do anything.
-    let _ = timeout(LET_GO_WITHIN, gone).await;
+    let _ = timeout(RELEASE_TIMEOUT, gone).await;
 }

@@ -4,7 +4,7 @@
 use super::{Shared, unix_ms};
 use holdfast_engine::gateway::traffic::VolumeTraffic;
 use holdfast_qemu::Load;
-use holdfast_recorder::{Io, MINUTE_MS, VmLoad, VmUse, VolumeUse, What};
+use holdfast_recorder::{Io, MINUTE_MS, RecordData, VmLoad, VmUse, VolumeUse};
 use holdfast_types::{VmId, VolumeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 /// So many find room in one note.
-const IN_ONE: usize = 32;
+const MAX_PER_NOTE: usize = 32;
 /// So many minutes' notes wait for the recorder at most.
-pub const WAITING_MOST: usize = 8;
+pub const QUEUE_LEN: usize = 8;
 
 /// Everything that was counted by a moment.
 #[derive(Default)]
@@ -25,7 +25,7 @@ struct Totals {
 }
 
 /// Tells the recorder until this node stops.
-pub async fn record(shared: Arc<Shared>, recorder: SyncSender<Vec<What>>) -> anyhow::Result<()> {
+pub async fn record(shared: Arc<Shared>, recorder: SyncSender<Vec<RecordData>>) -> anyhow::Result<()> {
     let mut before = totals(&shared).await;
     loop {
         let minute = unix_ms() / MINUTE_MS;
@@ -55,7 +55,7 @@ async fn totals(shared: &Shared) -> Totals {
 }
 
 /// What was done between two moments.
-fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<What> {
+fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
     let volumes = now.volumes.iter().filter_map(|(volume, now)| {
         let before = before.volumes.get(volume).copied().unwrap_or_default();
         let since = |of: fn(&VolumeTraffic) -> u64| of(now).saturating_sub(of(&before));
@@ -81,13 +81,15 @@ fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<What> {
         VmUse { vm: vm.0, load }
     });
     let (volumes, vms): (Vec<_>, Vec<_>) = (volumes.collect(), vms.collect());
-    let mut notes: Vec<What> =
-        volumes.chunks(IN_ONE).map(|uses| What::Volumes { minute, uses: uses.to_vec() }).collect();
+    let mut notes: Vec<RecordData> = volumes
+        .chunks(MAX_PER_NOTE)
+        .map(|uses| RecordData::Volumes { minute, uses: uses.to_vec() })
+        .collect();
     if notes.is_empty() {
         // That nothing was to do is worth knowing, too.
-        notes.push(What::Volumes { minute, uses: Vec::new() });
+        notes.push(RecordData::Volumes { minute, uses: Vec::new() });
     }
-    notes.extend(vms.chunks(IN_ONE).map(|uses| What::Vms { minute, uses: uses.to_vec() }));
+    notes.extend(vms.chunks(MAX_PER_NOTE).map(|uses| RecordData::Vms { minute, uses: uses.to_vec() }));
     notes
 }
 
@@ -112,13 +114,13 @@ mod tests {
         let io = Io { reads: 15, ..Io::default() };
         let uses = |cpu_ms| VmUse { vm: 5, load: VmLoad { cpu_ms, ..VmLoad::default() } };
         let expected = [
-            What::Volumes { minute: 3, uses: vec![VolumeUse { volume: 1, io }] },
-            What::Vms { minute: 3, uses: vec![uses(30), uses(50)] },
+            RecordData::Volumes { minute: 3, uses: vec![VolumeUse { volume: 1, io }] },
+            RecordData::Vms { minute: 3, uses: vec![uses(30), uses(50)] },
         ];
         assert_eq!(notes(3, &before, &now), expected);
         let found = notes(3, &Totals::default(), &now);
-        assert!(!found.iter().any(|note| matches!(note, What::Vms { .. })), "{found:?}");
+        assert!(!found.iter().any(|note| matches!(note, RecordData::Vms { .. })), "{found:?}");
         let idle = notes(4, &totals(&[], &[]), &totals(&[], &[]));
-        assert_eq!(idle, [What::Volumes { minute: 4, uses: vec![] }]);
+        assert_eq!(idle, [RecordData::Volumes { minute: 4, uses: vec![] }]);
     }
 }

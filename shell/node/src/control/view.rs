@@ -44,7 +44,7 @@ pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<Node
         name: node.name.clone(),
         address: node.address.clone(),
         state: node_state(node.state),
-        leader: leader == Some(node.id) && node.state.answers(),
+        leader: leader == Some(node.id) && node.state.is_responsive(),
         incarnation: node.incarnation.0,
         disks: map.disks_of(node.id).count() as u32,
         owned_segments: owned as u64,
@@ -153,7 +153,7 @@ pub fn urls(map: &ClusterMap, name: &str, ports: Ports) -> Vec<VolumeUrls> {
 }
 
 /// What a node knows that can reach no majority.
-pub struct Alone {
+pub struct Connectivity {
     /// For how long it has heard none. None: never in this run.
     pub age: Option<Duration>,
     /// The nodes that it does not hear.
@@ -164,28 +164,29 @@ pub struct Alone {
 
 /// The map as this node knows it, and, when it hears no majority of the voters any more, in it who is not heard now as
 /// away: who is away cannot be recorded then, and that must not make it look well.
-pub fn seen(shared: &Shared) -> Arc<ClusterMap> {
-    let alone = Alone::now(shared);
-    if alone.lost_majority() { as_heard(shared, &alone) } else { shared.map() }
+pub fn observed_map(shared: &Shared) -> Arc<ClusterMap> {
+    let alone = Connectivity::now(shared);
+    if alone.lost_majority() { map_with_silent_down(shared, &alone) } else { shared.map() }
 }
 
 /// The same for a node that hears no majority.
-pub fn as_heard(shared: &Shared, alone: &Alone) -> Arc<ClusterMap> {
-    Arc::new(mark_away(&shared.map(), &alone.silent))
+pub fn map_with_silent_down(shared: &Shared, alone: &Connectivity) -> Arc<ClusterMap> {
+    Arc::new(mark_down(&shared.map(), &alone.silent))
 }
 
-impl Alone {
+impl Connectivity {
     /// Whom this node hears now.
     pub fn now(shared: &Shared) -> Self {
         let (map, control) = (shared.map(), shared.control.metrics());
-        let heard = shared.heartbeats.heard();
+        let heard = shared.heartbeats.last_received();
         let now = Instant::now();
         let hears = |n: &NodeId| {
             *n == shared.node || heard.get(n).is_some_and(|at| now.duration_since(*at) < SILENT_AFTER)
         };
         let silent: Vec<NodeId> = map.nodes.keys().filter(|n| !hears(n)).copied().collect();
         let voters = (control.voters.iter().filter(|n| hears(n)).count(), control.voters.len());
-        let age = majority_heard(&control.voters, shared.node, &heard, now).map(|at| now.duration_since(at));
+        let age =
+            last_majority_contact(&control.voters, shared.node, &heard, now).map(|at| now.duration_since(at));
         Self { age, silent, voters }
     }
 
@@ -195,10 +196,10 @@ impl Alone {
     }
 }
 
-fn mark_away(map: &ClusterMap, silent: &[NodeId]) -> ClusterMap {
+fn mark_down(map: &ClusterMap, silent: &[NodeId]) -> ClusterMap {
     let mut map = map.clone();
     for node in silent {
-        if let Some(node) = map.nodes.get_mut(node).filter(|n| n.state.answers()) {
+        if let Some(node) = map.nodes.get_mut(node).filter(|n| n.state.is_responsive()) {
             node.state = NodeState::Down;
         }
     }
@@ -206,7 +207,7 @@ fn mark_away(map: &ClusterMap, silent: &[NodeId]) -> ClusterMap {
 }
 
 /// When a majority of the voters was heard last.
-fn majority_heard(
+fn last_majority_contact(
     voters: &[NodeId],
     me: NodeId,
     heard: &BTreeMap<NodeId, Instant>,
@@ -219,10 +220,10 @@ fn majority_heard(
 }
 
 /// The cluster itself. `alone`: this node can reach no majority.
-pub fn whole(
+pub fn cluster_summary(
     map: &ClusterMap,
     leader: Option<NodeId>,
-    alone: Option<&Alone>,
+    alone: Option<&Connectivity>,
     answered_by: NodeId,
     problems: Vec<Problem>,
 ) -> Cluster {
@@ -246,12 +247,12 @@ pub fn whole(
 pub fn status(
     map: &ClusterMap,
     leader: Option<NodeId>,
-    alone: Option<&Alone>,
+    alone: Option<&Connectivity>,
     answered_by: NodeId,
     problems: Vec<Problem>,
 ) -> Status {
     Status {
-        whole: whole(map, leader, alone, answered_by, problems),
+        whole: cluster_summary(map, leader, alone, answered_by, problems),
         nodes: nodes(map, leader.filter(|_| alone.is_none())),
         pools: pools(map),
         volumes: map.volumes.values().map(|v| volume(map, v)).collect(),
@@ -296,10 +297,10 @@ mod tests {
         let ago = |s| now.checked_sub(Duration::from_secs(s)).expect("the machine runs for longer");
         let voters: Vec<NodeId> = (1..=5).map(NodeId).collect();
         let heard = BTreeMap::from([(2, 7), (3, 0), (4, 9)].map(|(n, s)| (NodeId(n), ago(s))));
-        assert_eq!(majority_heard(&voters, NodeId(1), &heard, now), Some(ago(7)));
+        assert_eq!(last_majority_contact(&voters, NodeId(1), &heard, now), Some(ago(7)));
         // This node has no vote: three others are needed, and the third was heard nine seconds ago.
-        assert_eq!(majority_heard(&voters, NodeId(9), &heard, now), Some(ago(9)));
-        assert_eq!(majority_heard(&voters, NodeId(1), &BTreeMap::new(), now), None);
-        assert_eq!(majority_heard(&[NodeId(1)], NodeId(1), &BTreeMap::new(), now), Some(now));
+        assert_eq!(last_majority_contact(&voters, NodeId(9), &heard, now), Some(ago(9)));
+        assert_eq!(last_majority_contact(&voters, NodeId(1), &BTreeMap::new(), now), None);
+        assert_eq!(last_majority_contact(&[NodeId(1)], NodeId(1), &BTreeMap::new(), now), Some(now));
     }
 }

@@ -4,10 +4,10 @@ use super::api::NodeBackend;
 use super::vms::tasks::progress;
 use super::{alarms, health, unix_seconds, view, vms::view as vm_view};
 use futures::stream::{self, StreamExt};
-use holdfast_alarm::{Alarm, Book};
+use holdfast_alarm::{Alarm, AlarmRegistry};
 use holdfast_api::backend::Answer;
 use holdfast_api::cluster::Noun;
-use holdfast_api::watch::{Change, ChangeStream, Objects, Watch, changes};
+use holdfast_api::watch::{Objects, Watch, WatchEvent, WatchEventStream, changes};
 use holdfast_cluster::{ClusterMap, UnixSeconds};
 use serde::Serialize;
 use std::sync::{Arc, Mutex};
@@ -16,37 +16,37 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// What changed is said at most so often.
-const SAY_EVERY: Duration = Duration::from_secs(1);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// When nothing changes, that is said after this time: a connection that has died is noticed.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Alarms that ended so lately are watched, too.
 const RECENT_SECONDS: u64 = 86_400;
 
 /// What there is, and the version of the map that it is of.
-type Seen = Arc<(Objects, u64)>;
+type Snapshot = Arc<(Objects, u64)>;
 
 /// What those who read the stream have in common.
-pub struct Watched {
-    seen: watch::Sender<Option<Seen>>,
+pub struct WatchState {
+    snapshot: watch::Sender<Option<Snapshot>>,
     /// Whether somebody looks for them.
-    is_looked: Mutex<bool>,
+    is_polling: Mutex<bool>,
 }
 
-impl Default for Watched {
+impl Default for WatchState {
     fn default() -> Self {
-        Self { seen: watch::Sender::new(None), is_looked: Mutex::default() }
+        Self { snapshot: watch::Sender::new(None), is_polling: Mutex::default() }
     }
 }
 
-impl Watched {
+impl WatchState {
     /// Whether to go on looking. Who comes later has it begun anew.
-    fn is_read(&self) -> bool {
-        let mut is_looked = self.is_looked.lock().unwrap_or_else(|e| e.into_inner());
-        *is_looked = self.seen.receiver_count() > 0;
+    fn continue_polling(&self) -> bool {
+        let mut is_looked = self.is_polling.lock().unwrap_or_else(|e| e.into_inner());
+        *is_looked = self.snapshot.receiver_count() > 0;
         if !*is_looked {
             // What was seen is of no use to who comes later.
-            self.seen.send_replace(None);
+            self.snapshot.send_replace(None);
         }
         *is_looked
     }
@@ -54,7 +54,7 @@ impl Watched {
 
 /// What storage is made of, which changes with the map only.
 #[derive(Default)]
-struct OfMap {
+struct MapObjectCache {
     map: Option<Arc<ClusterMap>>,
     objects: Objects,
 }
@@ -66,18 +66,26 @@ fn add(to: &mut Objects, noun: Noun, id: impl ToString, object: &impl Serialize)
 
 impl NodeBackend {
     /// Everything that is watched. `before` spares the work for what is as it was.
-    async fn look(&self, before: &mut OfMap) -> Seen {
+    async fn build_snapshot(&self, before: &mut MapObjectCache) -> Snapshot {
         let shared = &self.0;
-        let alone = Some(view::Alone::now(shared)).filter(view::Alone::lost_majority);
-        let map = view::seen(shared);
+        let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
+        let map = view::observed_map(shared);
         if before.map.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &map)) {
-            *before = OfMap { objects: of_map(&map, shared.control.leader()), map: Some(map.clone()) };
+            *before = MapObjectCache {
+                objects: map_objects(&map, shared.control.leader()),
+                map: Some(map.clone()),
+            };
         }
         let mut all = before.objects.clone();
         let problems = health::problems(shared, &map, alone.as_ref(), Vec::new());
         let leader = shared.control.leader();
-        add(&mut all, Noun::Cluster, "", &view::whole(&map, leader, alone.as_ref(), shared.node, problems));
-        let ((reports, raw), clock) = (self.reports_of_vms(&map).await, unix_seconds());
+        add(
+            &mut all,
+            Noun::Cluster,
+            "",
+            &view::cluster_summary(&map, leader, alone.as_ref(), shared.node, problems),
+        );
+        let ((reports, raw), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
         for vm in map.vms.values() {
             add(&mut all, Noun::Vm, &vm.name, &vm_view::vm(&map, vm, &reports, clock));
         }
@@ -94,23 +102,23 @@ impl NodeBackend {
     }
 
     /// Looks for as long as somebody reads.
-    async fn keep_looking(self) {
-        let mut of_map = OfMap::default();
-        while self.0.watched.is_read() {
-            let seen = self.look(&mut of_map).await;
-            self.0.watched.seen.send_if_modified(|known| {
+    async fn publish_snapshots(self) {
+        let mut of_map = MapObjectCache::default();
+        while self.0.watched.continue_polling() {
+            let seen = self.build_snapshot(&mut of_map).await;
+            self.0.watched.snapshot.send_if_modified(|known| {
                 let is_news = known.as_ref().is_none_or(|known| known.0 != seen.0);
                 if is_news {
                     *known = Some(seen);
                 }
                 is_news
             });
-            sleep(SAY_EVERY).await;
+            sleep(SNAPSHOT_INTERVAL).await;
         }
     }
 }
 
-fn of_map(map: &ClusterMap, leader: Option<holdfast_types::NodeId>) -> Objects {
+fn map_objects(map: &ClusterMap, leader: Option<holdfast_types::NodeId>) -> Objects {
     let mut all = Objects::new();
     view::nodes(map, leader).iter().for_each(|node| add(&mut all, Noun::Node, node.id, node));
     view::pools(map).iter().for_each(|pool| add(&mut all, Noun::Pool, &pool.name, pool));
@@ -124,49 +132,49 @@ fn of_map(map: &ClusterMap, leader: Option<holdfast_types::NodeId>) -> Objects {
 }
 
 /// Those that are so still, and those that ended lately.
-fn recent_alarms(book: &Book, now: UnixSeconds) -> impl Iterator<Item = &Alarm> {
+fn recent_alarms(book: &AlarmRegistry, now: UnixSeconds) -> impl Iterator<Item = &Alarm> {
     let is_recent = move |alarm: &&Alarm| alarm.ended.is_none_or(|ended| now.0 < ended.0 + RECENT_SECONDS);
     book.alarms.values().map(|alarm| &**alarm).filter(is_recent)
 }
 
 /// A reader, and what it was told.
 struct Reader {
-    seen: watch::Receiver<Option<Seen>>,
-    told: Seen,
+    snapshots: watch::Receiver<Option<Snapshot>>,
+    last_sent: Snapshot,
 }
 
 impl Reader {
-    async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<Change>>, Self)> {
+    async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<WatchEvent>>, Self)> {
         let now = loop {
             // Without news it says that it lives.
-            if let Ok(ended) = timeout(SIGN_OF_LIFE, self.seen.changed()).await {
+            if let Ok(ended) = timeout(KEEPALIVE_INTERVAL, self.snapshots.changed()).await {
                 ended.ok()?;
             }
-            let now = self.seen.borrow_and_update().clone();
+            let now = self.snapshots.borrow_and_update().clone();
             if let Some(now) = now {
                 break now;
             }
         };
-        let mut said = changes(&self.told.0, &now.0);
-        said.push(Change::Current { revision: now.1 });
-        self.told = now;
+        let mut said = changes(&self.last_sent.0, &now.0);
+        said.push(WatchEvent::Current { revision: now.1 });
+        self.last_sent = now;
         Some((stream::iter(said), self))
     }
 }
 
 impl Watch for NodeBackend {
-    fn watch(&self) -> Answer<'_, ChangeStream> {
+    fn watch(&self) -> Answer<'_, WatchEventStream> {
         Box::pin(async move {
             let watched = &self.0.watched;
-            let mut is_looked = watched.is_looked.lock().unwrap_or_else(|e| e.into_inner());
-            let mut seen = watched.seen.subscribe();
+            let mut is_looked = watched.is_polling.lock().unwrap_or_else(|e| e.into_inner());
+            let mut seen = watched.snapshot.subscribe();
             // What the others know already is news to this one.
             seen.mark_changed();
             if !std::mem::replace(&mut *is_looked, true) {
-                tokio::spawn(NodeBackend::of(&self.0).keep_looking());
+                tokio::spawn(NodeBackend::new(&self.0).publish_snapshots());
             }
             drop(is_looked);
-            let reader = Reader { seen, told: Arc::default() };
+            let reader = Reader { snapshots: seen, last_sent: Arc::default() };
             Ok(stream::unfold(reader, Reader::next).flatten().boxed())
         })
     }

@@ -3,9 +3,12 @@
 
 use super::api::NodeBackend;
 use super::api::named::Named;
-use super::asking::{NodeAnswer, NodeRequest};
+use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, recorder, unix_seconds, view};
-use holdfast_account::{Event, Facts, Host, NodeNow, Object, Recorded, VmNow, VolumeNow, account, moment};
+use holdfast_account::{
+    AccountFacts, Event, HostRecords, NodeNow, Object, RecorderHistory, VmNow, VolumeNow, account,
+    incident_time,
+};
 use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::cluster::Health;
@@ -19,11 +22,11 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// A host that reads its record under load needs some seconds; one that is gone is not worth more.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a node is asked for.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum Asked {
+pub(super) enum HistoryRequest {
     /// Its events, of those that say what they are about.
     Events,
     /// What its flight recorder has around a time.
@@ -32,16 +35,16 @@ pub(super) enum Asked {
 
 /// What it tells. None: that cannot be read.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Told {
+pub(super) enum HistoryReply {
     Events(Option<Vec<Event>>),
-    Recorded(Option<Recorded>),
+    Recorded(Option<RecorderHistory>),
 }
 
 /// Tells another node what this one has on record.
-pub(super) async fn tell(shared: &Shared, asked: Asked) -> Told {
+pub(super) async fn read_history(shared: &Shared, asked: HistoryRequest) -> HistoryReply {
     match asked {
-        Asked::Events => Told::Events(events(shared).await),
-        Asked::Recorded { around_ms } => Told::Recorded(recorded(shared, around_ms).await),
+        HistoryRequest::Events => HistoryReply::Events(events(shared).await),
+        HistoryRequest::Recorded { around_ms } => HistoryReply::Recorded(recorded(shared, around_ms).await),
     }
 }
 
@@ -59,7 +62,7 @@ async fn events(shared: &Shared) -> Option<Vec<Event>> {
     Some(events.into_iter().filter(|event| !event.about.is_empty()).map(event).collect())
 }
 
-async fn recorded(shared: &Shared, around_ms: u64) -> Option<Recorded> {
+async fn recorded(shared: &Shared, around_ms: u64) -> Option<RecorderHistory> {
     recorder::read(shared, move |ring| {
         holdfast_recorder::history(holdfast_recorder::records(ring), around_ms)
     })
@@ -69,24 +72,24 @@ async fn recorded(shared: &Shared, around_ms: u64) -> Option<Recorded> {
 impl NodeBackend {
     async fn account(&self, text: &str, at_ms: Option<u64>) -> Result<Account, ApiError> {
         let object = self.find_object(text).await?;
-        let map = view::seen(&self.0);
+        let map = view::observed_map(&self.0);
         // Who does not answer is not asked.
-        let nodes = map.nodes.values().map(|node| (node.id, node.state.answers()));
+        let nodes = map.nodes.values().map(|node| (node.id, node.state.is_responsive()));
         let hosts = futures::future::join_all(nodes.map(|(node, answers)| async move {
-            let told = if answers { self.ask_past(node, Asked::Events).await } else { None };
+            let told = if answers { self.fetch_history(node, HistoryRequest::Events).await } else { None };
             let events = match told {
-                Some(Told::Events(events)) => events,
+                Some(HistoryReply::Events(events)) => events,
                 _ => None,
             };
-            Host { node: node.0, events, recorded: None }
+            HostRecords { node: node.0, events, recorded: None }
         }));
         let asked = (self.0.node.0, unix_seconds().as_millis());
-        let mut facts = Facts { object, at_ms, asked, hosts: hosts.await };
-        let Some(around_ms) = moment(&facts) else { return Ok(account(&facts)) };
+        let mut facts = AccountFacts { object, at_ms, asked, hosts: hosts.await };
+        let Some(around_ms) = incident_time(&facts) else { return Ok(account(&facts)) };
         let recorded = facts.hosts.iter().map(|host| async {
             host.events.as_ref()?;
-            match self.ask_past(NodeId(host.node), Asked::Recorded { around_ms }).await {
-                Some(Told::Recorded(recorded)) => recorded,
+            match self.fetch_history(NodeId(host.node), HistoryRequest::Recorded { around_ms }).await {
+                Some(HistoryReply::Recorded(recorded)) => recorded,
                 _ => None,
             }
         });
@@ -95,15 +98,15 @@ impl NodeBackend {
         Ok(account(&facts))
     }
 
-    async fn ask_past(&self, node: NodeId, asked: Asked) -> Option<Told> {
-        match timeout(ANSWERED_WITHIN, self.ask(node, &NodeRequest::Past(asked))).await {
+    async fn fetch_history(&self, node: NodeId, asked: HistoryRequest) -> Option<HistoryReply> {
+        match timeout(REPLY_TIMEOUT, self.call_node(node, &NodeRequest::Past(asked))).await {
             Ok(Ok(NodeAnswer::Past(told))) => Some(told),
             _ => None,
         }
     }
 
     async fn find_object(&self, text: &str) -> Result<Object, ApiError> {
-        let map = view::seen(&self.0);
+        let map = view::observed_map(&self.0);
         match self.find_named(&map, text)? {
             Named::Vm(vm) => {
                 let vm = self.show_vm(&map, &vm.name).await?;
@@ -113,7 +116,7 @@ impl NodeBackend {
                 Ok(Object::Vm(VmNow { name: vm.name, state, reason: vm.reason }))
             }
             Named::Node(node) => {
-                let is_up = map.nodes.get(&node).is_some_and(|n| n.state.answers());
+                let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive());
                 Ok(Object::Node(NodeNow { node: node.0, is_up }))
             }
             Named::Volume(volume) => {
@@ -124,7 +127,7 @@ impl NodeBackend {
                 copies.dedup();
                 let waits = found.volume.health == Health::Stalled;
                 let (name, id) = (found.volume.name, found.volume.id);
-                Ok(Object::Volume(VolumeNow { name, id, copies, waits }))
+                Ok(Object::Volume(VolumeNow { name, id, copies, is_stalled: waits }))
             }
         }
     }

@@ -84,7 +84,7 @@ pub enum RefusedReason {
     },
     /// It is a folder, a terminal, ….
     #[error("is neither a block device nor a file; name one")]
-    Kind,
+    WrongType,
     /// Something is on it.
     #[error("holds data already; use another one, or give --wipe-disk to destroy what is on it")]
     HoldsData,
@@ -158,7 +158,7 @@ impl DiskSpec {
             Err(DiskErrorKind::Missing) => {
                 return Err(RefusedReason::Missing { example: self.path.display().to_string() });
             }
-            Err(DiskErrorKind::WrongType) => return Err(RefusedReason::Kind),
+            Err(DiskErrorKind::WrongType) => return Err(RefusedReason::WrongType),
             Err(DiskErrorKind::Busy) => return Err(RefusedReason::InUse),
             Err(other) => return Err(RefusedReason::Unusable(other)),
         };

@@ -4,7 +4,7 @@ use super::*;
 use holdfast_api::event_log::EventLog;
 use holdfast_api::fake::Fake;
 use holdfast_api::server::{Access, router, serve_tls};
-use holdfast_api::token::Accepted;
+use holdfast_api::token::AcceptedTokens;
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ async fn cluster() -> (TempDir, Arc<Fake>, SocketAddr, tokio::task::JoinHandle<(
     let events = EventLog::open(&folder.path().join("events"), 1).unwrap();
     let fake = Arc::new(Fake::new(events, address));
     let identity = Identity::create(folder.path(), &fake.authority, NodeId(1)).unwrap();
-    let router = router(fake.clone(), Access::Token(Accepted::of(fake.admin_token)));
+    let router = router(fake.clone(), Access::Token(AcceptedTokens::new(fake.admin_token)));
     let task = tokio::spawn(serve_tls(listener, identity.api_acceptor().unwrap(), router));
     (folder, fake, address, task)
 }
@@ -63,7 +63,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
     assert_eq!(config, Config::new("alpha".into(), "127.0.0.1".parse().unwrap()));
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!((identity.node(), identity.cluster()), (NodeId(1), done.cluster));
-    let pin = CaPin::of(identity.authority());
+    let pin = CaPin::from_certificate(identity.authority());
     assert_eq!(dir.load_admin_token().unwrap().pin, pin);
     assert_eq!((done.token.pin, done.token.address), (pin, config.api_address()));
     let bootstrap = dir.load_bootstrap().unwrap().unwrap();
@@ -71,7 +71,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
     assert_eq!(bootstrap.disks.len(), 1);
     assert_eq!(bootstrap.disks[0].path, disk);
     let token_hash = to_hex(&done.token.secret.hash());
-    assert_eq!(bootstrap.start, Start::Init { token_hash, token_expires_ms: done.token_expires_ms });
+    assert_eq!(bootstrap.start, BootstrapMode::Init { token_hash, token_expires_ms: done.token_expires_ms });
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(fs::metadata(dir.admin_token_file()).unwrap().permissions().mode() & 0o777, 0o600);
 }
@@ -165,7 +165,7 @@ async fn a_host_joins_with_a_token_once() {
     Authority::load(&dir.identity()).unwrap();
     assert_eq!(dir.load_admin_token().unwrap(), fake.admin_token);
     let start = dir.load_bootstrap().unwrap().unwrap().start;
-    assert_eq!(start, Start::Join);
+    assert_eq!(start, BootstrapMode::Join);
     // Whom it is to expect, itself among them.
     let members = dir.load_members().unwrap().unwrap();
     assert_eq!((members.next_node, members.members.len()), (3, 2));
@@ -180,7 +180,7 @@ async fn a_host_joins_with_a_token_once() {
 }
 
 #[tokio::test]
-async fn a_join_that_cannot_be_says_why_and_leaves_no_node() {
+async fn a_failed_join_gives_the_reason_and_leaves_no_node() {
     let (folder, fake, address, task) = cluster().await;
     let good = token_of(&fake).await;
     let free = { std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap() };

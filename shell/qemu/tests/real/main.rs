@@ -3,10 +3,10 @@
 mod guest;
 mod migration;
 
-use holdfast_qemu::{CommandError, Host, Process, Processes, StartError, shut_down_guest};
+use holdfast_qemu::{CommandError, Hypervisor, Process, Processes, StartError, shut_down_guest};
 use holdfast_vm::{
-    Boot, DISKS, DISKS_FOLDER, Ending, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Life,
-    PausedWhy,
+    Boot, DISKS, DISKS_DIR, ExitReason, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork,
+    Lifecycle, PauseReason,
 };
 use rustix::process::{Pid, Signal};
 use serde_json::json;
@@ -24,11 +24,11 @@ const DEADLINE: Duration = Duration::from_secs(90);
 const NONE: [u32; 0] = [];
 
 /// A folder for processes, which ends those that are left when the test does, however it does.
-struct Stage {
+struct Fixture {
     dir: TempDir,
 }
 
-impl Stage {
+impl Fixture {
     fn new() -> Self {
         Self { dir: tempfile::tempdir().unwrap() }
     }
@@ -39,7 +39,7 @@ impl Stage {
     }
 
     fn processes(&self) -> Processes {
-        Processes::open(self.path(), Host { systemd: false, ..Host::look() }).unwrap()
+        Processes::open(self.path(), Hypervisor { systemd: false, ..Hypervisor::detect() }).unwrap()
     }
 
     /// The processes that work in folders of this test.
@@ -51,7 +51,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for Fixture {
     fn drop(&mut self) {
         for pid in self.alive() {
             kill(pid, Signal::KILL);
@@ -85,17 +85,17 @@ fn launch(process: u64) -> Launch {
     }
 }
 
-async fn reach(process: &Process, wanted: Life) {
+async fn reach(process: &Process, wanted: Lifecycle) {
     let mut state = process.state();
     let reached = timeout(DEADLINE, state.wait_for(|life| *life == wanted)).await;
     assert!(reached.is_ok_and(|r| r.is_ok()), "{wanted:?} is awaited, it is {:?}", process.state().borrow());
 }
 
-async fn ended(process: &Process) -> Ending {
+async fn ended(process: &Process) -> ExitReason {
     let mut state = process.state();
-    let life = timeout(DEADLINE, state.wait_for(|life| life.ending().is_some())).await;
+    let life = timeout(DEADLINE, state.wait_for(|life| life.exit_reason().is_some())).await;
     let life = life.expect("it ends").expect("its task tells");
-    life.ending().cloned().expect("it ended")
+    life.exit_reason().cloned().expect("it ended")
 }
 
 /// Asks until the answer is yes.
@@ -109,24 +109,24 @@ async fn until(what: &str, mut yes: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn a_machine_runs_pauses_goes_on_begins_anew_and_stops() {
-    let stage = Stage::new();
+async fn a_vm_runs_pauses_resumes_resets_and_stops() {
+    let stage = Fixture::new();
     let processes = stage.processes();
     let mac = [0x52, 0x54, 0, 0, 0, 1];
     let interface =
         LaunchInterface { slot: 0, mac, network: LaunchNetwork::User { is_open: false }, e1000e: false };
     let process = processes.start(Launch { interfaces: vec![interface], ..launch(1) }).await.unwrap();
-    reach(&process, Life::Running).await;
+    reach(&process, Lifecycle::Running).await;
 
     process.pause().await.unwrap();
-    reach(&process, Life::Paused(PausedWhy::ByUs)).await;
+    reach(&process, Lifecycle::Paused(PauseReason::ByUs)).await;
     process.resume().await.unwrap();
-    reach(&process, Life::Running).await;
+    reach(&process, Lifecycle::Running).await;
     let mut events = process.events();
     process.reset().await.unwrap();
     let event = timeout(DEADLINE, events.recv()).await.unwrap().unwrap();
     assert_eq!(event, holdfast_vm::Event::Reset { guest: false });
-    assert_eq!(*process.state().borrow(), Life::Running);
+    assert_eq!(*process.state().borrow(), Lifecycle::Running);
     process.shutdown().await.unwrap();
 
     assert!(process.screen().await.unwrap().starts_with(b"\x89PNG"));
@@ -138,34 +138,34 @@ async fn a_machine_runs_pauses_goes_on_begins_anew_and_stops() {
     let busy = processes.forget(1).await.unwrap_err().to_string();
     assert!(busy.contains("stop it first"), "{busy}");
 
-    assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), Ending::Stopped);
-    assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), Ending::Stopped);
+    assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), ExitReason::Stopped);
+    assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), ExitReason::Stopped);
     assert_eq!(stage.alive(), NONE);
     assert!(process.screen().await.unwrap().starts_with(b"\x89PNG"), "the last picture is kept");
     assert!(matches!(process.pause().await, Err(CommandError::Unanswered { .. })));
-    assert!(matches!(processes.start(launch(1)).await, Err(StartError::NotNew(1))));
+    assert!(matches!(processes.start(launch(1)).await, Err(StartError::DuplicateId(1))));
     processes.forget(1).await.unwrap();
     assert!(processes.all().is_empty());
 }
 
 #[tokio::test]
 async fn a_process_that_is_killed_has_crashed() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let processes = stage.processes();
     let process = processes.start(launch(1)).await.unwrap();
-    reach(&process, Life::Running).await;
+    reach(&process, Lifecycle::Running).await;
     kill(process.pid().unwrap(), Signal::KILL);
-    assert_eq!(ended(&process).await, Ending::Crashed { how: "ended by signal 9".into() });
+    assert_eq!(ended(&process).await, ExitReason::Crashed { how: "ended by signal 9".into() });
 
     let process = processes.start(launch(2)).await.unwrap();
     kill(process.pid().unwrap(), Signal::TERM);
-    let Ending::Crashed { how } = ended(&process).await else { panic!("nobody here asked for it") };
+    let ExitReason::Crashed { how } = ended(&process).await else { panic!("nobody here asked for it") };
     assert!(how.starts_with("ended with status 0: terminating on signal 15 from pid"), "{how}");
 }
 
 #[tokio::test]
 async fn the_next_daemon_finds_what_runs_and_what_ended() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let processes = stage.processes();
     for number in 1..=4 {
         processes.start(launch(number)).await.unwrap();
@@ -185,10 +185,10 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
         [1, 2, 3, 4].map(launch)
     );
     assert_eq!(found[0].pid(), pid);
-    reach(&found[0], Life::Running).await;
-    reach(&found[1], Life::Paused(PausedWhy::ByUs)).await;
-    assert_eq!(ended(&found[2]).await, Ending::Crashed { how: "ended while nobody watched".into() });
-    assert_eq!(ended(&found[3]).await, Ending::Stopped);
+    reach(&found[0], Lifecycle::Running).await;
+    reach(&found[1], Lifecycle::Paused(PauseReason::ByUs)).await;
+    assert_eq!(ended(&found[2]).await, ExitReason::Crashed { how: "ended while nobody watched".into() });
+    assert_eq!(ended(&found[3]).await, ExitReason::Stopped);
     assert!(processes.adopt().await.unwrap().is_empty(), "each is reported once");
     processes.forget(3).await.unwrap();
 
@@ -196,7 +196,7 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     let found = processes.adopt().await.unwrap();
     assert_eq!(found.iter().map(|p| p.launch().process).collect::<Vec<_>>(), [1, 2, 4]);
     assert!(stage.path().join("3/qemu.log").exists(), "logs are kept");
-    assert_eq!(timeout(DEADLINE, found[0].stop()).await.unwrap(), Ending::Stopped);
+    assert_eq!(timeout(DEADLINE, found[0].stop()).await.unwrap(), ExitReason::Stopped);
 }
 
 /// Set for the daemon in the next test: where its processes are.
@@ -205,11 +205,12 @@ const DAEMON: &str = "HOLDFAST_QEMU_TEST_DAEMON";
 #[tokio::test]
 async fn a_daemon_that_is_killed_takes_no_process_with_it() {
     if let Some(dir) = std::env::var_os(DAEMON) {
-        let processes = Processes::open(dir.into(), Host { systemd: false, ..Host::look() }).unwrap();
+        let processes =
+            Processes::open(dir.into(), Hypervisor { systemd: false, ..Hypervisor::detect() }).unwrap();
         processes.start(launch(1)).await.unwrap();
         return std::future::pending().await;
     }
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let mut daemon = Command::new(std::env::current_exe().unwrap());
     daemon.args(["--exact", "a_daemon_that_is_killed_takes_no_process_with_it"]).env(DAEMON, stage.path());
     let mut daemon = daemon.stdout(Stdio::null()).spawn().unwrap();
@@ -219,13 +220,13 @@ async fn a_daemon_that_is_killed_takes_no_process_with_it() {
 
     let found = stage.processes().adopt().await.unwrap();
     assert_eq!(found.len(), 1);
-    reach(&found[0], Life::Running).await;
-    assert_eq!(timeout(DEADLINE, found[0].stop()).await.unwrap(), Ending::Stopped);
+    reach(&found[0], Lifecycle::Running).await;
+    assert_eq!(timeout(DEADLINE, found[0].stop()).await.unwrap(), ExitReason::Stopped);
 }
 
 #[tokio::test]
-async fn a_launch_that_cannot_be_says_why_and_leaves_nothing_behind() {
-    let stage = Stage::new();
+async fn an_invalid_launch_reports_why_and_leaves_nothing_behind() {
+    let stage = Fixture::new();
     let processes = stage.processes();
     let no_firmware = Firmware::Uefi { code: "/none".into(), variables: "none".into() };
     let bad = [
@@ -249,9 +250,9 @@ struct Storage {
 }
 
 impl Storage {
-    fn new(stage: &Stage) -> Self {
+    fn new(stage: &Fixture) -> Self {
         let folder = stage.path();
-        std::fs::create_dir_all(folder.join(DISKS_FOLDER)).unwrap();
+        std::fs::create_dir_all(folder.join(DISKS_DIR)).unwrap();
         let image = stage.dir.path().join("disk");
         std::fs::write(&image, guest::disk()).unwrap();
         Self { folder, image, server: None }
@@ -268,16 +269,16 @@ impl Storage {
         }
     }
 
-    fn comes(&mut self) {
+    fn start(&mut self) {
         let mut command = Command::new("qemu-nbd");
         command.args(["--persistent", "--shared=8", "--format=raw", "--export-name=volume@test.1"]);
         // Its whole path would be too long.
-        command.current_dir(self.folder.join(DISKS_FOLDER)).arg(format!("--socket=/proc/self/cwd/{DISKS}"));
+        command.current_dir(self.folder.join(DISKS_DIR)).arg(format!("--socket=/proc/self/cwd/{DISKS}"));
         command.arg(&self.image).stdin(Stdio::null());
         self.server = Some(command.spawn().unwrap());
     }
 
-    fn goes(&mut self) {
+    fn stop(&mut self) {
         if let Some(mut server) = self.server.take() {
             server.kill().unwrap();
             server.wait().unwrap();
@@ -287,7 +288,7 @@ impl Storage {
 
 impl Drop for Storage {
     fn drop(&mut self) {
-        self.goes();
+        self.stop();
     }
 }
 
@@ -310,9 +311,9 @@ async fn started_on(processes: &Processes, storage: &Storage, process: u64) -> A
 }
 
 /// A machine whose guest answers on its console.
-async fn booted(stage: &Stage) -> (Processes, Storage, Arc<Process>, holdfast_qemu::Console) {
+async fn booted(stage: &Fixture) -> (Processes, Storage, Arc<Process>, holdfast_qemu::Console) {
     let (processes, mut storage) = (stage.processes(), Storage::new(stage));
-    storage.comes();
+    storage.start();
     let process = started_on(&processes, &storage, 1).await;
     let mut console = process.console().await.unwrap();
     echo(&mut console, b'a').await;
@@ -321,37 +322,37 @@ async fn booted(stage: &Stage) -> (Processes, Storage, Arc<Process>, holdfast_qe
 
 #[tokio::test]
 async fn a_machine_waits_for_a_disk_that_comes_later() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (processes, mut storage) = (stage.processes(), Storage::new(&stage));
     let process = started_on(&processes, &storage, 1).await;
-    assert_eq!(*process.state().borrow(), Life::Starting);
-    storage.comes();
-    reach(&process, Life::Running).await;
+    assert_eq!(*process.state().borrow(), Lifecycle::Starting);
+    storage.start();
+    reach(&process, Lifecycle::Running).await;
 
-    storage.goes();
+    storage.stop();
     let process = started_on(&processes, &storage, 2).await;
-    assert_eq!(*process.state().borrow(), Life::Starting);
+    assert_eq!(*process.state().borrow(), Lifecycle::Starting);
     assert_eq!(
         timeout(DEADLINE, process.stop()).await.unwrap(),
-        Ending::Stopped,
+        ExitReason::Stopped,
         "it can be stopped while it waits"
     );
 }
 
 #[tokio::test]
 async fn requests_wait_while_their_disk_is_away_and_the_guest_knows_nothing_of_it() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (_processes, mut storage, process, mut console) = booted(&stage).await;
 
-    storage.goes();
+    storage.stop();
     console.write_all(b"b").await.unwrap();
     let mut seen = [0; 64];
     // The guest hangs in its request; how long is of no interest, that it is not told of an error is.
     while let Ok(read) = timeout(Duration::from_secs(1), console.read(&mut seen)).await {
         assert!(!seen[..read.unwrap()].contains(&b'b'), "it read a disk that is away");
     }
-    assert_eq!(*process.state().borrow(), Life::Running);
-    storage.comes();
+    assert_eq!(*process.state().borrow(), Lifecycle::Running);
+    storage.start();
     until("the request is answered", async || {
         let read = console.read(&mut seen).await.unwrap();
         assert!(!seen[..read].contains(&b'E'), "the guest was told of an error");
@@ -359,30 +360,30 @@ async fn requests_wait_while_their_disk_is_away_and_the_guest_knows_nothing_of_i
     })
     .await;
 
-    storage.goes();
+    storage.stop();
     console.write_all(b"c").await.unwrap();
     assert_eq!(
         timeout(DEADLINE, process.stop()).await.unwrap(),
-        Ending::Stopped,
+        ExitReason::Stopped,
         "it ends without its disk, too"
     );
 }
 
 #[tokio::test]
 async fn an_error_of_a_disk_stops_the_guest_before_it_sees_it() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (_processes, _storage, process, mut console) = booted(&stage).await;
     // QEMU gives the disk up for good: from now on each request fails.
     let disk = json!({ "instances": [{ "type": "block-node", "node-name": "disk0-nbd0" }] });
-    process.execute_urgently("yank", disk).await.unwrap();
+    process.execute_out_of_band("yank", disk).await.unwrap();
     console.write_all(b"b").await.unwrap();
-    reach(&process, Life::Paused(PausedWhy::IoError)).await;
+    reach(&process, Lifecycle::Paused(PauseReason::IoError)).await;
     assert!(!process.last_console(100).contains(&b'E'));
 }
 
 #[tokio::test]
 async fn several_people_see_one_console_and_a_guest_switches_itself_off() {
-    let stage = Stage::new();
+    let stage = Fixture::new();
     let (_processes, _storage, process, mut first) = booted(&stage).await;
     echo(&mut first, b'x').await;
     let mut second = process.console().await.unwrap();
@@ -397,7 +398,7 @@ async fn several_people_see_one_console_and_a_guest_switches_itself_off() {
     .await;
 
     second.write_all(b"!").await.unwrap();
-    assert_eq!(ended(&process).await, Ending::ShutDownByGuest);
+    assert_eq!(ended(&process).await, ExitReason::ShutDownByGuest);
     assert_eq!(
         first.read_to_end(&mut Vec::new()).await.map(drop).ok(),
         Some(()),
@@ -408,8 +409,8 @@ async fn several_people_see_one_console_and_a_guest_switches_itself_off() {
 }
 
 #[tokio::test]
-async fn a_guest_is_asked_to_shut_down_by_who_is_not_its_daemon() {
-    let stage = Stage::new();
+async fn a_guest_can_be_shut_down_without_its_daemon() {
+    let stage = Fixture::new();
     let (processes, storage, process, mut console) = booted(&stage).await;
     let folder = stage.path().join("1");
     let mut events = process.events();
@@ -426,7 +427,7 @@ async fn a_guest_is_asked_to_shut_down_by_who_is_not_its_daemon() {
     shut_down_guest(&folder).await.unwrap();
 
     let process = started_on(&processes, &storage, 2).await;
-    reach(&process, Life::Running).await;
+    reach(&process, Lifecycle::Running).await;
     process.pause().await.unwrap();
     let asked = timeout(DEADLINE, shut_down_guest(&stage.path().join("2"))).await;
     asked.expect("one that stands still is not waited for").unwrap();

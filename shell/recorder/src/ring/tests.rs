@@ -1,6 +1,6 @@
 use super::*;
 use crate::block::records;
-use crate::record::{KernelMessage, What};
+use crate::record::{KernelMessage, RecordData};
 use proptest::prelude::*;
 
 const FILE_BLOCKS: usize = 8;
@@ -28,7 +28,7 @@ impl File {
 
 fn record(number: u64, length: usize) -> Record {
     let message = KernelMessage { sequence: number, level: 6, text: "x".repeat(length) };
-    Record { at_ms: number, what: What::Kernel(message) }
+    Record { at_ms: number, what: RecordData::Kernel(message) }
 }
 
 /// A second of so many records of that length.

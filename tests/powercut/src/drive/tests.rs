@@ -94,7 +94,7 @@ fn a_file_that_grew_unflushed_falls_back() {
 }
 
 #[test]
-fn what_was_cut_off_does_not_come_back() {
+fn truncated_data_does_not_reappear() {
     let mut drive = drive(0);
     drive.write(0, &[5; 4096], false).unwrap();
     drive.set_size(100).unwrap();

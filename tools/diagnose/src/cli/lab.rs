@@ -54,7 +54,7 @@ pub(super) fn run_score(matches: &ArgMatches) -> ExitCode {
     }
     if let Some(folder) = matches.get_one::<PathBuf>("real") {
         let scored = score::score_real(folder, &[]).map(|scores| score::render_real(&scores));
-        let judged = scored.and_then(|table| Ok((score::off_record(folder, &table)?, table)));
+        let judged = scored.and_then(|table| Ok((score::diff_from_recorded(folder, &table)?, table)));
         match judged {
             Ok((off, table)) => {
                 print(&table);

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 
 use super::{fail, print};
-use crate::computed::known;
-use crate::facts::fits;
+use crate::computed::catalogue;
+use crate::facts::id_matches;
 use crate::knowledge::Knowledge;
 use crate::rules::RuleSet;
 use crate::words::chinese;
@@ -28,7 +28,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
                     rule.title
                 ));
             }
-            for k in &known::KNOWN {
+            for k in &catalogue::COMPUTED_FACTS {
                 print(&format!("{:<28} computed  {}\n", k.id, k.about));
             }
             for cause in &knowledge.causes {
@@ -44,7 +44,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
 }
 
 /// What nothing finds: it marks evidence that is always worth having.
-const MARK: &str = "log.none";
+const PLACEHOLDER_FACT: &str = "log.none";
 
 fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
     if let Some(index) = rules.index(id) {
@@ -66,7 +66,7 @@ fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
         ));
         return ExitCode::SUCCESS;
     }
-    if let Some(k) = known::of(id) {
+    if let Some(k) = catalogue::by_id(id) {
         print(&format!("{id}\n  {}\n  source     {}\n  refuted by {}\n", k.about, k.source, k.refuted_by));
         return ExitCode::SUCCESS;
     }
@@ -84,7 +84,9 @@ pub fn lint_findings(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
     let mut out = rules.faults();
     for (index, rule) in rules.rules.iter().enumerate() {
         for line in rule.examples().filter(|_| rule.path.is_none()) {
-            if rules.matches(index, line.as_bytes()).is_none() || !rules.reaches(index, line.as_bytes()) {
+            if rules.matches(index, line.as_bytes()).is_none()
+                || !rules.passes_prefilter(index, line.as_bytes())
+            {
                 out.push(format!("{} misses its example {line}", rule.id));
             }
         }
@@ -99,9 +101,9 @@ pub fn lint_findings(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
         }
     }
     for pattern in knowledge.patterns() {
-        let known = rules.rules.iter().any(|r| fits(pattern, &r.id))
-            || known::KNOWN.iter().any(|k| fits(pattern, k.id))
-            || fits(pattern, MARK);
+        let known = rules.rules.iter().any(|r| id_matches(pattern, &r.id))
+            || catalogue::COMPUTED_FACTS.iter().any(|k| id_matches(pattern, k.id))
+            || id_matches(pattern, PLACEHOLDER_FACT);
         if !known {
             out.push(format!("{pattern} is named by a cause or edge but nothing finds it"));
         }

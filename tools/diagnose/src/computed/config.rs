@@ -8,9 +8,9 @@ use holdfast_evidence::NulMap;
 
 use super::Draft;
 use crate::facts::{Fact, Proof};
-use crate::rules::{Role, Severity};
+use crate::rules::{FactRole, Severity};
 use crate::scan::FileReport;
-use crate::words::Said;
+use crate::words::Localised;
 
 pub(super) fn nul_facts(file: &FileReport, host: &str) -> Vec<Fact> {
     let is_config = file.kind != holdfast_evidence::FileKind::Log;
@@ -27,8 +27,8 @@ pub(super) fn nul_facts(file: &FileReport, host: &str) -> Vec<Fact> {
                 start: None,
                 end: None,
                 severity: if is_config { Severity::Error } else { Severity::Info },
-                role: if is_config { Role::Symptom } else { Role::Context },
-                title: Said::of(
+                role: if is_config { FactRole::Symptom } else { FactRole::Context },
+                title: Localised::new(
                     "{what} in {file}: {why}",
                     &[("what", &what), ("file", &file.path), ("why", &cause.explain())],
                 ),
@@ -51,7 +51,7 @@ pub(super) fn crontab_facts(file: &FileReport, host: &str) -> Option<Fact> {
         file: file.path.to_string(),
         line: error.line,
         offset: error.offset,
-        text: format!("<{}>", error.kind.words()),
+        text: format!("<{}>", error.kind.message()),
     };
     Some(
         Draft {
@@ -60,12 +60,12 @@ pub(super) fn crontab_facts(file: &FileReport, host: &str) -> Option<Fact> {
             start: None,
             end: None,
             severity: Severity::Error,
-            role: Role::Symptom,
-            title: Said::of(
+            role: FactRole::Symptom,
+            title: Localised::new(
                 "{file} is refused whole by Debian's cron: {words} at line {line}, byte {offset}; its {good} good entries do not run",
                 &[
                     ("file", &file.path),
-                    ("words", &error.kind.words()),
+                    ("words", &error.kind.message()),
                     ("line", &error.line),
                     ("offset", &error.offset),
                     ("good", &tab.entries.len()),
@@ -97,8 +97,8 @@ pub(super) fn shared_initiators(facts: &[Fact]) -> Vec<Fact> {
             start: None,
             end: None,
             severity: Severity::Warning,
-            role: Role::Trigger,
-            title: Said::of(
+            role: FactRole::Trigger,
+            title: Localised::new(
                 "the iSCSI initiator name {name} is that of {hosts} too",
                 &[("name", name), ("hosts", &hosts)],
             ),

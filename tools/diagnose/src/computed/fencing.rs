@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use holdfast_evidence::civil::MICROS;
 
 use super::Draft;
-use crate::facts::{Fact, Proof, fits};
-use crate::rules::{Role, Severity};
-use crate::words::Said;
+use crate::facts::{Fact, Proof, id_matches};
+use crate::rules::{FactRole, Severity};
+use crate::words::Localised;
 
 /// The threshold where no line tells another.
-const THRESHOLD: i64 = 31;
+const DEFAULT_THRESHOLD: i64 = 31;
 /// What starts the timers lies at most so long before the reset: the longest threshold in use and some.
-const BEFORE: i64 = 300 * MICROS;
+const LOOKBACK: i64 = 300 * MICROS;
 /// Both lines of one reset stand within this time.
-const NEAR: i64 = 120 * MICROS;
+const SAME_RESET_WINDOW: i64 = 120 * MICROS;
 /// Stamps in whole seconds, a heartbeat every two.
 const SLACK: i64 = 5 * MICROS;
 
@@ -46,34 +46,38 @@ struct Reset<'a> {
 }
 
 /// One fact for each reset of which the two reasons can be told apart.
-pub(super) fn decided(facts: &[Fact]) -> Vec<Fact> {
+pub(super) fn reset_reasons(facts: &[Fact]) -> Vec<Fact> {
     let fenced = |f: &&Fact| f.rule == "ocfs2.fence-reset";
     let reset = |f: &&Fact| {
         f.rule == "host.reset"
             && !facts.iter().filter(fenced).any(|o| o.host == f.host && near(o, f.start.unwrap_or(0)))
     };
-    facts.iter().filter(|f| fenced(f) || reset(f)).filter_map(|f| Reset::of(facts, f)?.judge()).collect()
+    facts
+        .iter()
+        .filter(|f| fenced(f) || reset(f))
+        .filter_map(|f| Reset::from_facts(facts, f)?.judge())
+        .collect()
 }
 
 fn near(fact: &Fact, at: i64) -> bool {
-    fact.start.is_some_and(|s| (s - at).abs() < NEAR)
+    fact.start.is_some_and(|s| (s - at).abs() < SAME_RESET_WINDOW)
 }
 
 impl<'a> Reset<'a> {
-    fn of(facts: &'a [Fact], fact: &'a Fact) -> Option<Reset<'a>> {
+    fn from_facts(facts: &'a [Fact], fact: &'a Fact) -> Option<Reset<'a>> {
         let start = fact.start?;
         let here = || facts.iter().filter(|f| f.host == fact.host);
         let line = |rule: &str| here().find(|f| f.rule == rule && near(f, start));
-        let before = |f: &&Fact| f.start.is_some_and(|s| s <= start && start - s <= BEFORE);
+        let before = |f: &&Fact| f.start.is_some_and(|s| s <= start && start - s <= LOOKBACK);
         let disk_line = line("ocfs2.disk-timeout");
         let told = disk_line.and_then(|f| f.fields.get("ms")?.parse::<i64>().ok()).filter(|ms| *ms >= 4000);
-        let lost = |f: &&Fact| DISK_LOST.iter().any(|r| fits(r, &f.rule));
+        let lost = |f: &&Fact| DISK_LOST.iter().any(|r| id_matches(r, &f.rule));
         Some(Reset {
             host: &fact.host,
             at: (start, if fact.rule == "host.reset" { fact.end? } else { start }),
             disk_line,
             quorum_line: line("ocfs2.quorum-fence"),
-            threshold: told.map_or(THRESHOLD, |ms| ms / 2000 + 1),
+            threshold: told.map_or(DEFAULT_THRESHOLD, |ms| ms / 2000 + 1),
             disk_lost: here().filter(before).filter(lost).min_by_key(|f| f.start),
             peers_lost: here().filter(before).filter(|f| f.rule == "ocfs2.idle").min_by_key(|f| f.start),
         })
@@ -147,9 +151,9 @@ impl<'a> Reset<'a> {
         let timing = agrees.map(|a| ("timing".to_owned(), if a { "agrees" } else { "disagrees" }.to_owned()));
         let fields: [(&str, &dyn std::fmt::Display); 3] = [("why", &why), ("tail", &tail), ("t", &t)];
         let title = if disk {
-            Said::of("OCFS2 reset this host for its disk, not for quorum: {why}{tail}", &fields)
+            Localised::new("OCFS2 reset this host for its disk, not for quorum: {why}{tail}", &fields)
         } else {
-            Said::of("OCFS2 reset this host for quorum, not for its disk: {why}{tail}", &fields)
+            Localised::new("OCFS2 reset this host for quorum, not for its disk: {why}{tail}", &fields)
         };
         Draft {
             rule: if disk { "ocfs2.disk-decided" } else { "ocfs2.quorum-decided" },
@@ -157,7 +161,7 @@ impl<'a> Reset<'a> {
             start: Some(self.at.0),
             end: Some(self.at.0),
             severity: Severity::Info,
-            role: Role::Context,
+            role: FactRole::Context,
             title,
             evidence,
             fields: BTreeMap::from_iter(timing),

@@ -3,21 +3,21 @@
 //! Promise: every text of the knowledge in it speaks Chinese afterwards; how hosts, years, clocks and files were read stays English.
 
 use crate::model::Report;
-use crate::words::{Said, chinese};
+use crate::words::{Localised, chinese};
 
 /// Puts Chinese in the place of English.
-pub fn speak(report: &mut Report) {
-    let speak = |said: &mut Said| said.speak();
+pub fn translate(report: &mut Report) {
+    let switch = |text: &mut Localised| text.switch_to_chinese();
     for cause in &mut report.causes {
         cause.confidence = chinese(cause.confidence);
-        cause.chain.iter_mut().flat_map(|e| [&mut e.mechanism, &mut e.alternative]).for_each(speak);
-        cause.single_points_of_failure.iter_mut().for_each(speak);
-        cause.prevented_by.speak();
+        cause.chain.iter_mut().flat_map(|e| [&mut e.mechanism, &mut e.alternative]).for_each(switch);
+        cause.single_points_of_failure.iter_mut().for_each(switch);
+        cause.prevented_by.switch_to_chinese();
     }
-    report.facts.iter_mut().map(|f| &mut f.refuted_by).for_each(speak);
-    report.contradictions.iter_mut().map(|c| &mut c.text).for_each(speak);
+    report.facts.iter_mut().map(|f| &mut f.refuted_by).for_each(switch);
+    report.contradictions.iter_mut().map(|c| &mut c.text).for_each(switch);
     let missing = report.missing_evidence.iter_mut();
-    missing.flat_map(|m| [&mut m.file, &mut m.decides, &mut m.how]).for_each(speak);
+    missing.flat_map(|m| [&mut m.file, &mut m.decides, &mut m.how]).for_each(switch);
     let todo = report.recommendations.iter_mut();
-    todo.flat_map(|r| [&mut r.urgency, &mut r.owner, &mut r.text]).for_each(speak);
+    todo.flat_map(|r| [&mut r.urgency, &mut r.owner, &mut r.text]).for_each(switch);
 }

@@ -3,7 +3,7 @@
 //! Promise: each is made from [`crate::model::Report`] alone, so they cannot disagree with `--json`.
 
 pub mod chinese;
-pub mod first;
+pub mod first_screen;
 pub mod html;
 pub mod pdf;
 pub mod terminal;

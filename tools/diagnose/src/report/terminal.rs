@@ -4,13 +4,13 @@
 
 use std::fmt::Write as _;
 
-use super::first::{with_ids, worth_details};
-use super::{Lang, first};
+use super::first_screen::{with_ids, worth_details};
+use super::{Lang, first_screen};
 use crate::model::{CauseOut, Report};
 
 /// Renders the report; `details` adds everything after the first screen.
 pub fn render(report: &Report, lang: Lang, details: bool) -> String {
-    let mut out = first::render(report, lang);
+    let mut out = first_screen::render(report, lang);
     if details {
         render_details(&mut out, report, lang);
     }
@@ -89,7 +89,11 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
         }
         let _ = writeln!(out, "    {} {}", lang.pick("refuted by:", "可被推翻："), f.refuted_by);
     }
-    section(out, first::alarms_title(lang), report.alarms.iter().map(|a| first::alarm(a, lang)));
+    section(
+        out,
+        first_screen::alarms_title(lang),
+        report.alarms.iter().map(|a| first_screen::alarm(a, lang)),
+    );
     section(
         out,
         lang.pick("new kinds of line near the incident", "故障前后新出现的日志"),

@@ -58,7 +58,7 @@ fn words(text: &str) -> Vec<Word<'_>> {
 }
 
 /// A line cut to a number of columns, with a mark where it was cut.
-pub fn cut(line: &str, columns: usize) -> String {
+pub fn truncate(line: &str, columns: usize) -> String {
     let mut out = String::new();
     let mut used = 0;
     for c in line.chars() {
@@ -100,7 +100,7 @@ mod tests {
         let path = "a/".repeat(80);
         paragraph(&mut out, "", 2, &format!("see {path} there"));
         assert_eq!(out.lines().nth(1), Some(format!("  {path}").as_str()));
-        assert_eq!(cut(&"x".repeat(101), 100), format!("{}...", "x".repeat(97)));
-        assert_eq!(cut(&"x".repeat(100), 100), "x".repeat(100));
+        assert_eq!(truncate(&"x".repeat(101), 100), format!("{}...", "x".repeat(97)));
+        assert_eq!(truncate(&"x".repeat(100), 100), "x".repeat(100));
     }
 }

@@ -8,7 +8,7 @@ const LOW: u64 = 0x0101_0101_0101_0101;
 const HIGH: u64 = LOW << 7;
 
 /// The shape of a message.
-pub(super) fn of(message: &[u8]) -> u64 {
+pub(super) fn shape_hash(message: &[u8]) -> u64 {
     let message = &message[..message.len().min(BYTES)];
     let mut letters = [0u8; BYTES];
     let mut len = 0;
@@ -45,17 +45,20 @@ mod tests {
 
     #[test]
     fn digits_alone_make_no_other_shape() {
-        assert_eq!(of(b"guest 7 answered after 12 ms"), of(b"guest 12345 answered after 1 ms"));
-        assert_eq!(of(b"abcdefgh1"), of(b"1abcdefgh"));
-        assert_ne!(of(b"guest 7 answered"), of(b"guest 7 answers"));
-        assert_ne!(of(b""), of(b"\0"));
+        assert_eq!(
+            shape_hash(b"guest 7 answered after 12 ms"),
+            shape_hash(b"guest 12345 answered after 1 ms")
+        );
+        assert_eq!(shape_hash(b"abcdefgh1"), shape_hash(b"1abcdefgh"));
+        assert_ne!(shape_hash(b"guest 7 answered"), shape_hash(b"guest 7 answers"));
+        assert_ne!(shape_hash(b""), shape_hash(b"\0"));
     }
 
     #[test]
-    fn only_what_begins_a_line_counts() {
+    fn only_the_start_of_a_line_is_hashed() {
         let line = [b'x'; 300];
-        assert_eq!(of(&line), of(&line[..96]));
-        assert_ne!(of(&line), of(&line[..95]));
+        assert_eq!(shape_hash(&line), shape_hash(&line[..96]));
+        assert_ne!(shape_hash(&line), shape_hash(&line[..95]));
     }
 
     #[test]

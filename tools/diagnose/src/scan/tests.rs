@@ -73,7 +73,7 @@ fn a_logger_that_starts_late_moves_no_clock() {
 }
 
 #[test]
-fn the_line_before_a_boot_is_none_of_the_loggers_that_starts() {
+fn the_line_before_a_boot_skips_logger_startup_messages() {
     let report = scan_text(
         "combo/var/log/messages",
         b"Jul 27 10:59:53 combo ftpd[31985]: connection from 218.38.58.3\n\
@@ -95,7 +95,7 @@ fn lines_that_start_alike_keep_their_host_and_time() {
 }
 
 #[test]
-fn bad_inputs_give_a_word_and_no_panic() {
+fn bad_inputs_give_a_notice_and_no_panic() {
     let binary: Vec<u8> = (0..9000u32).map(|i| (i * 37 % 251) as u8).collect();
     for (text, kind) in
         [(&binary[..], Some(NoticeKind::Binary)), (&[0u8; 9000][..], None), (b"", None), (b"one line", None)]
@@ -149,7 +149,7 @@ fn a_journal_export_is_read_entry_by_entry() {
         b"__CURSOR=s\n__REALTIME_TIMESTAMP=1452161591000000\n_HOSTNAME=n1\nSYSLOG_IDENTIFIER=chronyd\nMESSAGE=System clock was stepped by 60.0 seconds\n\n",
     );
     assert_eq!(ids(&report), [("clock.step".to_owned(), 1)]);
-    assert_eq!(report.episodes[0].first.at, At::Utc(1_452_161_591_000_000));
+    assert_eq!(report.episodes[0].first.at, LogTime::Utc(1_452_161_591_000_000));
     assert_eq!(report.episodes[0].host, "n1");
 }
 
@@ -281,7 +281,7 @@ fn long_log() -> Vec<u8> {
 }
 
 #[test]
-fn what_is_searched_on_other_cores_changes_no_byte_of_what_is_found() {
+fn parallel_search_gives_identical_results() {
     let text = long_log();
     let rules = RuleSet::builtin().unwrap();
     // The order in which a hash map lists its shapes is none of the result.

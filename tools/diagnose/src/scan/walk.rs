@@ -11,7 +11,7 @@ use holdfast_evidence::stamp::Stamp;
 use holdfast_evidence::text::printable;
 use holdfast_evidence::zone::from_pair;
 
-use super::{At, ClockStep, Gap, Line, MAX_GAPS, MAX_TEXT, MIN_GAP, Scanner};
+use super::{ClockStep, Gap, Line, LogTime, MAX_GAPS, MAX_TEXT, MIN_GAP, Scanner};
 
 /// Lines that a logger writes at once stand so close together.
 const BURST: i64 = 5 * MICROS;
@@ -20,10 +20,10 @@ impl Scanner<'_> {
     /// Takes time and host from a record.
     pub(super) fn take_record(&mut self, record: &Record<'_>, line: &[u8], number: u64, offset: u64) {
         let at = match record.stamp {
-            Some(stamp) => self.at_of(stamp),
+            Some(stamp) => self.log_time(stamp),
             None => match record.uptime {
-                Some(uptime) => self.kernel_only(uptime),
-                None => At::None,
+                Some(uptime) => self.time_from_uptime(uptime),
+                None => LogTime::None,
             },
         };
         if let Some(stamp) = record.stamp
@@ -68,7 +68,7 @@ impl Scanner<'_> {
         self.watch_clock(at, record.uptime, line, number, offset);
         self.move_to(at, number, offset);
         self.head.clear();
-        if !record.host.is_empty() && record.uptime.is_none() && matches!(at, At::Yearless(_)) {
+        if !record.host.is_empty() && record.uptime.is_none() && matches!(at, LogTime::Yearless(_)) {
             // Everything up to and with the host and its space: the next line that starts so has the same time and host.
             // The host is a part of the line; by its place, since the stamp may hold the same letters.
             let end = (record.host.as_ptr_range().end as usize).wrapping_sub(line.as_ptr() as usize);
@@ -86,15 +86,15 @@ impl Scanner<'_> {
         }
     }
 
-    pub(super) fn at_of(&mut self, stamp: Stamp) -> At {
+    pub(super) fn log_time(&mut self, stamp: Stamp) -> LogTime {
         if let Some(epoch) = stamp.epoch {
-            return At::Utc(epoch * MICROS + i64::from(stamp.civil.micro));
+            return LogTime::Utc(epoch * MICROS + i64::from(stamp.civil.micro));
         }
         if let Some(offset) = stamp.offset {
-            return At::Utc(stamp.civil.to_micros() - offset.micros());
+            return LogTime::Utc(stamp.civil.to_micros() - offset.micros());
         }
         if stamp.has_year() {
-            return At::Local(stamp.civil.to_micros());
+            return LogTime::Local(stamp.civil.to_micros());
         }
         let days = days_from_civil(2000, stamp.civil.month, stamp.civil.day) - days_from_civil(2000, 1, 1);
         let civil = stamp.civil;
@@ -110,21 +110,30 @@ impl Scanner<'_> {
             }
         }
         self.last_yearless = Some(in_year);
-        At::Yearless(in_year + self.wraps * YEAR)
+        LogTime::Yearless(in_year + self.wraps * YEAR)
     }
 
-    pub(super) fn kernel_only(&mut self, uptime: i64) -> At {
+    pub(super) fn time_from_uptime(&mut self, uptime: i64) -> LogTime {
         if self.last_uptime.is_some_and(|last| uptime + MICROS < last) {
             self.boot_number += 1;
         }
         self.last_uptime = Some(uptime);
-        At::Uptime(uptime, self.boot_number)
+        LogTime::Uptime(uptime, self.boot_number)
     }
 
     /// Compares the wall clock with the kernel's own count, where a line has both.
-    pub(super) fn watch_clock(&mut self, at: At, uptime: Option<i64>, line: &[u8], number: u64, offset: u64) {
+    pub(super) fn watch_clock(
+        &mut self,
+        at: LogTime,
+        uptime: Option<i64>,
+        line: &[u8],
+        number: u64,
+        offset: u64,
+    ) {
         const MAX_STEPS: usize = 64;
-        let (Some(uptime), At::Yearless(_) | At::Local(_) | At::Utc(_)) = (uptime, at) else { return };
+        let (Some(uptime), LogTime::Yearless(_) | LogTime::Local(_) | LogTime::Utc(_)) = (uptime, at) else {
+            return;
+        };
         let base = at.micros() - uptime;
         // A logger that starts late stamps all that the kernel said before with one time: not the clock stood still, but the
         // lines waited. The first line after those comes with its own, smaller delay.
@@ -143,7 +152,7 @@ impl Scanner<'_> {
                 self.report.steps.push(ClockStep { seconds: moved as f64 / MICROS as f64, line });
             }
         }
-        let of = |(wall, up): &(At, i64)| wall.micros() - up;
+        let of = |(wall, up): &(LogTime, i64)| wall.micros() - up;
         let mut known = self.clock_base.map(|(base, _)| base);
         if waited || self.backlog {
             // The least delay says best when this boot was.
@@ -159,14 +168,14 @@ impl Scanner<'_> {
         }
     }
 
-    pub(super) fn move_to(&mut self, at: At, number: u64, offset: u64) {
-        if at == At::None {
+    pub(super) fn move_to(&mut self, at: LogTime, number: u64, offset: u64) {
+        if at == LogTime::None {
             return;
         }
         let before = self.now;
-        if before != At::None && std::mem::discriminant(&before) == std::mem::discriminant(&at) {
+        if before != LogTime::None && std::mem::discriminant(&before) == std::mem::discriminant(&at) {
             let silence = at.micros() - before.micros();
-            if silence <= -MIN_GAP && !matches!(at, At::Uptime(..)) {
+            if silence <= -MIN_GAP && !matches!(at, LogTime::Uptime(..)) {
                 self.went_back = self.went_back.map_or(Some((1, number)), |(n, first)| Some((n + 1, first)));
             }
             if silence >= MIN_GAP {

@@ -37,7 +37,7 @@ pub enum Outcome {
     /// The first cause is one of those expected, or none is named where none is carried.
     Right,
     /// No cause named, although the people there found one.
-    Nothing,
+    Inconclusive,
     /// Another cause named.
     Wrong,
 }
@@ -46,7 +46,7 @@ impl Outcome {
     fn word(self) -> &'static str {
         match self {
             Outcome::Right => "right",
-            Outcome::Nothing => "nothing conclusive",
+            Outcome::Inconclusive => "nothing conclusive",
             Outcome::Wrong => "wrong",
         }
     }
@@ -111,7 +111,7 @@ pub fn score_real(folder: &Path, only: &[&str]) -> Result<Vec<RealScore>, RealEr
         let outcome = match &named {
             Some(id) if log.expect.contains(id) => Outcome::Right,
             None if log.expect.is_empty() => Outcome::Right,
-            None => Outcome::Nothing,
+            None => Outcome::Inconclusive,
             Some(_) => Outcome::Wrong,
         };
         out.push(RealScore { name: log.name, lines: report.summary.lines, outcome, named });
@@ -121,7 +121,7 @@ pub fn score_real(folder: &Path, only: &[&str]) -> Result<Vec<RealScore>, RealEr
 
 /// The lines of a table that are not those of the one recorded in `folder/score.txt`, where there is one. A better score differs too: it
 /// is to be recorded, or nobody would notice when it is lost again.
-pub fn off_record(folder: &Path, table: &str) -> Result<Vec<String>, RealError> {
+pub fn diff_from_recorded(folder: &Path, table: &str) -> Result<Vec<String>, RealError> {
     let path = folder.join("score.txt");
     let recorded = match std::fs::read_to_string(&path) {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -146,7 +146,7 @@ pub fn render_real(scores: &[RealScore]) -> String {
         "{} logs: {} right, {} nothing conclusive, {} wrong",
         scores.len(),
         count(Outcome::Right),
-        count(Outcome::Nothing),
+        count(Outcome::Inconclusive),
         count(Outcome::Wrong)
     );
     out

@@ -310,7 +310,7 @@ pub(super) fn card_hangs(w: &mut World) {
             w.kernel(h, s, "i40e 0000:3b:00.0 ens1f0: tx_timeout recovery unsuccessful", "");
         }
     }
-    alone(w, h, 2);
+    isolate_host(w, h, 2);
     let dc = w.peers(h)[0];
     let (victim, leader) = (w.hosts[h].clone(), w.hosts[dc].clone());
     w.log(dc, 12, &format!("pacemaker-schedulerd[1402]:  warning: Cluster node {victim} will be fenced: peer is no longer part of the cluster"), "pacemaker.node-lost");
@@ -319,7 +319,7 @@ pub(super) fn card_hangs(w: &mut World) {
 }
 
 /// A host cut off from its cluster, seen from both sides.
-fn alone(w: &mut World, host: usize, at: i64) {
+fn isolate_host(w: &mut World, host: usize, at: i64) {
     for p in w.peers(host) {
         let (me, them) = (host + 1, p + 1);
         for (h, peer) in [(host, them), (p, me)] {
@@ -367,7 +367,7 @@ pub(super) fn ha_link_lost(w: &mut World) {
     let h = w.below(w.hosts.len() as u64) as usize;
     w.kernel(h, 0, "tg3 0000:02:00.0 eno1: Link is down", "net.link-down");
     w.kernel(h, 0, "vmbr0: port 1(eno1) entered disabled state", "");
-    alone(w, h, 1);
+    isolate_host(w, h, 1);
     for (s, text, rule) in [
         (7, "pmxcfs[929]: [status] notice: node lost quorum", "corosync.quorum-lost"),
         (7, "pmxcfs[929]: [dcdb] crit: received write while not quorate - trigger resync", ""),

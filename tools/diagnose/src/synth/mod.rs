@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 
 pub use stories::STORIES;
-pub use world::{Truth, World};
+pub use world::{GroundTruth, World};
 
 /// A story by name.
 pub struct Story {
@@ -24,7 +24,7 @@ pub struct Story {
     /// One sentence.
     pub about: &'static str,
     /// Writes the events into a world.
-    pub tell: fn(&mut World),
+    pub generate: fn(&mut World),
 }
 
 /// Why a story could not be written.
@@ -52,8 +52,8 @@ pub fn story(name: &str) -> Result<&'static Story, SynthError> {
 }
 
 /// Writes a bundle below `folder` and gives the truth about it.
-pub fn write(story: &Story, seed: u64, folder: &Path) -> Result<Truth, SynthError> {
-    tell(story, World::new(seed), folder)
+pub fn write(story: &Story, seed: u64, folder: &Path) -> Result<GroundTruth, SynthError> {
+    generate_bundle(story, World::new(seed), folder)
 }
 
 /// The same with a longer or denser ordinary life around it.
@@ -62,14 +62,14 @@ pub fn write_stretched(
     seed: u64,
     (history_hours, every_seconds): (u32, u32),
     folder: &Path,
-) -> Result<Truth, SynthError> {
+) -> Result<GroundTruth, SynthError> {
     let mut world = World::new(seed);
-    world.stretch(history_hours, every_seconds);
-    tell(story, world, folder)
+    world.set_background(history_hours, every_seconds);
+    generate_bundle(story, world, folder)
 }
 
-fn tell(story: &Story, mut world: World, folder: &Path) -> Result<Truth, SynthError> {
-    (story.tell)(&mut world);
+fn generate_bundle(story: &Story, mut world: World, folder: &Path) -> Result<GroundTruth, SynthError> {
+    (story.generate)(&mut world);
     world.truth.cause = story.cause.map(str::to_owned);
     world.write(folder)?;
     Ok(world.truth)
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn of_four_seeds_one_has_several_zones_and_one_lacks_what_names_a_host() {
+    fn seeds_cover_mixed_zones_and_missing_host_files() {
         let mut kinds = Vec::new();
         for seed in 20..24 {
             let dir = tempfile::tempdir().unwrap();

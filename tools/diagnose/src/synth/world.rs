@@ -20,7 +20,7 @@ const AFTER_HOURS: i64 = 2;
 
 /// What is true about a bundle.
 #[derive(Debug, Clone, Default)]
-pub struct Truth {
+pub struct GroundTruth {
     /// The cause that must be named first.
     pub cause: Option<String>,
     /// Facts that the logs carry: (rule, host).
@@ -61,7 +61,7 @@ pub struct World {
     outages: Vec<Outage>,
     files: BTreeMap<(usize, String), Vec<u8>>,
     /// What is true.
-    pub truth: Truth,
+    pub truth: GroundTruth,
 }
 
 impl World {
@@ -80,7 +80,7 @@ impl World {
             events: Vec::new(),
             outages: Vec::new(),
             files: BTreeMap::new(),
-            truth: Truth::default(),
+            truth: GroundTruth::default(),
         };
         let prefix = ["cvk", "pve", "node-", "kvm0", "hci"][world.below(5) as usize];
         let count = 3 + world.below(3) as usize;
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Asks for another length and density of ordinary life.
-    pub fn stretch(&mut self, history_hours: u32, every_seconds: u32) {
+    pub fn set_background(&mut self, history_hours: u32, every_seconds: u32) {
         self.history_hours = i64::from(history_hours);
         self.every_seconds = u64::from(every_seconds.max(1));
     }

@@ -68,10 +68,10 @@ fn a_watchdog_that_was_left_armed_resets_its_host_within_its_time_and_not_an_hou
 }
 
 #[test]
-fn who_stopped_feeding_the_watchdog_is_above_the_watchdog() {
+fn the_reason_for_an_unfed_watchdog_ranks_above_the_watchdog() {
     let report = watchdog(150, "");
     assert_eq!(report.causes[0].explains.len(), 1);
-    let fed = crate::common::told("ha-link-lost", 3);
+    let fed = crate::common::story_report("ha-link-lost", 3);
     assert_eq!(causes(&fed).first(), Some(&"link-flap"));
     let below = fed.causes.iter().find(|c| c.id == "watchdog-unfed").expect("named below");
     assert!(below.consequence_of.is_some());

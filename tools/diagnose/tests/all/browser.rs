@@ -6,7 +6,7 @@
 
 use std::process::Command;
 
-use crate::common::told;
+use crate::common::story_report;
 use holdfast_diagnose::report::{Lang, html};
 
 /// Works the page as a reader does and leaves what it saw in an element.
@@ -55,7 +55,7 @@ document.body.replaceChildren(out);
 fn every_claim_on_the_page_is_one_click_from_its_line() {
     let browser = std::env::var("HOLDFAST_BROWSER").expect("HOLDFAST_BROWSER names a Chromium");
     let dir = tempfile::tempdir().expect("a folder");
-    let report = told("incident", 1);
+    let report = story_report("incident", 1);
     let page = html::render(&report, Lang::En).expect("a page");
     let file = dir.path().join("report.html");
     std::fs::write(&file, page.replace("</body>", READER)).expect("written");

@@ -3,13 +3,13 @@
 use std::io::Write;
 use std::path::Path;
 
-use crate::common::{read, told};
+use crate::common::{read, story_report};
 use holdfast_diagnose::synth::{story, write};
 use holdfast_diagnose::{AnalyseError, Options, analyse, score};
 
 #[test]
 fn the_incident_is_traced_from_malware_to_the_reset_of_every_host() {
-    let report = told("incident", 1);
+    let report = story_report("incident", 1);
     assert_eq!(report.causes[0].id, "malware-xorddos");
     let rule = |id: &String| report.facts.iter().find(|f| f.id == *id).map(|f| f.rule.as_str()).unwrap_or("");
     let steps: Vec<(&str, &str)> =
@@ -21,7 +21,7 @@ fn the_incident_is_traced_from_malware_to_the_reset_of_every_host() {
 
 #[test]
 fn the_twin_without_malware_names_no_malware_and_says_what_would_decide() {
-    let report = told("incident-clean", 1);
+    let report = story_report("incident-clean", 1);
     assert_eq!(report.causes[0].id, "interface-raised");
     assert!(report.causes.iter().all(|c| !c.id.starts_with("malware")));
     assert!(report.missing_evidence.iter().any(|m| m.file.contains("crontab")));
@@ -29,8 +29,8 @@ fn the_twin_without_malware_names_no_malware_and_says_what_would_decide() {
 
 #[test]
 fn a_healthy_cluster_and_a_reset_without_a_word_get_no_cause() {
-    assert!(told("healthy", 3).causes.is_empty());
-    let silent = told("insufficient", 3);
+    assert!(story_report("healthy", 3).causes.is_empty());
+    let silent = story_report("insufficient", 3);
     assert!(silent.causes.is_empty());
     assert!(silent.missing_evidence.iter().any(|m| m.how.contains("ipmitool")));
 }
@@ -54,10 +54,10 @@ fn the_same_bundle_gives_the_same_bytes() {
 }
 
 #[test]
-fn unusable_inputs_are_refused_with_a_word() {
+fn unusable_inputs_are_rejected_with_a_reason() {
     let dir = tempfile::tempdir().expect("a folder");
     let refusal = |path: &Path| match analyse(&[path.to_owned()], &Options::default(), &Default::default()) {
-        Err(e @ (AnalyseError::Nothing { .. } | AnalyseError::Source(_))) => e.to_string(),
+        Err(e @ (AnalyseError::NoEvidence { .. } | AnalyseError::Source(_))) => e.to_string(),
         other => panic!("{path:?} gave {:?}", other.map(|r| r.summary.headline)),
     };
     assert!(refusal(dir.path()).contains("no file"));

@@ -77,7 +77,7 @@ fn the_exit_code_says_whether_a_cause_was_found() {
 }
 
 #[test]
-fn started_by_holdfast_it_takes_the_line_that_was_given_to_that() {
+fn the_command_line_forwarded_by_holdfast_is_accepted() {
     use std::os::unix::process::CommandExt;
     let bundle = Bundle::story("switch-dies");
     let started = |args: &[&str]| {
@@ -156,7 +156,7 @@ fn a_pipe_gets_everything_and_brief_the_first_screen_of_it() {
 }
 
 #[test]
-fn a_host_that_is_not_there_is_refused_and_those_that_are_named() {
+fn an_unknown_host_is_rejected_with_a_list_of_known_hosts() {
     let bundle = Bundle::story("switch-dies");
     let refused = bundle.run(&["b", "--host", "nosuch"]);
     assert_eq!(refused.status.code(), Some(2));
@@ -170,7 +170,7 @@ fn a_host_that_is_not_there_is_refused_and_those_that_are_named() {
 }
 
 #[test]
-fn nothing_is_called_healthy_over_nothing() {
+fn a_healthy_verdict_requires_evidence() {
     let healthy = "no sign of an incident";
     let logged: String = (0..30).map(|s| format!("2026-03-03T10:00:{s:02}+08:00 n1 app: x\n")).collect();
     let bundle = Bundle::with("b/syslog", &logged);
@@ -193,7 +193,7 @@ fn nothing_is_called_healthy_over_nothing() {
 }
 
 #[test]
-fn a_line_that_tells_of_trouble_is_named_as_it_stands_though_no_rule_knows_it() {
+fn an_unmatched_line_with_an_error_keyword_is_shown_verbatim() {
     for (line, bad) in [
         ("nf_conntrack: table full, dropping packet", true),
         ("Mar  3 10:00:01 n1 kernel: [9.1] nf_conntrack: table full, dropping packet", true),
@@ -219,7 +219,7 @@ fn a_line_that_tells_of_trouble_is_named_as_it_stands_though_no_rule_knows_it() 
 }
 
 #[test]
-fn of_many_such_lines_the_worst_and_latest_come_first_and_only_those_that_were_asked_for() {
+fn alarms_are_sorted_by_severity_and_time_and_limited_to_the_window() {
     let mut log = String::from("2026-03-03T09:00:00Z n1 widgetd: fatal: no flange\n");
     for minute in 0..60 {
         let letter = char::from(b'a' + minute % 26);
@@ -258,7 +258,7 @@ fn files_that_were_not_read_are_said_at_the_top() {
 }
 
 #[test]
-fn a_time_without_a_zone_is_one_of_the_report() {
+fn a_time_without_a_zone_uses_the_zone_of_the_report() {
     let logged = format!(
         "2026-03-03T09:59:00+08:00 n1 app: x\n{}2026-03-03T10:30:00+08:00 n1 app: x\n",
         "2026-03-03T10:00:01+08:00 n1 kernel: [9.1] watchdog: BUG: soft lockup - CPU#3 stuck for 22s! [x:1]\n"

@@ -82,7 +82,7 @@ fn both_ends_of_a_drbd_handshake_fit_two_clocks() {
 }
 
 #[test]
-fn ends_that_saw_not_as_many_connections_are_not_paired() {
+fn hosts_with_different_connection_counts_are_not_paired() {
     // The first one of b stood in a log that is not here: paired one by one, its clock would be 600 s off.
     let [a, _] = o2net(&[0, 600, 1200]);
     let [_, b] = o2net(&[600, 1200]);

@@ -131,7 +131,7 @@ fn the_links_of_every_runlevel_are_taken_as_links() {
 }
 
 #[test]
-fn of_a_long_log_the_end_is_taken_from_the_start_of_a_line() {
+fn a_long_log_is_truncated_at_a_line_boundary() {
     let first = format!("Mar  3 09:00:00 n7 app: password={}\n", "s3cret".repeat(20));
     let line = "Mar  3 10:00:00 n7 app: abcdefghijklmnopqrstuvwxyz 0123456789\n";
     // The cut falls into the value of the first line.
@@ -150,7 +150,7 @@ fn of_a_long_log_the_end_is_taken_from_the_start_of_a_line() {
 }
 
 #[test]
-fn what_could_not_be_read_is_said_by_collect_and_by_whoever_reads_the_bundle() {
+fn unreadable_files_are_reported_by_collect_and_by_diagnose() {
     let dir = tempfile::tempdir().expect("a folder");
     let root =
         tree(dir.path(), &[("var/log/syslog", b"Mar  3 10:00:00 n7 app: a\n"), ("var/log/kern.log", b"x\n")]);
@@ -186,7 +186,7 @@ fn live(args: &[&str], folder: &Path) -> Output {
 }
 
 #[test]
-fn a_look_at_this_host_takes_the_newest_of_the_journal_says_what_failed_and_leaves_nothing_behind() {
+fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
     let dir = tempfile::tempdir().expect("a folder");
     let bin = dir.path().join("bin");
     fs::create_dir(&bin).expect("made");

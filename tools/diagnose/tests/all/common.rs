@@ -31,7 +31,7 @@ pub fn syslog(content: impl AsRef<[u8]>) -> Report {
 }
 
 /// The report on a generated story.
-pub fn told(name: &str, seed: u64) -> Report {
+pub fn story_report(name: &str, seed: u64) -> Report {
     let dir = tempfile::tempdir().expect("a folder");
     write(story(name).expect("a known story"), seed, dir.path()).expect("a bundle");
     read(dir.path())

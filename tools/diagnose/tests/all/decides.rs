@@ -2,9 +2,9 @@
 //! error, alone on its host.
 
 use crate::common::{put, read, syslog};
-use holdfast_diagnose::decides::asks_why;
-use holdfast_diagnose::facts::fits;
+use holdfast_diagnose::facts::id_matches;
 use holdfast_diagnose::knowledge::Knowledge;
+use holdfast_diagnose::missing_evidence::needs_explanation;
 use holdfast_diagnose::model::Report;
 use holdfast_diagnose::rules::RuleSet;
 
@@ -17,10 +17,10 @@ fn report(files: &[(&str, &str)]) -> Report {
 }
 
 #[test]
-fn no_fact_that_must_be_explained_stays_without_a_cause_and_without_a_file_that_would_decide() {
+fn every_failure_gets_a_cause_or_a_request_for_evidence() {
     let rules = RuleSet::builtin().expect("rules");
     let mut alone = 0;
-    for rule in rules.rules.iter().filter(|r| r.path.is_none() && asks_why(r.severity, r.role)) {
+    for rule in rules.rules.iter().filter(|r| r.path.is_none() && needs_explanation(r.severity, r.role)) {
         // Some facts need several lines.
         let lines = format!("{}\n", rule.example).repeat(rule.at_least_lines as usize);
         let report = report(&[("var/log/syslog", &lines)]);
@@ -42,14 +42,14 @@ fn no_fact_that_must_be_explained_stays_without_a_cause_and_without_a_file_that_
 }
 
 #[test]
-fn every_such_rule_has_a_family_of_its_own() {
+fn no_failure_rule_uses_the_fallback_family() {
     let (rules, knowledge) = (RuleSet::builtin().expect("rules"), Knowledge::builtin().expect("knowledge"));
     let fallback = knowledge.families.len() - 1;
-    for rule in rules.rules.iter().filter(|r| asks_why(r.severity, r.role)) {
-        let family = knowledge.families.iter().position(|f| f.fits(&rule.id)).expect("the last fits all");
+    for rule in rules.rules.iter().filter(|r| needs_explanation(r.severity, r.role)) {
+        let family = knowledge.families.iter().position(|f| f.includes(&rule.id)).expect("the last fits all");
         assert_ne!(family, fallback, "{}", rule.id);
     }
-    assert!(fits("*", "anything"));
+    assert!(id_matches("*", "anything"));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn a_path_of_a_disk_is_no_host_whose_logs_are_missing() {
 }
 
 #[test]
-fn what_rests_on_one_kind_of_line_alone_is_possible_and_says_so() {
+fn a_cause_with_one_kind_of_evidence_is_only_rated_possible() {
     let expired = "Mar  3 10:00:00 n1 etcd: x509: certificate has expired or is not yet valid\n";
     let hang =
         "Mar  3 10:00:00 n1 kernel: [8.000001] e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:\n";

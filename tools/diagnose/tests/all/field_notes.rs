@@ -91,7 +91,7 @@ fn bundle(malware: bool) -> Report {
 }
 
 /// Every id that a cause, an edge or a recommendation names is a fact with a line.
-fn carried_by_lines(report: &Report) {
+fn assert_claims_have_evidence(report: &Report) {
     let known: std::collections::BTreeSet<&str> = report.facts.iter().map(|f| f.id.as_str()).collect();
     for fact in &report.facts {
         assert!(fact.evidence.iter().all(|e| !e.file.is_empty() && !e.text.is_empty()), "{}", fact.rule);
@@ -106,9 +106,9 @@ fn carried_by_lines(report: &Report) {
 }
 
 #[test]
-fn the_report_on_the_incident_is_the_one_that_was_read_and_found_right() {
+fn the_incident_report_matches_its_snapshot() {
     let report = bundle(true);
-    carried_by_lines(&report);
+    assert_claims_have_evidence(&report);
     assert_eq!(report.causes[0].id, "malware-xorddos");
     insta::assert_snapshot!("incident-terminal", terminal::render(&report, Lang::En, false));
     insta::assert_snapshot!("incident-json", serde_json::to_string_pretty(&report).expect("json"));
@@ -117,7 +117,7 @@ fn the_report_on_the_incident_is_the_one_that_was_read_and_found_right() {
 #[test]
 fn the_report_on_its_twin_accuses_no_malware() {
     let report = bundle(false);
-    carried_by_lines(&report);
+    assert_claims_have_evidence(&report);
     assert_eq!(report.causes[0].id, "interface-raised");
     let text = terminal::render(&report, Lang::En, false);
     assert!(!text.contains("XorDDoS"), "{text}");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::{syslog, told};
+use crate::common::{story_report, syslog};
 use holdfast_diagnose::model::Report;
 use holdfast_diagnose::report::chinese;
 use holdfast_diagnose::report::{Lang, terminal};
@@ -10,7 +10,7 @@ use holdfast_diagnose::synth::STORIES;
 
 /// A story, and its first screen.
 fn screen(name: &str, seed: u64) -> (Report, String) {
-    let report = told(name, seed);
+    let report = story_report(name, seed);
     let text = terminal::render(&report, Lang::En, false);
     (report, text)
 }
@@ -121,8 +121,8 @@ fn in_chinese_nothing_that_the_report_says_of_itself_is_english() {
     let is_chinese = |text: &str| text.chars().any(|c| ('\u{4e00}'..='\u{9fff}').contains(&c));
     let mut seen = 0;
     for name in ["incident", "split-brain", "insufficient", "crontab-torn", "healthy"] {
-        let mut report = told(name, 5);
-        chinese::speak(&mut report);
+        let mut report = story_report(name, 5);
+        chinese::translate(&mut report);
         let missing = report.missing_evidence.iter().flat_map(|m| [&m.file, &m.decides]);
         let causes = report.causes.iter();
         let said = causes.clone().flat_map(|c| c.single_points_of_failure.iter().chain([&c.prevented_by]));

@@ -114,7 +114,7 @@ fn the_same_hosts_with_one_real_init_script_are_infected() {
 }
 
 #[test]
-fn a_library_for_every_process_is_judged_by_where_it_lies() {
+fn a_preloaded_library_is_classified_by_its_path() {
     for (line, bad) in [
         ("/usr/lib/arm-linux-gnueabihf/libarmmem-${PLATFORM}.so", false),
         ("/lib/x86_64-linux-gnu/libsnoopy.so", false),
@@ -150,7 +150,7 @@ fn silences(files: &[(&str, &str)]) -> Vec<(String, Option<i64>)> {
 }
 
 #[test]
-fn a_host_is_silent_when_a_log_that_never_rests_is() {
+fn a_gap_in_a_continuous_log_counts_as_host_silence() {
     let hour = 3600;
     let hung = syslog((0..12 * hour).step_by(30).filter(|s| !(5 * hour..5 * hour + 1200).contains(s)));
     assert_eq!(silences(&[("syslog", &hung)]), [("n1/var/log/syslog".to_owned(), Some(1230))]);
@@ -163,7 +163,7 @@ fn a_host_is_silent_when_a_log_that_never_rests_is() {
 }
 
 #[test]
-fn what_writes_only_when_somebody_installs_says_nothing_about_the_host() {
+fn gaps_in_package_manager_logs_are_not_host_silence() {
     let bursts = |line: &dyn Fn(&str, u32) -> String| {
         let burst = |day: &&str| (0..150).map(|s| line(day, s)).collect::<String>();
         ["2025-05-20", "2025-09-22", "2026-05-09"].iter().map(burst).collect::<String>()

@@ -34,7 +34,7 @@ fn a_clock_that_goes_back_is_said_with_the_line() {
 }
 
 #[test]
-fn dates_that_are_none_date_nothing_and_hide_no_other_line() {
+fn invalid_dates_are_ignored_and_hide_no_other_line() {
     let text = "Feb 30 99:99:99 h a: x\n9999-99-99 10:00:00 x\nMar  3 10:00:00 h kernel: [8.1] Kernel panic - not syncing: x\n";
     let report = syslog(text.as_bytes());
     assert_eq!(
@@ -45,7 +45,7 @@ fn dates_that_are_none_date_nothing_and_hide_no_other_line() {
 }
 
 #[test]
-fn lines_of_windows_read_as_their_twins() {
+fn crlf_and_lf_lines_give_the_same_facts() {
     let text = "Mar  3 10:00:00 h kernel: [8.1] Kernel panic - not syncing: x\nMar  3 10:00:01 h app: No space left on device\n";
     let facts = |text: &str| -> Vec<(String, String)> {
         syslog(text.as_bytes()).facts.into_iter().map(|f| (f.title, f.evidence[0].text.clone())).collect()
@@ -103,7 +103,7 @@ fn a_silence_counts_from_ninety_seconds_on_where_lines_are_dense_enough() {
 }
 
 #[test]
-fn what_only_resembles_a_fact_is_none() {
+fn similar_but_harmless_lines_yield_no_fact() {
     let lines = [
         "systemd[1]: app.service: Main process exited, code=killed, status=15/TERM",
         "systemd[1]: app.service: Main process exited, code=exited, status=1/FAILURE",

@@ -21,7 +21,7 @@ fn stamped(host: &str, lines: &[&str]) -> String {
 }
 
 #[test]
-fn what_one_host_prints_names_its_cause() {
+fn the_cause_is_found_in_the_log_of_one_host() {
     let cases: &[(&str, &[&str])] = &[
         (
             "kernel-crash",
@@ -157,7 +157,7 @@ fn damage_on_one_host_is_led_back_to_the_host_that_failed() {
 }
 
 #[test]
-fn a_switch_that_dies_hangs_what_waits_for_the_storage_behind_it() {
+fn a_switch_failure_explains_tasks_that_hang_on_storage() {
     let of = |h: &str| {
         stamped(
             h,
@@ -207,7 +207,7 @@ fn an_orderly_reboot_explains_what_its_peers_saw() {
 }
 
 #[test]
-fn who_was_fenced_is_said_in_every_wording() {
+fn the_fenced_host_is_extracted_from_every_wording() {
     for line in [
         "pacemaker-controld[1403]:  notice: Peer n2 was terminated (reboot) by n1 on behalf of pacemaker-controld.1403@n1: OK",
         "pacemaker-fenced[1399]:  notice: Operation 'reboot' targeting n2 by n1 for pacemaker-controld.1403@n1: OK (complete)",
@@ -221,7 +221,7 @@ fn who_was_fenced_is_said_in_every_wording() {
 }
 
 #[test]
-fn what_is_named_is_named_whole() {
+fn titles_contain_complete_names_and_addresses() {
     for (line, title) in [
         (
             "10:00:00 kernel: [9.1] IPv6: eth0: IPv6 duplicate address fe80::1 used by 52:54:00:12:34:56 detected!",
@@ -243,7 +243,7 @@ fn what_is_named_is_named_whole() {
 }
 
 #[test]
-fn what_only_looks_like_an_incident_names_no_cause() {
+fn harmless_events_yield_no_cause() {
     for lines in [
         // A member that leaves in order takes no token with it.
         &[
@@ -266,7 +266,7 @@ fn what_only_looks_like_an_incident_names_no_cause() {
 }
 
 #[test]
-fn signs_of_trouble_are_not_called_no_sign_and_say_what_would_decide() {
+fn warning_signs_are_reported_with_the_missing_evidence() {
     let report = n1(&["08:03:14 kernel: [9000.1] igb 0000:01:00.0 eth1: igb: eth1 NIC Link is Down"]);
     assert_eq!(report.summary.headline, "signs of trouble, but no failure that this evidence shows");
     assert!(

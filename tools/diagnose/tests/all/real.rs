@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use holdfast_diagnose::score::{off_record, render_real, score_real};
+use holdfast_diagnose::score::{diff_from_recorded, render_real, score_real};
 
 fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(name)
@@ -32,14 +32,14 @@ fn a_few_published_logs_score_as_recorded() {
 fn a_score_that_is_not_the_recorded_one_is_told_with_both_lines() {
     let real = folder("real");
     let recorded = std::fs::read_to_string(real.join("score.txt")).expect("a recorded score");
-    assert_eq!(off_record(&real, &recorded).expect("read"), [""; 0]);
+    assert_eq!(diff_from_recorded(&real, &recorded).expect("read"), [""; 0]);
     let (line, other) = ("right               malware-xorddos", "nothing conclusive  -");
-    let off = off_record(&real, &recorded.replace(line, other)).expect("read");
+    let off = diff_from_recorded(&real, &recorded.replace(line, other)).expect("read");
     assert!(off.len() == 2 && off[0].ends_with(line) && off[1].ends_with(other), "{off:?}");
 }
 
 #[test]
-fn no_log_is_lost_of_those_that_were_scored_before_a_rule_was_changed_for_them() {
+fn every_log_with_a_first_score_is_still_indexed() {
     // What an unseen log got; a log that was tuned for afterwards stands in `real`.
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let indexes = ["real", "real-after"]

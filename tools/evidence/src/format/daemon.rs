@@ -64,7 +64,7 @@ pub(super) fn weekday(line: &[u8]) -> Option<Record<'_>> {
 }
 
 /// `kern  :err   : [  12.345678] text` of `dmesg -x`.
-pub(super) fn decoded(line: &[u8]) -> Option<Record<'_>> {
+pub(super) fn dmesg_decoded(line: &[u8]) -> Option<Record<'_>> {
     let mut fields = line.get(..40).unwrap_or(line).splitn(3, |b| *b == b':');
     let (facility, level, rest) = (fields.next()?, fields.next()?, fields.next()?);
     let is_name = |f: &[u8]| !f.is_empty() && f.iter().all(|b| b.is_ascii_alphanumeric() || *b == b' ');
@@ -75,7 +75,7 @@ pub(super) fn decoded(line: &[u8]) -> Option<Record<'_>> {
 }
 
 /// `debug 2026-03-03T10:00:00.123+0000 7f0b4c7f8700 -1 osd.3 12 text`: Ceph in a container.
-pub(super) fn debug(line: &[u8]) -> Option<Record<'_>> {
+pub(super) fn ceph_container(line: &[u8]) -> Option<Record<'_>> {
     numeric(line.strip_prefix(b"debug ")?)
 }
 

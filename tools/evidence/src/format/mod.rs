@@ -46,8 +46,8 @@ pub fn parse_line(line: &[u8]) -> Option<Record<'_>> {
             .or_else(|| daemon::ctime_line(line))
             .or_else(|| daemon::audit(line))
             .or_else(|| daemon::weekday(line))
-            .or_else(|| daemon::decoded(line))
-            .or_else(|| daemon::debug(line)),
+            .or_else(|| daemon::dmesg_decoded(line))
+            .or_else(|| daemon::ceph_container(line)),
         b'{' => holdfast::json(line),
         b' ' => syslog::cjk(line),
         _ => None,

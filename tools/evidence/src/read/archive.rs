@@ -64,7 +64,7 @@ pub(super) fn is_bomb(error: &io::Error) -> bool {
 }
 
 /// A decompressor that refuses to grow beyond the ratio.
-struct Guarded<R> {
+struct RatioGuard<R> {
     inner: R,
     read_in: Rc<Cell<u64>>,
     out: u64,
@@ -72,7 +72,7 @@ struct Guarded<R> {
     grace: u64,
 }
 
-impl<R: Read> Read for Guarded<R> {
+impl<R: Read> Read for RatioGuard<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.out > self.grace && self.out / self.read_in.get().max(1) > self.max_ratio {
             return Err(io::Error::other(format!(
@@ -182,7 +182,7 @@ fn guard<'a>(
     let count = Rc::new(Cell::new(0));
     let counting = Counting { inner: body, count: Rc::clone(&count) };
     let inner = make(counting);
-    Box::new(Guarded {
+    Box::new(RatioGuard {
         inner,
         read_in: count,
         out: 0,
@@ -211,7 +211,7 @@ fn inner_name(path: &str) -> String {
 }
 
 /// The folder that stands for an archive in logical paths.
-fn archive_folder(path: &str) -> &str {
+fn archive_dir(path: &str) -> &str {
     path.strip_suffix(".tar").or_else(|| path.strip_suffix(".zip")).unwrap_or(path)
 }
 
@@ -251,7 +251,7 @@ impl<R: Read> Read for Utf16<R> {
 }
 
 fn tar(worker: &Worker<'_>, path: &str, body: Box<dyn Read + '_>, depth: u32) {
-    let folder = archive_folder(path).to_owned();
+    let folder = archive_dir(path).to_owned();
     let mut archive = ::tar::Archive::new(body);
     let entries = match archive.entries() {
         Ok(entries) => entries,
@@ -279,7 +279,7 @@ fn tar(worker: &Worker<'_>, path: &str, body: Box<dyn Read + '_>, depth: u32) {
             if size <= worker.limits().buffer_member {
                 let mut bytes = Vec::with_capacity(size as usize);
                 let read = entry.read_to_end(&mut bytes);
-                worker.hand_over(name.clone(), mtime, bytes, depth + 1);
+                worker.submit_member(name.clone(), mtime, bytes, depth + 1);
                 if let Err(e) = read {
                     return worker.stream_error(&name, &e);
                 }
@@ -307,7 +307,7 @@ fn member_name(worker: &Worker<'_>, folder: &str, raw: &str) -> String {
 
 /// Opens a zip; its index says where each member stands.
 pub(super) fn zip<R: Read + Seek>(worker: &Worker<'_>, path: &str, body: R, depth: u32) {
-    let folder = archive_folder(path).to_owned();
+    let folder = archive_dir(path).to_owned();
     let mut archive = match ::zip::ZipArchive::new(body) {
         Ok(archive) => archive,
         Err(e) => return worker.notice(path, NoticeKind::Damaged, format!("zip: {e}")),
@@ -329,7 +329,7 @@ pub(super) fn zip<R: Read + Seek>(worker: &Worker<'_>, path: &str, body: R, dept
         } else if entry.is_file() {
             let compressed = Rc::new(Cell::new(entry.compressed_size().max(1)));
             let limits = worker.limits();
-            let guarded = Guarded {
+            let guarded = RatioGuard {
                 inner: entry,
                 read_in: compressed,
                 out: 0,

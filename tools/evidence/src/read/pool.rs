@@ -102,7 +102,7 @@ impl Worker<'_> {
     }
 
     /// Gives a buffered member to whichever core is free.
-    pub(super) fn hand_over(&self, logical: String, mtime: Option<i64>, bytes: Vec<u8>, depth: u32) {
+    pub(super) fn submit_member(&self, logical: String, mtime: Option<i64>, bytes: Vec<u8>, depth: u32) {
         let job = Job::Member { logical, mtime, bytes, depth };
         let mut queue = lock(&self.shared.queue);
         if queue.members.len() < MAX_BUFFERED && self.limits().threads > 1 {

@@ -101,7 +101,7 @@ fn a_tar_with_absolute_and_climbing_names_is_read_under_safe_names() {
 }
 
 #[test]
-fn half_a_gzip_is_read_up_to_the_cut_and_the_cut_is_said() {
+fn a_truncated_gzip_is_read_partially_and_reported() {
     let dir = tempfile::tempdir().unwrap();
     let text: Vec<u8> =
         (0..50_000).flat_map(|i| format!("line {i} {}\n", i * 7919 % 1000).into_bytes()).collect();

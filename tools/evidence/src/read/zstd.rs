@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_a_wrong_checksum_and_what_is_not_zstd_end_in_an_error_after_what_is_whole() {
+    fn a_damaged_stream_yields_its_intact_data_and_then_an_error() {
         let first = packed(b"first\n");
         let mut second = packed(b"second\n");
         for cut in 1..second.len() {

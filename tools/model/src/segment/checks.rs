@@ -1,6 +1,6 @@
 //! What must hold whatever happens: the invariants of `docs/replication.md` §2, as far as the model can see them.
 
-use super::rules::{Change, Rules};
+use super::rules::{Mutation, Rules};
 use super::state::{Epoch, Record, State};
 
 /// A promise that was broken. LSNs and epochs are those of the history.
@@ -26,7 +26,7 @@ pub enum Fault {
 
 /// An owner considers its log committed up to `committed`. It becomes a part of the history.
 pub fn commit(state: &mut State, epoch: Epoch) -> Result<(), Fault> {
-    let ownership = *state.of(epoch);
+    let ownership = *state.ownership(epoch);
     for (index, record) in ownership.log.records()[..ownership.committed].iter().enumerate() {
         let lsn = index + 1;
         if *record == Record::HOLE {
@@ -49,7 +49,7 @@ pub fn commit(state: &mut State, epoch: Epoch) -> Result<(), Fault> {
 
 /// Whoever is activated has everything that was ever committed.
 pub fn activated_log_has_all(state: &State, epoch: Epoch) -> Result<(), Fault> {
-    let matched = state.history.matches(&state.of(epoch).log);
+    let matched = state.history.matches(&state.ownership(epoch).log);
     match state.history.records().get(matched) {
         Some(record) => Err(Fault::Missing { epoch, lsn: matched + 1, record: *record }),
         None => Ok(()),
@@ -60,20 +60,20 @@ pub fn activated_log_has_all(state: &State, epoch: Epoch) -> Result<(), Fault> {
 pub fn reads(state: &State, rules: Rules) -> Result<(), Fault> {
     let committed = state.history.len();
     for epoch in state.epochs() {
-        let ownership = state.of(epoch);
+        let ownership = state.ownership(epoch);
         if ownership.phase != super::state::Phase::Active {
             continue;
         }
-        let needed = if rules.has(Change::OneLease) { 1 } else { ownership.set.write_quorum() };
+        let needed = if rules.has(Mutation::OneLease) { 1 } else { ownership.set.write_quorum() };
         if ownership.leases.len() >= needed {
             if ownership.committed != committed {
                 return Err(Fault::StaleRead { epoch, reads: ownership.committed, committed });
             }
-            if rules.has(Change::ReadsUncommitted) && ownership.log.len() > committed {
+            if rules.has(Mutation::ReadsUncommitted) && ownership.log.len() > committed {
                 return Err(Fault::UncommittedRead { lsn: ownership.log.len() });
             }
         }
-        if rules.has(Change::AppliesByNumber) {
+        if rules.has(Mutation::AppliesByNumber) {
             // A copy hears "committed up to N" and applies its own records up to there.
             let applies = |copy: &usize| {
                 let replica = &state.replicas[*copy];

@@ -1,7 +1,7 @@
 //! Every change of the rules that must be found to lose something, and where it is found. Thus a rule that the model
 //! stopped to need, or to keep, is noticed.
 
-use super::rules::{Bounds, Change, Rules};
+use super::rules::{Bounds, Mutation, Rules};
 use super::search::{self, Counterexample};
 use super::state::CopySet;
 use super::steps::Step;
@@ -9,21 +9,21 @@ use super::steps::Step;
 /// A change, and a history in which it breaks a promise.
 #[derive(Clone, Copy, Debug)]
 pub struct Mutant {
-    pub change: Change,
+    pub change: Mutation,
     /// How the command line calls it.
     pub name: &'static str,
     /// The rule of `docs/replication.md` that it breaks.
     pub rule: &'static str,
     bounds: Bounds,
-    found: Found,
+    reproducer: Reproducer,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Found {
+enum Reproducer {
     /// In the random history of this seed. When the model's steps have changed, `segment walk --change NAME` finds another.
     BySeed(u64),
     /// In this history, which is too rare to be met at random.
-    In(&'static [Step]),
+    ByHistory(&'static [Step]),
 }
 
 const TAKEOVERS: Bounds =
@@ -33,50 +33,62 @@ const WIPES: Bounds = Bounds { wipes: 1, ..TAKEOVERS };
 const WIPES_AND_LEASES: Bounds = Bounds { leases: true, ..WIPES };
 
 pub const MUTANTS: &[Mutant] = &[
-    mutant(Change::SealsNewSet, "seals-new-set", "H1", TAKEOVERS, Found::BySeed(112)),
-    mutant(Change::NoStartRecord, "no-start-record", "H2", TAKEOVERS, Found::In(FIGURE_8)),
-    mutant(Change::LongestLog, "longest-log", "H2", TAKEOVERS, Found::BySeed(7701)),
-    mutant(Change::TailByPromise, "tail-by-promise", "H2", TAKEOVERS, Found::BySeed(100)),
-    mutant(Change::EqualisesSealed, "equalises-sealed-only", "H3", TAKEOVERS, Found::BySeed(21_564)),
-    mutant(Change::OwnerGoesOn, "restarted-owner-goes-on", "H4", TAKEOVERS, Found::BySeed(108)),
-    mutant(Change::WipedCounts, "wiped-disk-counts", "H5", WIPES, Found::BySeed(431)),
-    mutant(Change::WipedLeases, "wiped-disk-gives-leases", "H5", WIPES_AND_LEASES, Found::BySeed(4220)),
-    mutant(Change::LearnersCount, "learners-count", "H6", TAKEOVERS, Found::BySeed(588)),
-    mutant(Change::ServesEarly, "serves-before-activated", "H7", TAKEOVERS, Found::BySeed(4420)),
-    mutant(Change::ActivatesBlindly, "activated-without-compare", "H7", TAKEOVERS, Found::BySeed(205)),
-    mutant(Change::AppliesByNumber, "applies-by-number", "H8", TAKEOVERS, Found::BySeed(98)),
-    mutant(Change::AppliesOnReceipt, "applies-on-receipt", "H8", TAKEOVERS, Found::BySeed(12)),
-    mutant(Change::TakesGaps, "takes-gaps", "H8", TAKEOVERS, Found::BySeed(2)),
-    mutant(Change::ForgetsLeases, "forgets-leases", "H9", LEASES, Found::BySeed(1437)),
-    mutant(Change::IgnoresLeases, "ignores-leases", "H9", LEASES, Found::BySeed(1219)),
-    mutant(Change::OneFreeCopy, "one-copy-without-lease", "H9", LEASES, Found::BySeed(1437)),
-    mutant(Change::OneLease, "one-lease-is-enough", "H9", LEASES, Found::BySeed(368)),
-    mutant(Change::ClocksDrift, "clocks-drift", "H10", LEASES, Found::BySeed(3205)),
-    mutant(Change::ReadsUncommitted, "reads-uncommitted", "H11", LEASES, Found::BySeed(1)),
-    mutant(Change::RepeatsInMemory, "repeats-in-memory", "H12", TAKEOVERS, Found::BySeed(1)),
-    mutant(Change::TakesOldEpochs, "takes-old-epochs", "I3", TAKEOVERS, Found::BySeed(5)),
-    mutant(Change::ForgetsPromise, "forgets-promise", "I5", TAKEOVERS, Found::BySeed(3854)),
-    mutant(Change::AcknowledgesEarly, "acknowledges-before-flush", "I7", TAKEOVERS, Found::BySeed(1341)),
-    mutant(Change::SealsOne, "seals-one", "I8", TAKEOVERS, Found::BySeed(141)),
+    mutant(Mutation::SealsNewSet, "seals-new-set", "H1", TAKEOVERS, Reproducer::BySeed(112)),
+    mutant(Mutation::NoStartRecord, "no-start-record", "H2", TAKEOVERS, Reproducer::ByHistory(FIGURE_8)),
+    mutant(Mutation::LongestLog, "longest-log", "H2", TAKEOVERS, Reproducer::BySeed(7701)),
+    mutant(Mutation::TailByPromise, "tail-by-promise", "H2", TAKEOVERS, Reproducer::BySeed(100)),
+    mutant(Mutation::EqualisesSealed, "equalises-sealed-only", "H3", TAKEOVERS, Reproducer::BySeed(21_564)),
+    mutant(Mutation::OwnerKeepsEpoch, "restarted-owner-goes-on", "H4", TAKEOVERS, Reproducer::BySeed(108)),
+    mutant(Mutation::WipedCounts, "wiped-disk-counts", "H5", WIPES, Reproducer::BySeed(431)),
+    mutant(
+        Mutation::WipedLeases,
+        "wiped-disk-gives-leases",
+        "H5",
+        WIPES_AND_LEASES,
+        Reproducer::BySeed(4220),
+    ),
+    mutant(Mutation::LearnersCount, "learners-count", "H6", TAKEOVERS, Reproducer::BySeed(588)),
+    mutant(Mutation::ServesEarly, "serves-before-activated", "H7", TAKEOVERS, Reproducer::BySeed(4420)),
+    mutant(Mutation::ActivatesBlindly, "activated-without-compare", "H7", TAKEOVERS, Reproducer::BySeed(205)),
+    mutant(Mutation::AppliesByNumber, "applies-by-number", "H8", TAKEOVERS, Reproducer::BySeed(98)),
+    mutant(Mutation::AppliesOnReceipt, "applies-on-receipt", "H8", TAKEOVERS, Reproducer::BySeed(12)),
+    mutant(Mutation::TakesGaps, "takes-gaps", "H8", TAKEOVERS, Reproducer::BySeed(2)),
+    mutant(Mutation::ForgetsLeases, "forgets-leases", "H9", LEASES, Reproducer::BySeed(1437)),
+    mutant(Mutation::IgnoresLeases, "ignores-leases", "H9", LEASES, Reproducer::BySeed(1219)),
+    mutant(Mutation::OneFreeCopy, "one-copy-without-lease", "H9", LEASES, Reproducer::BySeed(1437)),
+    mutant(Mutation::OneLease, "one-lease-is-enough", "H9", LEASES, Reproducer::BySeed(368)),
+    mutant(Mutation::ClocksDrift, "clocks-drift", "H10", LEASES, Reproducer::BySeed(3205)),
+    mutant(Mutation::ReadsUncommitted, "reads-uncommitted", "H11", LEASES, Reproducer::BySeed(1)),
+    mutant(Mutation::DedupInMemory, "repeats-in-memory", "H12", TAKEOVERS, Reproducer::BySeed(1)),
+    mutant(Mutation::TakesOldEpochs, "takes-old-epochs", "I3", TAKEOVERS, Reproducer::BySeed(5)),
+    mutant(Mutation::ForgetsPromise, "forgets-promise", "I5", TAKEOVERS, Reproducer::BySeed(3854)),
+    mutant(
+        Mutation::AcknowledgesEarly,
+        "acknowledges-before-flush",
+        "I7",
+        TAKEOVERS,
+        Reproducer::BySeed(1341),
+    ),
+    mutant(Mutation::SealsOne, "seals-one", "I8", TAKEOVERS, Reproducer::BySeed(141)),
 ];
 
 const fn mutant(
-    change: Change,
+    change: Mutation,
     name: &'static str,
     rule: &'static str,
     bounds: Bounds,
-    found: Found,
+    found: Reproducer,
 ) -> Mutant {
-    Mutant { change, name, rule, bounds, found }
+    Mutant { change, name, rule, bounds, reproducer: found }
 }
 
 impl Mutant {
     /// The history in which it breaks a promise; none if it does not.
     pub fn find(&self) -> Option<Counterexample> {
         let rules = Rules::default().with(self.change);
-        match self.found {
-            Found::BySeed(seed) => search::walk(&self.bounds, rules, seed).err(),
-            Found::In(history) => search::replay(&self.bounds, rules, history),
+        match self.reproducer {
+            Reproducer::BySeed(seed) => search::walk(&self.bounds, rules, seed).err(),
+            Reproducer::ByHistory(history) => search::replay(&self.bounds, rules, history),
         }
     }
 }

@@ -23,19 +23,19 @@ pub struct Bounds {
 pub struct Rules(u32);
 
 impl Rules {
-    pub fn with(self, change: Change) -> Rules {
+    pub fn with(self, change: Mutation) -> Rules {
         Rules(self.0 | 1 << change as u32)
     }
 
     /// Whether this change was made.
-    pub fn has(self, change: Change) -> bool {
+    pub fn has(self, change: Mutation) -> bool {
         self.0 >> change as u32 & 1 == 1
     }
 }
 
 /// A rule that is left out or done otherwise. [`super::mutants`] has the names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum Mutation {
     /// An owner seals a quorum of the set that was granted to it, and not of the one that was active before.
     SealsNewSet,
     /// No START record is written when an epoch begins.
@@ -47,7 +47,7 @@ pub enum Change {
     /// Before an epoch is activated, the sealed copies have its log, and not w(S') of the granted set.
     EqualisesSealed,
     /// A restarted owner goes on in its epoch, with what its own copy kept.
-    OwnerGoesOn,
+    OwnerKeepsEpoch,
     /// A wiped disk counts under its old identity.
     WipedCounts,
     /// A wiped disk gives a read lease to an owner whose set lists what it was before.
@@ -77,7 +77,7 @@ pub enum Change {
     /// An owner reads what it has not committed.
     ReadsUncommitted,
     /// Repeats of a write are recognised by the owner that ordered it, and not by its log.
-    RepeatsInMemory,
+    DedupInMemory,
     /// One promise is enough to go on, and not r(S).
     SealsOne,
     /// A restarted copy has forgotten what it promised.

@@ -136,7 +136,7 @@ impl Random {
 }
 
 /// The ways to name three copies: which number each of them gets.
-const NAMINGS: [[usize; COPIES]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+const PERMUTATIONS: [[usize; COPIES]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
 /// A number that is the same for states which differ only in the names of the copies, and for no others: 64 bits make a
 /// mistake unlikely, at 10^8 states about one in 4,000.
@@ -157,7 +157,7 @@ fn fingerprint(state: &State) -> u64 {
             hash = mix(mix(hash, replica_logs[copy]), packed(epochs) << 5 | replica.flushed as u64);
         }
         for epoch in state.epochs() {
-            let ownership = state.of(epoch);
+            let ownership = state.ownership(epoch);
             let renamed = |set: CopySet| set.iter().fold(0, |renamed, copy| renamed | 1 << name[copy]);
             let sets = [ownership.set, ownership.base_set, ownership.seals, ownership.leases].map(renamed);
             let own = [
@@ -174,7 +174,7 @@ fn fingerprint(state: &State) -> u64 {
         }
         hash
     };
-    NAMINGS.iter().map(named).min().unwrap_or_default()
+    PERMUTATIONS.iter().map(named).min().unwrap_or_default()
 }
 
 /// Small numbers side by side, five bits for each.

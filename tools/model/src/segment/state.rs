@@ -6,11 +6,11 @@
 /// Copies, each on a node of its own. A node has the number of its copy.
 pub const COPIES: usize = 3;
 /// The highest epoch that a state has room for.
-pub const EPOCHS_MOST: Epoch = 7;
+pub const MAX_EPOCHS: Epoch = 7;
 /// Different writes of clients. A log has room for them and for a START record of each epoch after the first.
-pub const WRITES_MOST: u8 = 6;
+pub const MAX_WRITES: u8 = 6;
 /// Records in a log.
-pub const LOG_MOST: usize = WRITES_MOST as usize + EPOCHS_MOST as usize - 1;
+pub const MAX_LOG_LEN: usize = MAX_WRITES as usize + MAX_EPOCHS as usize - 1;
 
 /// A generation of ownership. The first one that is granted is 1; zero is "none".
 pub type Epoch = u8;
@@ -33,7 +33,7 @@ impl Record {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Log {
     /// Empty beyond `length`.
-    records: [Record; LOG_MOST],
+    records: [Record; MAX_LOG_LEN],
     length: usize,
 }
 
@@ -48,7 +48,7 @@ impl Log {
     }
 
     pub fn is_full(&self) -> bool {
-        self.length == LOG_MOST
+        self.length == MAX_LOG_LEN
     }
 
     /// The epoch of the last record; zero when there is none.
@@ -178,7 +178,7 @@ pub struct Ownership {
 pub struct State {
     pub replicas: [Replica; COPIES],
     /// By epoch; the one of epoch zero is not used.
-    pub ownerships: [Ownership; EPOCHS_MOST as usize + 1],
+    pub ownerships: [Ownership; MAX_EPOCHS as usize + 1],
     /// Control: the epoch that was granted last.
     pub granted: Epoch,
     /// Control: the epoch that was activated last.
@@ -197,7 +197,7 @@ impl State {
     pub fn new() -> State {
         let mut state = State {
             replicas: [Replica { promised: 1, ..Replica::default() }; COPIES],
-            ownerships: [Ownership::default(); EPOCHS_MOST as usize + 1],
+            ownerships: [Ownership::default(); MAX_EPOCHS as usize + 1],
             granted: 1,
             active: 1,
             history: Log::default(),
@@ -218,11 +218,11 @@ impl State {
     }
 
     /// What was granted for an epoch.
-    pub fn of(&self, epoch: Epoch) -> &Ownership {
+    pub fn ownership(&self, epoch: Epoch) -> &Ownership {
         &self.ownerships[usize::from(epoch)]
     }
 
-    pub fn of_mut(&mut self, epoch: Epoch) -> &mut Ownership {
+    pub fn ownership_mut(&mut self, epoch: Epoch) -> &mut Ownership {
         &mut self.ownerships[usize::from(epoch)]
     }
 

@@ -4,7 +4,7 @@
 //! is one that never does, and a late one comes after others. Time exists only as leases that end.
 
 use super::checks::{self, Fault};
-use super::rules::{Bounds, Change, Rules};
+use super::rules::{Bounds, Mutation, Rules};
 use super::state::{COPIES, CopySet, Epoch, Log, Phase, Record, Replica, State};
 
 /// One thing that happens.
@@ -54,11 +54,11 @@ const SETS_OF_MORE_THAN_ONE: usize = 4;
 pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<Step>) {
     steps.clear();
     for epoch in state.epochs() {
-        let phase = state.of(epoch).phase;
+        let phase = state.ownership(epoch).phase;
         if phase == Phase::Sealing {
             sealing(state, epoch, rules, steps);
         }
-        if state.of(epoch).sends {
+        if state.ownership(epoch).sends {
             appending(state, epoch, rules, steps);
         }
         if phase == Phase::Equalising && may_activate(state, epoch, rules) {
@@ -70,11 +70,11 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
     }
     for (copy, replica) in state.replicas.iter().enumerate() {
         // H10: a lease is shorter at its owner than at the copy, by more than clocks drift.
-        let in_use = replica.lease != 0 && state.of(replica.lease).leases.contains(copy);
-        if replica.lease != 0 && (!in_use || rules.has(Change::ClocksDrift)) {
+        let in_use = replica.lease != 0 && state.ownership(replica.lease).leases.contains(copy);
+        if replica.lease != 0 && (!in_use || rules.has(Mutation::ClocksDrift)) {
             steps.push(Step::CopysLeaseEnds { copy });
         }
-        if replica.flushed < replica.log.len() && rules.has(Change::AcknowledgesEarly) {
+        if replica.flushed < replica.log.len() && rules.has(Mutation::AcknowledgesEarly) {
             steps.push(Step::Flush { copy });
         }
     }
@@ -94,7 +94,7 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
 
 /// Activation, steps 2 and 3: promises are collected until r(S) of the set that was active have given one.
 fn sealing(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
-    let ownership = state.of(epoch);
+    let ownership = state.ownership(epoch);
     for (copy, replica) in state.replicas.iter().enumerate() {
         if replica.promised <= epoch && !ownership.seals.contains(copy) {
             steps.push(Step::Seal { epoch, copy, answered: true });
@@ -103,9 +103,9 @@ fn sealing(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
             }
         }
     }
-    let seals_new = rules.has(Change::SealsNewSet);
+    let seals_new = rules.has(Mutation::SealsNewSet);
     let counted = if seals_new { ownership.set } else { ownership.base_set };
-    let needed = if rules.has(Change::SealsOne) { 1 } else { counted.seal_quorum() };
+    let needed = if rules.has(Mutation::SealsOne) { 1 } else { counted.seal_quorum() };
     let own_sealed = ownership.seals.contains(ownership.owner);
     if CopySet(counted.0 & ownership.seals.0).len() >= needed && (own_sealed || !seals_new) {
         steps.push(Step::Adopt { epoch });
@@ -114,9 +114,9 @@ fn sealing(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
 
 /// Appends that would change something at a copy, or at the owner by their acknowledgement.
 fn appending(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
-    let ownership = state.of(epoch);
+    let ownership = state.ownership(epoch);
     for (copy, replica) in state.replicas.iter().enumerate() {
-        if replica.promised > epoch && !rules.has(Change::TakesOldEpochs) {
+        if replica.promised > epoch && !rules.has(Mutation::TakesOldEpochs) {
             continue;
         }
         let matched = ownership.log.matches(&replica.log);
@@ -135,10 +135,10 @@ fn has_old_tail(replica: &Replica, owners: &Log, epoch: Epoch) -> bool {
 
 /// Activation, steps 4 to 6: enough copies have the log, no earlier owner can still read, and no later epoch was granted.
 fn may_activate(state: &State, epoch: Epoch, rules: Rules) -> bool {
-    let ownership = state.of(epoch);
-    let is_newest = state.granted == epoch || rules.has(Change::ActivatesBlindly);
+    let ownership = state.ownership(epoch);
+    let is_newest = state.granted == epoch || rules.has(Mutation::ActivatesBlindly);
     // H3: the log, with the START record at its end, is on w(S') copies of the set that was granted.
-    let equal = if rules.has(Change::EqualisesSealed) {
+    let equal = if rules.has(Mutation::EqualisesSealed) {
         let has_all = |copy| ownership.acknowledged[copy] >= ownership.log.len();
         ownership.seals.iter().all(has_all) && ownership.seals.contains(ownership.owner)
     } else {
@@ -150,24 +150,24 @@ fn may_activate(state: &State, epoch: Epoch, rules: Rules) -> bool {
 /// H9, as decision 0015 has it: an earlier owner reads under w(S) leases. Copies that promised this epoch renew none, so once
 /// r(S) of them have given none that still runs, too few are left.
 fn leases_have_ended(state: &State, epoch: Epoch, rules: Rules) -> bool {
-    let ownership = state.of(epoch);
+    let ownership = state.ownership(epoch);
     let is_free = |copy: &usize| [0, epoch].contains(&state.replicas[*copy].lease);
-    if rules.has(Change::IgnoresLeases) {
+    if rules.has(Mutation::IgnoresLeases) {
         return true;
     }
-    let needed = if rules.has(Change::OneFreeCopy) { 1 } else { ownership.base_set.seal_quorum() };
+    let needed = if rules.has(Mutation::OneFreeCopy) { 1 } else { ownership.base_set.seal_quorum() };
     ownership.seals.iter().filter(is_free).count() >= needed
 }
 
 /// An active owner takes writes, commits what enough copies acknowledged, and renews the leases under which it reads.
 fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &mut Vec<Step>) {
-    let ownership = state.of(epoch);
+    let ownership = state.ownership(epoch);
     // Only with repeats that are not recognised can a log become full.
     if !ownership.log.is_full() {
         for write in 1..=bounds.writes.min(state.writes + 1) {
             // H12: a repeat is found in the log, whoever ordered it.
             let found = |record: &Record| {
-                record.write == write && (record.epoch == epoch || !rules.has(Change::RepeatsInMemory))
+                record.write == write && (record.epoch == epoch || !rules.has(Mutation::DedupInMemory))
             };
             if !ownership.log.records().iter().any(found) {
                 steps.push(Step::Write { epoch, write });
@@ -185,7 +185,7 @@ fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &m
         let has_lease = ownership.leases.contains(copy);
         // H5: the owner takes a lease only of the incarnation that its set lists.
         let listed =
-            ownership.set.contains(copy) && (is_listed(replica, epoch) || rules.has(Change::WipedLeases));
+            ownership.set.contains(copy) && (is_listed(replica, epoch) || rules.has(Mutation::WipedLeases));
         let may_give = replica.promised <= epoch && [0, epoch].contains(&replica.lease);
         if listed && may_give && !has_lease {
             steps.push(Step::Lease { epoch, copy, answered: true });
@@ -206,8 +206,8 @@ fn is_listed(replica: &Replica, epoch: Epoch) -> bool {
 
 /// H6: whether w(S) copies of the epoch's set acknowledged everything up to an LSN.
 fn is_on_quorum(state: &State, epoch: Epoch, lsn: usize, rules: Rules) -> bool {
-    let ownership = state.of(epoch);
-    let counted = if rules.has(Change::LearnersCount) { CopySet::ALL } else { ownership.set };
+    let ownership = state.ownership(epoch);
+    let counted = if rules.has(Mutation::LearnersCount) { CopySet::ALL } else { ownership.set };
     let have = counted.iter().filter(|copy| ownership.acknowledged[*copy] >= lsn).count();
     have >= ownership.set.write_quorum()
 }
@@ -216,39 +216,39 @@ fn is_on_quorum(state: &State, epoch: Epoch, lsn: usize, rules: Rules) -> bool {
 pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
     match step {
         Step::Grant { owner, set } => {
-            let (base_epoch, base_set) = (state.active, state.of(state.active).set);
+            let (base_epoch, base_set) = (state.active, state.ownership(state.active).set);
             state.granted += 1;
-            let ownership = state.of_mut(state.granted);
+            let ownership = state.ownership_mut(state.granted);
             (ownership.owner, ownership.set, ownership.phase) = (owner, set, Phase::Sealing);
             (ownership.base_epoch, ownership.base_set) = (base_epoch, base_set);
         }
         Step::Seal { epoch, copy, answered } => seal(state, epoch, copy, answered, rules),
         Step::Adopt { epoch } => {
-            let ownership = state.of_mut(epoch);
+            let ownership = state.ownership_mut(epoch);
             ownership.tail_promise = 0;
             // H2: from here on the tail of this epoch outranks every older one.
-            if !ownership.log.is_full() && !rules.has(Change::NoStartRecord) {
+            if !ownership.log.is_full() && !rules.has(Mutation::NoStartRecord) {
                 ownership.log.push(Record { epoch, write: 0 });
             }
             ownership.sends = true;
             // H7: nothing is served before control recorded the epoch.
-            let serves = rules.has(Change::ServesEarly);
+            let serves = rules.has(Mutation::ServesEarly);
             ownership.phase = if serves { Phase::Active } else { Phase::Equalising };
         }
         Step::Append { epoch, copy } => append(state, epoch, copy, rules)?,
         Step::Activate { epoch } => {
             state.active = epoch;
-            let ownership = state.of_mut(epoch);
+            let ownership = state.ownership_mut(epoch);
             (ownership.phase, ownership.committed) = (Phase::Active, ownership.log.len());
             checks::activated_log_has_all(state, epoch)?;
             checks::commit(state, epoch)?;
         }
         Step::Write { epoch, write } => {
-            state.of_mut(epoch).log.push(Record { epoch, write });
+            state.ownership_mut(epoch).log.push(Record { epoch, write });
             state.writes = state.writes.max(write);
         }
         Step::Commit { epoch } => {
-            state.of_mut(epoch).committed += 1;
+            state.ownership_mut(epoch).committed += 1;
             checks::commit(state, epoch)?;
         }
         Step::Crash { node } => crash(state, node, rules),
@@ -258,7 +258,7 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
             let lease = state.replicas[node].lease;
             state.replicas[node] = Replica { wiped_in: state.granted, lease, ..Replica::default() };
             for epoch in state.epochs() {
-                if state.of(epoch).owner == node && state.of(epoch).seals.len() > 0 {
+                if state.ownership(epoch).owner == node && state.ownership(epoch).seals.len() > 0 {
                     end(state, epoch);
                 }
             }
@@ -268,10 +268,10 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
             let replica = &mut state.replicas[copy];
             (replica.promised, replica.lease) = (replica.promised.max(epoch), epoch);
             if answered {
-                state.of_mut(epoch).leases.insert(copy);
+                state.ownership_mut(epoch).leases.insert(copy);
             }
         }
-        Step::OwnersLeaseEnds { epoch, copy } => state.of_mut(epoch).leases.remove(copy),
+        Step::OwnersLeaseEnds { epoch, copy } => state.ownership_mut(epoch).leases.remove(copy),
         Step::CopysLeaseEnds { copy } => state.replicas[copy].lease = 0,
     }
     forget_ended(state, rules);
@@ -282,29 +282,30 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
 fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rules) {
     // Activation, step 1: the node's own older epochs end first.
     for older in 1..epoch {
-        if state.of(older).owner == state.of(epoch).owner {
+        if state.ownership(older).owner == state.ownership(epoch).owner {
             end(state, older);
         }
     }
     let replica = &mut state.replicas[copy];
     let promised_before = std::mem::replace(&mut replica.promised, epoch);
     let replica = *replica;
-    let ownership = state.of_mut(epoch);
+    let ownership = state.ownership_mut(epoch);
     // H1: who counts is the set that was active, in the incarnation that it listed (H5). A learner's log may be hollow (H6).
-    let (counted, listed_in) = if rules.has(Change::SealsNewSet) {
+    let (counted, listed_in) = if rules.has(Mutation::SealsNewSet) {
         (ownership.set, epoch)
     } else {
         (ownership.base_set, ownership.base_epoch)
     };
-    let counts = counted.contains(copy) && (is_listed(&replica, listed_in) || rules.has(Change::WipedCounts));
+    let counts =
+        counted.contains(copy) && (is_listed(&replica, listed_in) || rules.has(Mutation::WipedCounts));
     if !answered || !counts {
         return;
     }
     // H2: the best log is that with the highest epoch in its last record, and of those the longest.
     let rank = |log: &Log, promise: Epoch| {
-        let first = if rules.has(Change::TailByPromise) {
+        let first = if rules.has(Mutation::TailByPromise) {
             promise
-        } else if rules.has(Change::LongestLog) {
+        } else if rules.has(Mutation::LongestLog) {
             0
         } else {
             log.last_epoch()
@@ -314,7 +315,7 @@ fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rul
     let is_better = rank(&replica.log, promised_before) > rank(&ownership.log, ownership.tail_promise);
     if is_better || ownership.seals.len() == 0 {
         ownership.log = replica.log;
-        if rules.has(Change::TailByPromise) {
+        if rules.has(Mutation::TailByPromise) {
             ownership.tail_promise = promised_before;
         }
     }
@@ -327,7 +328,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     let replica = &mut state.replicas[copy];
     replica.promised = replica.promised.max(epoch);
     let (owners, matched) = (ownership.log, ownership.log.matches(&replica.log));
-    if rules.has(Change::TakesGaps) && owners.len() > replica.log.len() {
+    if rules.has(Mutation::TakesGaps) && owners.len() > replica.log.len() {
         while replica.log.len() + 1 < owners.len() {
             replica.log.push(Record::HOLE);
         }
@@ -337,7 +338,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
         return Ok(());
     }
     if let Some(next) = owners.records().get(matched) {
-        if rules.has(Change::AppliesOnReceipt) && matched < replica.log.len() {
+        if rules.has(Mutation::AppliesOnReceipt) && matched < replica.log.len() {
             return Err(Fault::AppliedIsCut { copy, lsn: matched + 1 });
         }
         replica.log.cut_after(matched);
@@ -347,10 +348,10 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
         replica.log.cut_after(owners.len());
     }
     // I7: a copy acknowledges what it has flushed.
-    let acknowledges_early = rules.has(Change::AcknowledgesEarly);
+    let acknowledges_early = rules.has(Mutation::AcknowledgesEarly);
     let durable = if acknowledges_early { replica.flushed } else { usize::MAX };
     replica.flushed = durable.min(replica.log.len());
-    if is_listed(replica, epoch) || rules.has(Change::WipedCounts) {
+    if is_listed(replica, epoch) || rules.has(Mutation::WipedCounts) {
         let acknowledged = &mut ownership.acknowledged[copy];
         *acknowledged = owners.matches(&replica.log).max(*acknowledged);
     }
@@ -362,20 +363,20 @@ fn crash(state: &mut State, node: usize, rules: Rules) {
     state.crashes += 1;
     let replica = &mut state.replicas[node];
     replica.log.cut_after(replica.flushed);
-    if rules.has(Change::ForgetsPromise) {
+    if rules.has(Mutation::ForgetsPromise) {
         replica.promised = replica.log.last_epoch();
     }
-    if rules.has(Change::ForgetsLeases) {
+    if rules.has(Mutation::ForgetsLeases) {
         replica.lease = 0;
     }
     let log = replica.log;
     for epoch in state.epochs() {
-        let ownership = state.of_mut(epoch);
+        let ownership = state.ownership_mut(epoch);
         // An owner that has no promise yet begins as one that was just granted.
         if ownership.owner != node || ownership.seals.len() == 0 {
             continue;
         }
-        if ownership.phase == Phase::Active && rules.has(Change::OwnerGoesOn) {
+        if ownership.phase == Phase::Active && rules.has(Mutation::OwnerKeepsEpoch) {
             (ownership.log, ownership.leases) = (log, CopySet::default());
             ownership.committed = ownership.committed.min(log.len());
         } else {
@@ -386,19 +387,19 @@ fn crash(state: &mut State, node: usize, rules: Rules) {
 }
 
 fn end(state: &mut State, epoch: Epoch) {
-    let ownership = state.of_mut(epoch);
+    let ownership = state.ownership_mut(epoch);
     (ownership.phase, ownership.leases) = (Phase::Ended, CopySet::default());
 }
 
 /// An owner that has ended is only what it sent. When no copy can take that any more it is nothing, and states that differ in
 /// it are one.
 fn forget_ended(state: &mut State, rules: Rules) {
-    if rules.has(Change::TakesOldEpochs) {
+    if rules.has(Mutation::TakesOldEpochs) {
         return;
     }
     for epoch in state.epochs() {
         let sealed_off = state.replicas.iter().all(|replica| replica.promised > epoch);
-        let ownership = state.of_mut(epoch);
+        let ownership = state.ownership_mut(epoch);
         if ownership.phase != Phase::Ended {
             continue;
         }

@@ -26,17 +26,22 @@ fn a_token_has_a_name_of_its_own_and_is_gone_once_deleted() {
 fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
     let mut map = cluster(1);
     let key = RequestKey([1; 32]);
-    let attempt = |attempt, began| Request { asked: 5, attempt, began, ..Request::default() };
-    let begin = |key, request: Request| Command::BeginRequest { key, request: request.into() };
+    let attempt = |attempt, began| IdempotentRequest {
+        request_hash: 5,
+        attempt,
+        began,
+        ..IdempotentRequest::default()
+    };
+    let begin = |key, request: IdempotentRequest| Command::BeginRequest { key, request: request.into() };
     ok(&mut map, begin(key, attempt(1, NOW)));
     // The proposal's own repeat is no other attempt.
     ok(&mut map, begin(key, attempt(1, NOW)));
     assert_eq!(apply(&mut map, begin(key, attempt(2, NOW))), Err(CommandError::RequestKnown));
-    let answer = |n, body: &str| Request { status: 200, body: body.into(), ..attempt(n, NOW) };
+    let answer = |n, body: &str| IdempotentRequest { status: 200, body: body.into(), ..attempt(n, NOW) };
     ok(&mut map, Command::EndRequest { key, answer: answer(2, "not mine").into() });
     ok(&mut map, Command::EndRequest { key, answer: answer(1, "done").into() });
     assert_eq!(map.requests[&key].body, b"done");
-    let next_day = UnixSeconds(NOW.0 + crate::REQUEST_SECONDS);
+    let next_day = UnixSeconds(NOW.0 + crate::REQUEST_RETENTION_SECONDS);
     ok(&mut map, begin(RequestKey([2; 32]), attempt(3, next_day)));
     assert!(!map.requests.contains_key(&key));
     ok(&mut map, Command::ForgetRequest { key: RequestKey([2; 32]), attempt: 3 });
@@ -44,11 +49,11 @@ fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
 }
 
 #[test]
-fn what_was_decided_by_an_earlier_map_changes_nothing() {
+fn commands_based_on_an_outdated_map_version_are_rejected() {
     let mut map = cluster(1);
     let seen = map.version;
     let at = |version| {
-        let commands = vec![Single::CreatePool { name: "fast".into() }];
+        let commands = vec![SingleCommand::CreatePool { name: "fast".into() }];
         Command::AtVersion { version, commands }
     };
     ok(&mut map, at(seen));
@@ -60,7 +65,7 @@ fn what_was_decided_by_an_earlier_map_changes_nothing() {
 #[test]
 fn a_task_that_makes_nothing_keeps_its_result() {
     let mut map = cluster(1);
-    let new = NewTask { who: "ops".into(), work: Work::Check(VolumeId(3)), ..NewTask::default() };
+    let new = NewTask { who: "ops".into(), work: TaskWork::Check(VolumeId(3)), ..NewTask::default() };
     ok(&mut map, Command::BeginTask { task: new.into(), now: NOW });
     let task = TaskId(1);
     ok(&mut map, Command::TaskDone { task, result: "{}".into(), now: NOW });

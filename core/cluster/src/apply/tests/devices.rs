@@ -53,7 +53,7 @@ fn a_running_machine_gets_disks_and_lets_them_go_and_the_others_stay_in_their_pl
 
     // What it has not let go by then goes with its process.
     ok(&mut map, remove(3));
-    ok(&mut map, end(process, Ending::Crashed, 1010));
+    ok(&mut map, end(process, VmExitKind::Crashed, 1010));
     assert_eq!(disks(&map), [(1, 0), (2, 1)]);
     ok(&mut map, remove(1));
     assert_eq!(disks(&map), [(2, 1)], "one that does not run lets it go at once");
@@ -82,7 +82,7 @@ fn interfaces_come_and_go_by_their_address() {
 }
 
 #[test]
-fn a_machine_has_another_board_from_its_next_start_on() {
+fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     let mut map = cluster(2);
     ok(&mut map, new_vm("web", &["a"], false));
     let change = |change: VmChange| Command::ChangeVm { vm: VmId(1), change: change.into() };

@@ -22,7 +22,7 @@ fn loaded(process: ProcessId) -> Command {
 }
 
 /// A machine that runs on node 1 and moves to node 2: the map, the source, and the target.
-fn moving() -> (ClusterMap, Run, Migration) {
+fn moving() -> (ClusterMap, VmRun, Migration) {
     let mut map = cluster(3);
     ok(&mut map, Command::RaiseFormat { to: Format::MIGRATION });
     ok(&mut map, new_vm("web", &["web", "data"], false));
@@ -59,16 +59,16 @@ fn a_machine_moves_in_three_steps_and_one_process_has_its_disks_at_each() {
     ok(&mut map, switch(target.process));
     assert_eq!(disks(&map), (Some(target.process), None));
     let run = run_of(&map);
-    assert!(run.generation > source.generation && run.loads && run.node == NodeId(2));
+    assert!(run.generation > source.generation && run.loading_memory && run.node == NodeId(2));
     let version = map.version;
     ok(&mut map, switch(target.process));
     assert_eq!(map.version, version, "a repeat changes nothing");
     ok(&mut map, loaded(target.process));
     let vm = &map.vms[&VmId(1)];
-    assert_eq!((vm.migration, vm.run), (None, Some(Run { loads: false, ..run })));
+    assert_eq!((vm.migration, vm.run), (None, Some(VmRun { loading_memory: false, ..run })));
     assert_eq!(error_of(&map), "");
     // W5. The source has nothing to say any more.
-    ok(&mut map, end(source.process, Ending::Stopped, 1010));
+    ok(&mut map, end(source.process, VmExitKind::Stopped, 1010));
     assert_eq!(run_of(&map).process, target.process);
 }
 
@@ -77,9 +77,9 @@ fn a_target_that_ends_before_it_has_the_memory_gives_the_disks_back() {
     let (mut map, source, target) = moving();
     ok(&mut map, switch(target.process));
     let lent = run_of(&map).generation;
-    ok(&mut map, end(target.process, Ending::Crashed, 1010));
+    ok(&mut map, end(target.process, VmExitKind::Crashed, 1010));
     let run = run_of(&map);
-    assert_eq!((run.process, run.node, run.loads), (source.process, source.node, false));
+    assert_eq!((run.process, run.node, run.loading_memory), (source.process, source.node, false));
     assert!(run.generation > lent, "W4");
     assert_eq!(disks(&map), (Some(source.process), None));
     assert!(error_of(&map).starts_with("its process on node 2 ended before it had the memory"));
@@ -90,21 +90,21 @@ fn a_target_that_ends_before_it_has_the_memory_gives_the_disks_back() {
 fn a_target_whose_source_has_ended_goes_on_or_the_machine_has_ended() {
     let (mut map, source, target) = moving();
     ok(&mut map, switch(target.process));
-    ok(&mut map, end(source.process, Ending::Crashed, 1010));
+    ok(&mut map, end(source.process, VmExitKind::Crashed, 1010));
     assert_eq!(run_of(&map).process, target.process);
     let mut other = map.clone();
     ok(&mut map, loaded(target.process));
-    assert_eq!((run_of(&map).loads, error_of(&map)), (false, ""));
-    ok(&mut other, end(target.process, Ending::Crashed, 1010));
+    assert_eq!((run_of(&map).loading_memory, error_of(&map)), (false, ""));
+    ok(&mut other, end(target.process, VmExitKind::Crashed, 1010));
     assert_eq!(other.vms[&VmId(1)].run, None, "it is started anew from its disks");
     assert_eq!(error_of(&other), "the machine has ended");
 }
 
 #[test]
-fn before_the_disks_change_hands_whatever_ends_a_move_leaves_the_machine_where_it_is() {
+fn a_migration_aborted_before_the_switch_leaves_the_vm_on_the_source() {
     let cancel =
         |target: Migration| Command::EndTask { task: target.task, error: "cancelled".into(), now: NOW };
-    let target_ends = |target: Migration| end(target.process, Ending::Refused, 1010);
+    let target_ends = |target: Migration| end(target.process, VmExitKind::Refused, 1010);
     for end_move in [&cancel as &dyn Fn(Migration) -> Command, &target_ends] {
         let (mut map, source, target) = moving();
         ok(&mut map, end_move(target));
@@ -120,21 +120,21 @@ fn a_cancel_that_comes_after_the_disks_have_changed_hands_comes_too_late() {
     let (mut map, _, target) = moving();
     ok(&mut map, switch(target.process));
     ok(&mut map, Command::EndTask { task: target.task, error: "cancelled".into(), now: NOW });
-    assert!(run_of(&map).loads && map.vms[&VmId(1)].migration.is_some());
+    assert!(run_of(&map).loading_memory && map.vms[&VmId(1)].migration.is_some());
     ok(&mut map, loaded(target.process));
     assert_eq!(run_of(&map).process, target.process);
 }
 
 #[test]
-fn a_machine_that_is_stopped_or_started_anew_does_not_move_any_more() {
+fn stopping_or_restarting_a_vm_aborts_its_migration() {
     let (mut map, source, target) = moving();
     ok(&mut map, start(1, Some(source.process), 3));
     assert_eq!((run_of(&map).node, map.vms[&VmId(1)].migration), (NodeId(3), None));
     assert_eq!(error_of(&map), "the machine was started anew meanwhile");
     let (mut map, _, _) = moving();
     ok(&mut map, switch(target.process));
-    ok(&mut map, Command::WantVm { vm: VmId(1), wanted: Wanted::Stopped, now: NOW });
-    ok(&mut map, end(target.process, Ending::Stopped, 1010));
+    ok(&mut map, Command::SetVmDesiredState { vm: VmId(1), wanted: DesiredState::Stopped, now: NOW });
+    ok(&mut map, end(target.process, VmExitKind::Stopped, 1010));
     assert_eq!(
         (map.vms[&VmId(1)].run, map.vms[&VmId(1)].migration),
         (None, None),
@@ -145,7 +145,7 @@ fn a_machine_that_is_stopped_or_started_anew_does_not_move_any_more() {
 #[test]
 fn a_node_is_in_maintenance_until_it_is_not() {
     let mut map = cluster(2);
-    let maintain = |node, on| Command::Maintain { node: NodeId(node), on, now: NOW };
+    let maintain = |node, on| Command::SetMaintenance { node: NodeId(node), on, now: NOW };
     assert_eq!(refused(&mut map, maintain(7, true)), "there is no node 7");
     ok(&mut map, maintain(2, true));
     assert_eq!(map.maintenance.keys().collect::<Vec<_>>(), [&NodeId(2)]);

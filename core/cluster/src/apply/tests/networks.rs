@@ -19,7 +19,7 @@ fn new_vm(name: &str, network: &str) -> Command {
 }
 
 #[test]
-fn a_network_is_the_hosts_own_bridge_or_one_whose_name_never_was() {
+fn a_network_uses_an_existing_bridge_or_gets_a_unique_bridge_name() {
     let mut map = cluster(1);
     ok(&mut map, add("lan", "br0", None));
     assert_eq!(map.networks["lan"].bridge, "br0");
@@ -33,7 +33,7 @@ fn a_network_is_the_hosts_own_bridge_or_one_whose_name_never_was() {
 }
 
 #[test]
-fn what_cannot_be_a_network_is_refused_by_name() {
+fn invalid_networks_are_rejected_with_a_reason() {
     let mut map = cluster(1);
     ok(&mut map, add("lan", "br0", None));
     ok(&mut map, add("dmz", "", Some(("eth1", Some(20)))));

@@ -158,9 +158,9 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
 fn a_node_that_is_declared_down_loses_its_gateways_number() {
     let mut map = cluster(1);
     let (node, incarnation) = (NodeId(1), ProcessIncarnation(1));
-    assert_eq!(map.nodes[&node].runs, 1);
+    assert_eq!(map.nodes[&node].highest_incarnation, 1);
     ok(&mut map, Command::NodeDown { node, incarnation });
-    assert_eq!(map.nodes[&node].runs, 2, "a request under number 1 is known to be an old one");
+    assert_eq!(map.nodes[&node].highest_incarnation, 2, "a request under number 1 is known to be an old one");
     ok(&mut map, Command::NodeUp { node, incarnation });
     let renewed = ok(&mut map, Command::GatewayRenewed { node, incarnation });
     assert_eq!(renewed, CommandResult::Incarnation(ProcessIncarnation(3)));
@@ -175,12 +175,16 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     log_in_as(&mut map, "iqn.a,i,0x1", 1);
     log_in_as(&mut map, "iqn.b,i,0x3", 1);
     log_in_as(&mut map, "iqn.a,i,0x2", 2);
-    let beside = |map: &ClusterMap, seen| Beside::of(map, &key("iqn.a,i,0x2"), seen);
+    let beside = |map: &ClusterMap, seen| SiblingSessions::find(map, &key("iqn.a,i,0x2"), seen);
     let other = (key("iqn.a,i,0x1"), vec![target(1)]);
-    assert_eq!(beside(&map, seen), Beside { open: [other.clone()].into(), is_overtaken: true });
+    assert_eq!(beside(&map, seen), SiblingSessions { open: [other.clone()].into(), is_overtaken: true });
     let seen = map.version;
-    assert_eq!(beside(&map, seen), Beside { open: [other].into(), is_overtaken: false });
-    assert_eq!(Beside::of(&map, &key("iqn.b,i,0x3"), 0), Beside::default(), "it has one session");
+    assert_eq!(beside(&map, seen), SiblingSessions { open: [other].into(), is_overtaken: false });
+    assert_eq!(
+        SiblingSessions::find(&map, &key("iqn.b,i,0x3"), 0),
+        SiblingSessions::default(),
+        "it has one session"
+    );
     // Its node changed, and the earlier session is not fenced yet.
     log_in_as(&mut map, "iqn.a,i,0x1", 3);
     assert_eq!(beside(&map, seen).open.into_values().collect::<Vec<_>>(), [vec![target(1), target(3)]]);
@@ -188,12 +192,12 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     let (nexus, gateway, session, volume) = ("iqn.a,i,0x1".into(), gateway_of(3), SESSION, VolumeId(1));
     ok(&mut map, Command::SessionFenced { nexus, gateway, session, volume });
     ok(&mut map, Command::EndSession { nexus: "iqn.a,i,0x1".into(), gateway, session, volume });
-    assert_eq!(beside(&map, seen), Beside { open: [].into(), is_overtaken: true });
+    assert_eq!(beside(&map, seen), SiblingSessions { open: [].into(), is_overtaken: true });
 }
 
 /// Its own that are not open, and those of nodes that are gone, by the first one.
 #[test]
-fn a_session_that_nobody_holds_is_its_nodes_to_end() {
+fn an_abandoned_session_is_ended_by_its_node() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 2));
     let found = |map: &ClusterMap, node: u16, open: &[u64]| {

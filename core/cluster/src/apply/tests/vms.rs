@@ -20,7 +20,7 @@ pub(super) fn new_vm(name: &str, disks: &[&str], has_task: bool) -> Command {
         uuid: name.len() as u128,
         definition: Definition { cpus: 1, memory_mib: 256, ..Definition::default() }.into(),
         disks: disks.iter().map(|name| disk(name).into()).collect(),
-        wanted: Wanted::Running,
+        wanted: DesiredState::Running,
         task: has_task.then(|| task.into()),
         created: NOW,
         ..NewVm::default()
@@ -32,12 +32,12 @@ pub(super) fn start(vm: u64, expect: Option<ProcessId>, node: u16) -> Command {
     Command::StartVm { vm: VmId(vm), expect, node: NodeId(node), now: NOW }
 }
 
-pub(super) fn run_of(map: &ClusterMap) -> Run {
+pub(super) fn run_of(map: &ClusterMap) -> VmRun {
     map.vms[&VmId(1)].run.expect("it has a process")
 }
 
-pub(super) fn end(process: ProcessId, ending: Ending, at: u64) -> Command {
-    let ended = Ended { ending, node: NodeId(1), at: UnixSeconds(at), ..Ended::default() };
+pub(super) fn end(process: ProcessId, ending: VmExitKind, at: u64) -> Command {
+    let ended = VmExit { ending, node: NodeId(1), at: UnixSeconds(at), ..VmExit::default() };
     Command::VmEnded { vm: VmId(1), process, ended: ended.into() }
 }
 
@@ -58,7 +58,7 @@ fn a_machine_is_made_with_its_disks_or_not_at_all() {
 }
 
 #[test]
-fn all_disks_of_a_machine_go_to_its_new_process_under_a_generation_that_never_was() {
+fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web", "data"], false));
     ok(&mut map, start(1, None, 1));
@@ -67,15 +67,15 @@ fn all_disks_of_a_machine_go_to_its_new_process_under_a_generation_that_never_wa
     ok(&mut map, start(1, Some(first.process), 2));
     let second = run_of(&map);
     assert!(second.process > first.process && second.generation > first.generation);
-    let writer = Writer { generation: second.generation, process: Some(second.process), next: None };
+    let writer = VolumeWriter { generation: second.generation, process: Some(second.process), next: None };
     assert_eq!(map.writers.values().map(|w| **w).collect::<Vec<_>>(), [writer, writer]);
     // What the first one has to say is of no interest any more.
     let before = map.version;
-    ok(&mut map, end(first.process, Ending::Crashed, 1010));
+    ok(&mut map, end(first.process, VmExitKind::Crashed, 1010));
     assert_eq!((map.version, run_of(&map)), (before, second));
-    ok(&mut map, end(second.process, Ending::ShutDown, 1010));
+    ok(&mut map, end(second.process, VmExitKind::ShutDown, 1010));
     let vm = &map.vms[&VmId(1)];
-    assert_eq!((vm.run, vm.wanted), (None, Wanted::Stopped), "a shutdown from inside is respected");
+    assert_eq!((vm.run, vm.wanted), (None, DesiredState::Stopped), "a shutdown from inside is respected");
     assert!(map.writers.values().all(|w| w.process.is_none() && w.generation > second.generation));
 }
 
@@ -86,14 +86,14 @@ fn crashes_that_follow_each_other_are_counted() {
     let crash = |map: &mut ClusterMap, at| {
         ok(map, start(1, None, 1));
         let process = run_of(map).process;
-        ok(map, end(process, Ending::Crashed, at));
+        ok(map, end(process, VmExitKind::Crashed, at));
         map.vms[&VmId(1)].ended.as_ref().map(|ended| ended.crashes)
     };
-    assert_eq!([1001, 1002, 1000 + CALM_SECONDS].map(|at| crash(&mut map, at)), [1, 2, 1].map(Some));
+    assert_eq!([1001, 1002, 1000 + CRASH_RESET_SECONDS].map(|at| crash(&mut map, at)), [1, 2, 1].map(Some));
 }
 
 #[test]
-fn a_task_that_fails_takes_with_it_what_it_was_to_make() {
+fn a_failed_task_deletes_its_unfinished_vm_or_image() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web"], true));
     assert!(refused(&mut map, start(1, None, 1)).contains("has gone on since"), "its disk is not there yet");
@@ -126,13 +126,13 @@ fn a_task_that_fails_takes_with_it_what_it_was_to_make() {
 fn a_start_while_the_guest_shuts_down_is_a_start_and_a_later_shutdown_is_the_guests_own() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web"], false));
-    let want = |wanted, now| Command::WantVm { vm: VmId(1), wanted, now: UnixSeconds(now) };
-    for (ended_at, wanted) in [(2010, Wanted::Running), (5000, Wanted::Stopped)] {
+    let want = |wanted, now| Command::SetVmDesiredState { vm: VmId(1), wanted, now: UnixSeconds(now) };
+    for (ended_at, wanted) in [(2010, DesiredState::Running), (5000, DesiredState::Stopped)] {
         ok(&mut map, start(1, None, 1));
-        ok(&mut map, want(Wanted::ShutDown, 2000));
-        ok(&mut map, want(Wanted::Running, 2001));
+        ok(&mut map, want(DesiredState::ShutDown, 2000));
+        ok(&mut map, want(DesiredState::Running, 2001));
         let process = run_of(&map).process;
-        ok(&mut map, end(process, Ending::ShutDown, ended_at));
+        ok(&mut map, end(process, VmExitKind::ShutDown, ended_at));
         assert_eq!(map.vms[&VmId(1)].wanted, wanted);
     }
 }

@@ -3,8 +3,8 @@
 use super::send;
 use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
-use holdfast_alarm::{About, Book, Change, Kind, Message};
-use holdfast_api::alarms::{Acknowledged, Alarm, Alarms, CreateMute, Mute, SetTarget, Target, Via};
+use holdfast_alarm::{AlarmChange, AlarmRegistry, DeliveryMethod, Message, MessageKind};
+use holdfast_api::alarms::{Acknowledged, Alarm, AlarmTarget, Alarms, CreateMute, Mute, SetTarget, Via};
 use holdfast_api::backend::Answer;
 use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
@@ -13,7 +13,7 @@ use holdfast_cluster::Command;
 use holdfast_types::{Growing, UnixSeconds};
 
 /// The longest time that alarms are muted for.
-const MUTED_MOST: u64 = 30 * 86_400;
+const MAX_MUTE_SECONDS: u64 = 30 * 86_400;
 
 /// One alarm.
 pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Option<UnixSeconds>) -> Alarm {
@@ -30,24 +30,24 @@ pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Opti
         ended_ms: alarm.ended.map(UnixSeconds::as_millis),
         acknowledged: who.map(|who| Acknowledged { who, at_ms: alarm.acknowledged.as_millis() }),
         muted_until_ms: muted_until.map(UnixSeconds::as_millis),
-        told_ms: Some(alarm.told.as_millis()).filter(|at| *at > 0),
+        told_ms: Some(alarm.notified.as_millis()).filter(|at| *at > 0),
     }
 }
 
-fn target(target: &holdfast_alarm::Target) -> Target {
+fn target(target: &holdfast_alarm::NotificationTarget) -> AlarmTarget {
     // The path of a webhook is a secret often.
     let host = |url: &str| url.splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
     let (kind, to) = match &target.kind {
-        Kind::Mail { to, .. } => ("mail", to.join(", ")),
-        Kind::Webhook { url, .. } => ("webhook", host(url)),
-        Kind::Chat { url } => ("chat", host(url)),
-        Kind::Alertmanager { url } => ("alertmanager", url.clone()),
+        DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
+        DeliveryMethod::Webhook { url, .. } => ("webhook", host(url)),
+        DeliveryMethod::Chat { url } => ("chat", host(url)),
+        DeliveryMethod::Alertmanager { url } => ("alertmanager", url.clone()),
     };
-    Target { name: target.name.clone(), kind: kind.into(), to, least: target.least }
+    AlarmTarget { name: target.name.clone(), kind: kind.into(), to, least: target.min_severity }
 }
 
 /// Checks what a target is told by, as far as that shows.
-fn kind(via: Via) -> Result<Kind, ApiError> {
+fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
     let invalid = |field: &str, what: String, next: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(next.to_owned()).field(field))
     };
@@ -70,7 +70,9 @@ fn kind(via: Via) -> Result<Kind, ApiError> {
                 "give one to send from, and at least one to send to",
             )
         }
-        Via::Mail { server, user, password, from, to } => Ok(Kind::Mail { server, user, password, from, to }),
+        Via::Mail { server, user, password, from, to } => {
+            Ok(DeliveryMethod::Mail { server, user, password, from, to })
+        }
         Via::Webhook { url, .. } | Via::Chat { url } | Via::Alertmanager { url }
             if !begins(&url, ["http://", "https://"]) =>
         {
@@ -80,26 +82,26 @@ fn kind(via: Via) -> Result<Kind, ApiError> {
                 "give the whole address",
             )
         }
-        Via::Webhook { url, secret } => Ok(Kind::Webhook { url, secret }),
-        Via::Chat { url } => Ok(Kind::Chat { url }),
-        Via::Alertmanager { url } => Ok(Kind::Alertmanager { url }),
+        Via::Webhook { url, secret } => Ok(DeliveryMethod::Webhook { url, secret }),
+        Via::Chat { url } => Ok(DeliveryMethod::Chat { url }),
+        Via::Alertmanager { url } => Ok(DeliveryMethod::Alertmanager { url }),
     }
 }
 
 impl NodeBackend {
-    fn book(&self) -> (Growing<Book>, u64) {
-        let map = view::seen(&self.0);
+    fn alarm_registry(&self) -> (Growing<AlarmRegistry>, u64) {
+        let map = view::observed_map(&self.0);
         (map.alarms.clone().unwrap_or_default(), map.version)
     }
 
-    async fn change_book(&self, change: Change) -> Result<(), ApiError> {
+    async fn propose_alarm_change(&self, change: AlarmChange) -> Result<(), ApiError> {
         self.propose(Command::Alarm(change.into())).await?;
         self.newest_map().await;
         Ok(())
     }
 
     fn one_alarm(&self, id: u64) -> Result<Alarm, ApiError> {
-        let (book, _) = self.book();
+        let (book, _) = self.alarm_registry();
         let found = book.alarms.get(&id).map(|one| alarm(one, book.muted_until(one, unix_seconds())));
         found.ok_or_else(|| ApiError::not_found("alarm", &id.to_string()))
     }
@@ -108,7 +110,7 @@ impl NodeBackend {
 impl Alarms for NodeBackend {
     fn alarms(&self, query: ListQuery) -> Answer<'_, List<Alarm>> {
         Box::pin(async move {
-            let ((book, revision), now) = (self.book(), unix_seconds());
+            let ((book, revision), now) = (self.alarm_registry(), unix_seconds());
             let all = book.alarms.values().map(|one| alarm(one, book.muted_until(one, now))).collect();
             // The newest first.
             query.page(all, revision, |alarm: &Alarm| format!("{:020}", u64::MAX - alarm.id))
@@ -120,14 +122,14 @@ impl Alarms for NodeBackend {
     fn acknowledge_alarm(&self, id: u64) -> Answer<'_, Alarm> {
         Box::pin(async move {
             let (who, now) = (self.caller().who.clone(), unix_seconds());
-            self.change_book(Change::Acknowledge { alarm: id, who, now }).await?;
-            self.did_about("alarm-acknowledged", format!("alarm {id} was taken up"), [("alarm", &id)]);
+            self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;
+            self.audit_with("alarm-acknowledged", format!("alarm {id} was taken up"), [("alarm", &id)]);
             self.one_alarm(id)
         })
     }
     fn mutes(&self, query: ListQuery) -> Answer<'_, List<Mute>> {
         Box::pin(async move {
-            let (book, revision) = self.book();
+            let (book, revision) = self.alarm_registry();
             let mute = |mute: &holdfast_alarm::Mute| Mute {
                 id: mute.id,
                 code: mute.code,
@@ -145,7 +147,7 @@ impl Alarms for NodeBackend {
         Box::pin(async move {
             let CreateMute { code, subject, seconds, reason } = request;
             let invalid = |field: &str, what: &str| Err(ApiError::new(ErrorKind::Invalid, what).field(field));
-            if !(1..=MUTED_MOST).contains(&seconds) {
+            if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
                 return invalid("seconds", "alarms are muted for 1 second to 30 days");
             }
             if reason.trim().is_empty() || reason.len() > 500 {
@@ -156,43 +158,47 @@ impl Alarms for NodeBackend {
             }
             let (until, who) = (UnixSeconds(unix_seconds().0 + seconds), self.caller().who.clone());
             let mute = holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), who };
-            self.change_book(Change::Mute(mute)).await?;
+            self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
             let which = code.map_or("all alarms", |code| code.entry().word);
-            self.did("alarms-muted", format!("{which} muted for {seconds} s: {reason}"));
+            self.audit("alarms-muted", format!("{which} muted for {seconds} s: {reason}"));
             Ok(())
         })
     }
     fn unmute(&self, id: u64) -> Answer<'_, ()> {
         Box::pin(async move {
-            self.change_book(Change::Unmute { mute: id }).await?;
-            self.did("alarms-unmuted", format!("mute {id} ended"));
+            self.propose_alarm_change(AlarmChange::Unmute { mute: id }).await?;
+            self.audit("alarms-unmuted", format!("mute {id} ended"));
             Ok(())
         })
     }
-    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<Target>> {
+    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<AlarmTarget>> {
         Box::pin(async move {
-            let (book, revision) = self.book();
+            let (book, revision) = self.alarm_registry();
             let all = book.targets.values().map(|one| target(one)).collect();
-            query.page(all, revision, |target: &Target| target.name.clone())
+            query.page(all, revision, |target: &AlarmTarget| target.name.clone())
         })
     }
     fn set_alarm_target(&self, name: String, request: SetTarget) -> Answer<'_, ()> {
         Box::pin(async move {
-            if !crate::config::is_name(&name) {
+            if !crate::config::is_valid_name(&name) {
                 let what = format!("{name:?} is no name: those have 1 to 63 of a-z, 0-9 and inner hyphens");
                 return Err(ApiError::new(ErrorKind::Invalid, what).field("name"));
             }
             let least = request.least.unwrap_or(Severity::Warning);
-            let target = holdfast_alarm::Target { name: name.clone(), kind: kind(request.via)?, least };
-            self.change_book(Change::SetTarget(target)).await?;
-            self.did("alarm-target-set", format!("{name} is told of alarms"));
+            let target = holdfast_alarm::NotificationTarget {
+                name: name.clone(),
+                kind: parse_via(request.via)?,
+                min_severity: least,
+            };
+            self.propose_alarm_change(AlarmChange::SetTarget(target)).await?;
+            self.audit("alarm-target-set", format!("{name} is told of alarms"));
             Ok(())
         })
     }
     fn delete_alarm_target(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
-            self.change_book(Change::DeleteTarget { name: name.clone() }).await?;
-            self.did("alarm-target-deleted", format!("{name} is told of alarms no more"));
+            self.propose_alarm_change(AlarmChange::DeleteTarget { name: name.clone() }).await?;
+            self.audit("alarm-target-deleted", format!("{name} is told of alarms no more"));
             Ok(())
         })
     }
@@ -202,7 +208,7 @@ impl Alarms for NodeBackend {
             let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found("target of alarms", &name))?;
             let target =
                 book.targets.get(&name).ok_or_else(|| ApiError::not_found("target of alarms", &name))?;
-            let message = Message { about: About::Test, alarms: Vec::new(), effects: Vec::new() };
+            let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
             let sent = send::send(&self.0, &target.kind, &message).await;
             sent.map_err(|why| {
                 ApiError::new(ErrorKind::Refused, format!("{name} did not take the message: {why}"))

@@ -2,7 +2,7 @@
 
 use super::text;
 use crate::control::Shared;
-use holdfast_alarm::{Kind, Message};
+use holdfast_alarm::{DeliveryMethod, Message};
 use holdfast_net::pin::hmac_sha256;
 use std::fs::File;
 use std::io::Write;
@@ -12,15 +12,15 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 /// How long one message may take.
-const SENT_WITHIN: &str = "20";
+const SEND_TIMEOUT_SECONDS: &str = "20";
 
 /// Sends a message. What is wrong, if it is not taken.
-pub(super) async fn send(shared: &Shared, to: &Kind, message: &Message) -> Result<(), String> {
+pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
     let map = shared.map();
     let from = text::Sender { cluster: &map.name, node: shared.node.0, api: shared.config.api_address() };
     let mut config = Config::default();
     let letter = match to {
-        Kind::Mail { server, user, password, from: sender, to } => {
+        DeliveryMethod::Mail { server, user, password, from: sender, to } => {
             config.set("url", server).set("mail-from", sender).set("proto", "=smtp,smtps");
             for to in to {
                 config.set("mail-rcpt", to);
@@ -30,9 +30,9 @@ pub(super) async fn send(shared: &Shared, to: &Kind, message: &Message) -> Resul
                 "" => config.flag("ssl").flag("insecure"),
                 user => config.flag("ssl-reqd").set("user", &format!("{user}:{password}")),
             };
-            text::letter(&from, message, sender, to)
+            text::email(&from, message, sender, to)
         }
-        Kind::Webhook { url, secret } => {
+        DeliveryMethod::Webhook { url, secret } => {
             let body = text::json(&from, message);
             if !secret.is_empty() {
                 let signature = hmac_sha256(secret.as_bytes(), body.as_bytes());
@@ -41,11 +41,11 @@ pub(super) async fn send(shared: &Shared, to: &Kind, message: &Message) -> Resul
             config.post(url);
             body
         }
-        Kind::Chat { url } => {
+        DeliveryMethod::Chat { url } => {
             config.post(url);
             serde_json::json!({ "text": text::plain(&from, message) }).to_string()
         }
-        Kind::Alertmanager { url } => {
+        DeliveryMethod::Alertmanager { url } => {
             config.post(&format!("{}/api/v2/alerts", url.trim_end_matches('/')));
             text::alertmanager(&from, message)
         }
@@ -58,7 +58,7 @@ pub(super) async fn send(shared: &Shared, to: &Kind, message: &Message) -> Resul
     let mut file = File::from(memory);
     file.write_all(letter.as_bytes()).map_err(|e| e.to_string())?;
     match to {
-        Kind::Mail { .. } => config.set("upload-file", &path),
+        DeliveryMethod::Mail { .. } => config.set("upload-file", &path),
         _ => config.set("data-binary", &format!("@{path}")),
     };
     // curl has it for as long as the file is open here.
@@ -69,7 +69,7 @@ pub(super) async fn send(shared: &Shared, to: &Kind, message: &Message) -> Resul
 
 async fn run(config: &str) -> Result<(), String> {
     let mut curl = Command::new("curl");
-    curl.args(["-fsS", "--connect-timeout", "10", "--max-time", SENT_WITHIN, "-K", "-"]);
+    curl.args(["-fsS", "--connect-timeout", "10", "--max-time", SEND_TIMEOUT_SECONDS, "-K", "-"]);
     curl.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = curl.spawn().map_err(|e| format!("curl does not start: {e}; apt-get install curl"))?;
     if let Some(mut stdin) = child.stdin.take() {

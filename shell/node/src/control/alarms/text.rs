@@ -1,8 +1,8 @@
 //! Alarms in words: as a letter, as a line for a chat, as JSON, and as an Alertmanager takes them.
 
 use super::answers::alarm;
-use holdfast_alarm::{About, Alarm, Message, Severity};
-use holdfast_api::why::clock;
+use holdfast_alarm::{Alarm, Message, MessageKind, Severity};
+use holdfast_api::why::format_utc;
 use serde_json::json;
 use std::net::SocketAddr;
 
@@ -33,9 +33,9 @@ fn headline(from: &Sender<'_>, message: &Message) -> String {
         1 => String::new(),
         n => format!(", and {} more", n - 1),
     };
-    let what = match message.about {
-        About::Ended => "over".to_owned(),
-        About::Reminder => format!("still {}", severity(first.severity)),
+    let what = match message.kind {
+        MessageKind::Ended => "over".to_owned(),
+        MessageKind::Reminder => format!("still {}", severity(first.severity)),
         _ => severity(first.severity).to_owned(),
     };
     format!("[{}] {what}: {}{more}", from.cluster, first.summary)
@@ -47,9 +47,9 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
     for alarm in &message.alarms {
         let entry = alarm.code.entry();
         text += &format!("\n{}\n", alarm.summary);
-        text += &format!("  since         {}\n", clock(alarm.since.as_millis()));
+        text += &format!("  since         {}\n", format_utc(alarm.since.as_millis()));
         if let Some(ended) = alarm.ended {
-            text += &format!("  until         {}\n", clock(ended.as_millis()));
+            text += &format!("  until         {}\n", format_utc(ended.as_millis()));
             continue;
         }
         text += &format!("  what it means {}\n", entry.impact);
@@ -67,7 +67,7 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
 }
 
 /// A letter (RFC 5322).
-pub(super) fn letter(from: &Sender<'_>, message: &Message, sender: &str, to: &[String]) -> String {
+pub(super) fn email(from: &Sender<'_>, message: &Message, sender: &str, to: &[String]) -> String {
     let now = time::OffsetDateTime::now_utc();
     let date = now.format(&time::format_description::well_known::Rfc2822).unwrap_or_default();
     let id = format!("{:x}.{}@{}", now.unix_timestamp_nanos(), from.node, from.cluster);
@@ -89,11 +89,11 @@ pub(super) fn letter(from: &Sender<'_>, message: &Message, sender: &str, to: &[S
 
 /// For programs.
 pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
-    let about = match message.about {
-        About::Raised => "raised",
-        About::Reminder => "reminder",
-        About::Ended => "ended",
-        About::Test => "test",
+    let about = match message.kind {
+        MessageKind::Raised => "raised",
+        MessageKind::Reminder => "reminder",
+        MessageKind::Ended => "ended",
+        MessageKind::Test => "test",
     };
     let all = |alarms: &[Alarm]| alarms.iter().map(|one| alarm(one, None)).collect::<Vec<_>>();
     json!({
@@ -149,7 +149,7 @@ mod tests {
     use holdfast_alarm::{Code, Noun, Subject};
     use holdfast_types::UnixSeconds;
 
-    fn message(about: About) -> Message {
+    fn message(about: MessageKind) -> Message {
         let alarm = |id, code: Code, summary: &str| Alarm {
             id,
             code,
@@ -159,14 +159,14 @@ mod tests {
             advice: code.entry().advice.into(),
             since: UnixSeconds(1_767_323_045),
             raised: UnixSeconds(1_767_323_065),
-            ended: (about == About::Ended).then_some(UnixSeconds(1_767_326_645)),
-            told: UnixSeconds(0),
-            told_end: false,
+            ended: (about == MessageKind::Ended).then_some(UnixSeconds(1_767_326_645)),
+            notified: UnixSeconds(0),
+            end_notified: false,
             acknowledged_by: String::new(),
             acknowledged: UnixSeconds(0),
         };
         Message {
-            about,
+            kind: about,
             alarms: vec![alarm(4, Code::NodeDown, "node 2 (b\u{f6}ta) does not answer")],
             effects: vec![alarm(5, Code::CopiesMissing, "3 segments have fewer copies than they should")],
         }
@@ -176,8 +176,12 @@ mod tests {
     fn a_letter_says_what_is_wrong_what_it_means_and_what_to_do() {
         let api = "192.0.2.1:7402".parse().unwrap();
         let from = Sender { cluster: "lab", node: 1, api };
-        let mut text =
-            letter(&from, &message(About::Raised), "holdfast@example.org", &["night@example.org".into()]);
+        let mut text = email(
+            &from,
+            &message(MessageKind::Raised),
+            "holdfast@example.org",
+            &["night@example.org".into()],
+        );
         // The moment that it is written.
         for field in ["Date: ", "Message-ID: "] {
             let at = text.find(field).unwrap() + field.len();
@@ -185,9 +189,9 @@ mod tests {
             text.replace_range(at..end, "...");
         }
         insta::assert_snapshot!(text.replace('\r', ""));
-        insta::assert_snapshot!(plain(&from, &Message { effects: vec![], ..message(About::Ended) }));
+        insta::assert_snapshot!(plain(&from, &Message { effects: vec![], ..message(MessageKind::Ended) }));
         let alerts: serde_json::Value =
-            serde_json::from_str(&alertmanager(&from, &message(About::Ended))).unwrap();
+            serde_json::from_str(&alertmanager(&from, &message(MessageKind::Ended))).unwrap();
         assert_eq!(alerts[0]["labels"]["object"], "node 2");
         assert_eq!(alerts[0]["endsAt"], "2026-01-02T04:04:05Z");
     }

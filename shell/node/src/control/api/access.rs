@@ -1,14 +1,14 @@
 //! The tokens of the API, and requests that may be repeated.
 
-use super::{NodeBackend, odd_answer};
+use super::{NodeBackend, unexpected_result};
 use crate::control::{unix_seconds, view};
 use holdfast_api::access::{Access, ApiToken, CreateApiToken, NewApiToken};
 use holdfast_api::backend::Answer;
+use holdfast_api::idempotency::{IdempotencyLookup, IdempotencyStore};
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::repeats::{Repeat, Repeats};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandError, Request, RequestKey, TokenHash, UnixSeconds};
+use holdfast_cluster::{Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds};
 use holdfast_net::CaPin;
 use holdfast_net::pin::random;
 
@@ -27,7 +27,7 @@ fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
 impl Access for NodeBackend {
     fn api_tokens(&self, query: ListQuery) -> Answer<'_, List<ApiToken>> {
         Box::pin(async move {
-            let map = view::seen(&self.0);
+            let map = view::observed_map(&self.0);
             let all = map.api_tokens.values().map(|one| token(one)).collect();
             query.page(all, map.version, |token: &ApiToken| token.name.clone())
         })
@@ -35,7 +35,7 @@ impl Access for NodeBackend {
     fn create_api_token(&self, request: CreateApiToken) -> Answer<'_, NewApiToken> {
         Box::pin(async move {
             let CreateApiToken { name, role, days } = request;
-            let pin = CaPin::of(self.0.identity.authority());
+            let pin = CaPin::from_certificate(self.0.identity.authority());
             let (secret, now) = (Secret::generate(), unix_seconds());
             let new = holdfast_cluster::ApiToken {
                 name: name.clone(),
@@ -46,16 +46,16 @@ impl Access for NodeBackend {
                 used: UnixSeconds(0),
             };
             self.propose(Command::CreateApiToken(new.into())).await?;
-            self.did("api-token-created", format!("API token {name} was made, with the role {role}"));
+            self.audit("api-token-created", format!("API token {name} was made, with the role {role}"));
             let map = self.newest_map().await;
-            let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(odd_answer)?;
+            let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(unexpected_result)?;
             Ok(NewApiToken { token: AdminToken { pin, secret }.to_string(), about })
         })
     }
     fn delete_api_token(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::DeleteApiToken { name: name.clone() }).await?;
-            self.did("api-token-deleted", format!("API token {name} is taken no more"));
+            self.audit("api-token-deleted", format!("API token {name} is taken no more"));
             self.newest_map().await;
             Ok(())
         })
@@ -63,10 +63,10 @@ impl Access for NodeBackend {
     fn rotate_admin_token(&self) -> Answer<'_, ()> {
         Box::pin(async move {
             let shared = &self.0;
-            let pin = CaPin::of(shared.identity.authority());
+            let pin = CaPin::from_certificate(shared.identity.authority());
             let token = AdminToken { pin, secret: Secret::generate() };
             self.propose(Command::RotateAdminToken { hash: TokenHash(token.secret.hash()) }).await?;
-            self.did("admin-token-rotated", "the admin token was replaced".into());
+            self.audit("admin-token-rotated", "the admin token was replaced".into());
             let map = self.newest_map().await;
             // Another one may have been quicker: then this node gets that one, as the others do.
             if map.admin_token != Some(TokenHash(token.secret.hash())) {
@@ -81,20 +81,25 @@ impl Access for NodeBackend {
     }
 }
 
-impl Repeats for NodeBackend {
-    fn begin_request(&self, key: [u8; 32], asked: u64) -> Answer<'_, Repeat> {
+impl IdempotencyStore for NodeBackend {
+    fn begin_request(&self, key: [u8; 32], asked: u64) -> Answer<'_, IdempotencyLookup> {
         Box::pin(async move {
             let mut bytes = [0; 8];
             random(&mut bytes);
             let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
-            let request = Request { asked, attempt, began: unix_seconds(), ..Request::default() };
+            let request = IdempotentRequest {
+                request_hash: asked,
+                attempt,
+                began: unix_seconds(),
+                ..IdempotentRequest::default()
+            };
             let known = match self.propose(Command::BeginRequest { key, request: request.into() }).await {
-                Ok(_) => return Ok(Repeat::New { attempt }),
+                Ok(_) => return Ok(IdempotencyLookup::New { attempt }),
                 Err(error) => error,
             };
             let map = self.newest_map().await;
             let Some(request) = map.requests.get(&key) else { return Err(known) };
-            if request.asked != asked {
+            if request.request_hash != asked {
                 let what = "this Idempotency-Key was used for another request";
                 return Err(
                     ApiError::new(ErrorKind::Conflict, what).hint("each request needs a key of its own")
@@ -102,7 +107,7 @@ impl Repeats for NodeBackend {
             }
             match request.status {
                 0 => Err(CommandError::RequestKnown.into()),
-                status => Ok(Repeat::Answered { status, body: request.body.clone() }),
+                status => Ok(IdempotencyLookup::Answered { status, body: request.body.clone() }),
             }
         })
     }
@@ -112,7 +117,7 @@ impl Repeats for NodeBackend {
             let command = match answer {
                 None => Command::ForgetRequest { key, attempt },
                 Some((status, body)) => {
-                    let answer = Request { attempt, status, body, ..Request::default() };
+                    let answer = IdempotentRequest { attempt, status, body, ..IdempotentRequest::default() };
                     Command::EndRequest { key, answer: answer.into() }
                 }
             };

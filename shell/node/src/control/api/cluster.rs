@@ -10,19 +10,19 @@ impl Clusters for NodeBackend {
         Box::pin(async move {
             let shared = &self.0;
             // Who hears no majority, or cannot write what it decides, need not wait for its answer.
-            let fresh = match view::Alone::now(shared).lost_majority() {
+            let fresh = match view::Connectivity::now(shared).lost_majority() {
                 true => None,
-                false if shared.control.unwritten().is_some() => Some(shared.map()),
+                false if shared.control.write_stall_reason().is_some() => Some(shared.map()),
                 false => shared.control.linearizable_map().await,
             };
             let (map, alone) = match fresh {
                 Some(map) => (map, None),
                 None => {
-                    let alone = view::Alone::now(shared);
-                    (view::as_heard(shared, &alone), Some(alone))
+                    let alone = view::Connectivity::now(shared);
+                    (view::map_with_silent_down(shared, &alone), Some(alone))
                 }
             };
-            let preparing = if alone.is_none() { self.first_disks_to_come(&map).await } else { Vec::new() };
+            let preparing = if alone.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
             let problems = health::problems(shared, &map, alone.as_ref(), preparing);
             Ok(view::status(&map, shared.control.leader(), alone.as_ref(), shared.node, problems))
         })

@@ -1,8 +1,8 @@
 //! Disks, as the API shows and changes them.
 
-use super::{NodeBackend, accepted, odd_answer};
+use super::{NodeBackend, accept_loss_suffix, unexpected_result};
 use crate::config::{DEFAULT_POOL, LocalDisk};
-use crate::control::preparing::NewDisk;
+use crate::control::preparing::PreparingDisk;
 use crate::control::view;
 use crate::setup::{DiskRefused, DiskSpec, new_disk_id};
 use holdfast_api::backend::Answer;
@@ -10,7 +10,7 @@ use holdfast_api::disks::{AddDisk, Disk, Disks};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::Lose;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, DiskState, needed_by};
+use holdfast_cluster::{ClusterMap, Command, DiskState, segments_needing_disk};
 use holdfast_types::DiskId;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,12 +44,12 @@ impl NodeBackend {
     async fn take_disk_out(&self, text: &str) -> Result<(), ApiError> {
         let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(text)?;
         self.propose(Command::RemoveDisk { disk }).await?;
-        self.did("disk-removed", format!("disk {disk} at {path} of node {node} was removed"));
+        self.audit("disk-removed", format!("disk {disk} at {path} of node {node} was removed"));
         Ok(())
     }
 
     async fn add_local_disk(&self, request: AddDisk) -> Result<Disk, ApiError> {
-        self.is_member()?;
+        self.check_membership()?;
         let shared = &self.0;
         let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
         if !shared.map().pools.contains_key(&pool) {
@@ -59,7 +59,8 @@ impl NodeBackend {
         let wipe = request.wipe;
         // First: a disk that is still being looked for at that path would be opened there as soon as a file is made.
         let mut disks = shared.disks.lock().await;
-        let adding = Arc::new(NewDisk { node: shared.node, path: spec.path.clone(), pool: pool.clone() });
+        let adding =
+            Arc::new(PreparingDisk { node: shared.node, path: spec.path.clone(), pool: pool.clone() });
         *shared.adding.lock().unwrap_or_else(|e| e.into_inner()) = Arc::downgrade(&adding);
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
@@ -83,13 +84,13 @@ impl NodeBackend {
         };
         if let Err(error) = added.await {
             let why = format!("{error:#}");
-            disks.give_up(shared, &disk, &why).await;
+            disks.abort_add(shared, &disk, &why).await;
             return Err(refused(why));
         }
         disks.supersede(shared, &disk).await;
-        self.did("disk-added", format!("disk {} at {}", disk.id, disk.path.display()));
+        self.audit("disk-added", format!("disk {} at {}", disk.id, disk.path.display()));
         let map = self.newest_map().await;
-        map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(odd_answer)
+        map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
     }
 }
 
@@ -108,7 +109,7 @@ async fn on_disk_thread<T: Send + 'static>(
 pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiError> {
     let Some(disk) = map.disks.get(&id) else { return Ok(()) };
     let (why, next) = match disk.state {
-        DiskState::Failed if needed_by(map, id) == 0 => return Ok(()),
+        DiskState::Failed if segments_needing_disk(map, id) == 0 => return Ok(()),
         DiskState::Failed => (
             "may hold the only copy of acknowledged writes",
             "`holdfast status` names the volumes and the next step".to_owned(),
@@ -125,14 +126,14 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
 impl Disks for NodeBackend {
     fn disks(&self, query: ListQuery) -> Answer<'_, List<Disk>> {
         Box::pin(async move {
-            let map = view::seen(&self.0);
-            let to_come = self.disks_to_come(&map).await;
+            let map = view::observed_map(&self.0);
+            let to_come = self.preparing_disks(&map).await;
             let all = map.disks.values().map(|d| view::disk(&map, d)).chain(to_come).collect();
             query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.node, disk.path, disk.id))
         })
     }
     fn disk(&self, disk: String) -> Answer<'_, Disk> {
-        Box::pin(async move { self.find_disk(&disk).map(|d| view::disk(&view::seen(&self.0), &d)) })
+        Box::pin(async move { self.find_disk(&disk).map(|d| view::disk(&view::observed_map(&self.0), &d)) })
     }
     fn add_disk(&self, request: AddDisk) -> Answer<'_, Disk> {
         Box::pin(self.add_local_disk(request))
@@ -141,8 +142,11 @@ impl Disks for NodeBackend {
         Box::pin(async move {
             let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
             self.propose(Command::DiskLost { disk, accept_loss: request.accept_loss }).await?;
-            let what = format!("disk {disk} at {path} of node {node} is gone for good{}", accepted(&request));
-            self.did("disk-lost", what);
+            let what = format!(
+                "disk {disk} at {path} of node {node} is gone for good{}",
+                accept_loss_suffix(&request)
+            );
+            self.audit("disk-lost", what);
             Ok(())
         })
     }

@@ -1,44 +1,45 @@
 //! The events of all nodes as one list.
 
 use super::NodeBackend;
-use crate::control::asking::{NodeAnswer, NodeRequest};
+use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{unix_seconds, view};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use holdfast_api::backend::{Answer, EventStream};
 use holdfast_api::event_log::LogQuery;
-use holdfast_api::events::{Event, EventQuery, Events, EventsOfNodes, ReadTo};
+use holdfast_api::events::{Event, EventCursor, EventQuery, Events, EventsOfNodes};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_types::NodeId;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// So many events of each node are looked at when nobody says how many.
-const OF_EACH: usize = 1000;
+const DEFAULT_EVENTS_PER_NODE: usize = 1000;
 /// A node that takes longer is left out.
-const TOLD_WITHIN: Duration = Duration::from_secs(3);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Other nodes are asked for news so often.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl NodeBackend {
     /// `since_ms`: of nodes that were not read before, only what is of that time and later.
-    async fn events_after(&self, read_to: &ReadTo, query: &EventQuery, since_ms: u64) -> Events {
-        let map = view::seen(&self.0);
+    async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
+        let map = view::observed_map(&self.0);
         let is_asked = |node: &&NodeId| query.node.is_none_or(|only| node.0 == only);
         let told = join_all(map.nodes.keys().filter(is_asked).map(|node| async {
             let since = read_to.0.get(&node.0).copied();
-            let query = LogQuery { since, last: Some(query.last.unwrap_or(OF_EACH)) };
-            let events = match self.ask_if_up(&map, *node, &NodeRequest::Events(query), TOLD_WITHIN).await {
-                Some(NodeAnswer::Events(events)) => events,
-                _ => None,
-            };
+            let query = LogQuery { since, last: Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_NODE)) };
+            let events =
+                match self.call_node_if_up(&map, *node, &NodeRequest::Events(query), REPLY_TIMEOUT).await {
+                    Some(NodeAnswer::Events(events)) => events,
+                    _ => None,
+                };
             (node.0, events)
         }))
         .await;
         let silent = told.iter().filter(|(_, events)| events.is_none()).map(|(node, _)| *node).collect();
         let mut items: Vec<Event> = told.into_iter().filter_map(|(_, events)| events).flatten().collect();
         let mut next = read_to.clone();
-        items.iter().for_each(|event| next.read(event));
+        items.iter().for_each(|event| next.advance(event));
         items.retain(|event| {
             let is_known = read_to.0.contains_key(&event.node);
             event.time_ms >= query.since_ms.unwrap_or(0) && (is_known || event.time_ms >= since_ms)
@@ -50,9 +51,9 @@ impl NodeBackend {
     }
 }
 
-fn read_to(query: &EventQuery) -> Result<ReadTo, ApiError> {
+fn read_to(query: &EventQuery) -> Result<EventCursor, ApiError> {
     let text = query.after.as_deref().unwrap_or_default();
-    ReadTo::parse(text).ok_or_else(|| {
+    EventCursor::parse(text).ok_or_else(|| {
         let what = format!("{text:?} is no place in the events");
         ApiError::new(ErrorKind::Invalid, what).hint("give what `next` said, like 1.512,2.40").field("after")
     })
@@ -61,7 +62,7 @@ fn read_to(query: &EventQuery) -> Result<ReadTo, ApiError> {
 /// Somebody who follows: which events were told already, and which are asked for.
 struct Follower {
     node: NodeBackend,
-    read_to: ReadTo,
+    read_to: EventCursor,
     query: EventQuery,
     /// When that began. Zero: it has not yet.
     since_ms: u64,
@@ -69,18 +70,18 @@ struct Follower {
 
 impl Follower {
     async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<Event>>, Self)> {
-        let mut news = self.node.0.events.log().news();
+        let mut news = self.node.0.events.log().subscribe();
         loop {
             if self.since_ms > 0 {
                 // Own events are told at once. The log lives as long as the node.
-                let _ = timeout(ASK_EVERY, news.changed()).await;
+                let _ = timeout(POLL_INTERVAL, news.changed()).await;
             }
             news.borrow_and_update();
             let events = self.node.events_after(&self.read_to, &self.query, self.since_ms).await;
             self.since_ms = self.since_ms.max(unix_seconds().as_millis());
             // Later ones are all asked for, however many the first answer was to have.
             (self.query.last, self.query.since_ms) = (None, None);
-            self.read_to = ReadTo::parse(&events.next).unwrap_or_default();
+            self.read_to = EventCursor::parse(&events.next).unwrap_or_default();
             if !events.items.is_empty() {
                 return Some((stream::iter(events.items), self));
             }

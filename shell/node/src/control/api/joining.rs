@@ -1,7 +1,7 @@
 //! Hosts that join the cluster, and the account of initiators.
 
 use super::disks::check_may_wipe;
-use super::{NodeBackend, odd_answer};
+use super::{NodeBackend, unexpected_result};
 use crate::control::{admin, unix_seconds};
 use holdfast_api::backend::Answer;
 use holdfast_api::chap::{Logins, SetChap};
@@ -43,11 +43,11 @@ impl NodeBackend {
         }
         let new = NewNode { name: request.name.clone(), address, key: key_hash(&key) };
         let command = Command::UseToken { hash, now: unix_seconds(), node: new };
-        let CommandResult::Node(node) = self.propose(command).await? else { return Err(odd_answer()) };
+        let CommandResult::Node(node) = self.propose(command).await? else { return Err(unexpected_result()) };
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
         let certificate = authority.issue(node, &key).map_err(|e| internal(&e))?;
-        self.did("node-joined", format!("node {node} ({}) was admitted", request.name));
+        self.audit("node-joined", format!("node {node} ({}) was admitted", request.name));
         Ok(JoinAnswer {
             cluster: before.cluster.to_string(),
             cluster_name: before.name.clone(),
@@ -73,9 +73,9 @@ impl Joining for NodeBackend {
             let secret = Secret::generate();
             let expires = UnixSeconds(unix_seconds().0 + JOIN_TOKEN_HOURS * 3600);
             self.propose(Command::CreateToken { hash: TokenHash(secret.hash()), expires }).await?;
-            let pin = CaPin::of(self.0.identity.authority());
+            let pin = CaPin::from_certificate(self.0.identity.authority());
             let token = JoinToken { address: self.0.config.api_address(), pin, secret }.to_string();
-            self.did("token-created", "a join token was made".into());
+            self.audit("token-created", "a join token was made".into());
             let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
             Ok(Token { token, expires_ms: expires.as_millis(), command })
         })
@@ -91,7 +91,7 @@ impl Logins for NodeBackend {
             let what = if chap.is_some() { "iSCSI logins need CHAP" } else { "iSCSI logins need no CHAP" };
             let chap = chap.map(|c| Chap { user: c.user, secret: c.secret });
             self.propose(Command::SetChap { chap }).await?;
-            self.did("chap-set", what.into());
+            self.audit("chap-set", what.into());
             Ok(())
         })
     }

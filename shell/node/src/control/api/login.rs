@@ -3,23 +3,23 @@
 use super::NodeBackend;
 use holdfast_api::backend::Answer;
 use holdfast_api::endpoint::Caller;
-use holdfast_api::login::{CreateLoginLink, Guest, LoginLink, WebLogins};
+use holdfast_api::login::{ConsoleUser, CreateLoginLink, LoginLink, WebLogins};
 
 impl WebLogins for NodeBackend {
     fn create_login_link(&self, request: CreateLoginLink) -> Answer<'_, LoginLink> {
         Box::pin(async move {
-            let link = self.0.links.make(self.caller(), request, self.0.config.api_address())?;
+            let link = self.0.links.create(self.caller(), request, self.0.config.api_address())?;
             let what = format!("a link to the console was made, with the role {}", link.role);
-            self.did("login-link-created", what);
+            self.audit("login-link-created", what);
             Ok(link)
         })
     }
-    fn open_login_link(&self, code: String) -> Answer<'_, Guest> {
+    fn open_login_link(&self, code: String) -> Answer<'_, ConsoleUser> {
         Box::pin(async move {
             let guest = self.0.links.open(&code)?;
             let caller = Caller { who: guest.who.clone(), ..self.caller().clone() };
             let what = format!("the console was opened, with the role {}", guest.role);
-            self.0.events.done_by(&caller, "console-opened", what, []);
+            self.0.events.audit(&caller, "console-opened", what, []);
             Ok(guest)
         })
     }

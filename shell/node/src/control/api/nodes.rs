@@ -1,7 +1,7 @@
 //! Nodes, as the API shows and changes them.
 
-use super::{NodeBackend, accepted};
-use crate::control::asking::NodeRequest;
+use super::{NodeBackend, accept_loss_suffix};
+use crate::control::node_requests::NodeRequest;
 use crate::control::view;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
@@ -12,7 +12,7 @@ use holdfast_types::NodeId;
 use std::time::Duration;
 
 /// How long a removed node's vote is waited for.
-const VOTE_GONE_WITHIN: Duration = Duration::from_secs(10);
+const VOTER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeBackend {
     pub(in crate::control) fn find_node(&self, text: &str) -> Result<NodeId, ApiError> {
@@ -27,8 +27,8 @@ impl NodeBackend {
         let name = shared.map().nodes.get(&node).map(|n| n.name.clone()).unwrap_or_default();
         self.propose(Command::RemoveNode { node }).await?;
         let what = format!("node {node} ({name}) was removed, and its disks with it");
-        self.did("node-removed", what);
-        if shared.control.has_left(node, VOTE_GONE_WITHIN).await {
+        self.audit("node-removed", what);
+        if shared.control.has_left(node, VOTER_REMOVAL_TIMEOUT).await {
             return Ok(());
         }
         let what = format!("node {node} is removed, but its vote in the control plane is not gone yet");
@@ -40,7 +40,7 @@ impl NodeBackend {
 impl Nodes for NodeBackend {
     fn nodes(&self, query: ListQuery) -> Answer<'_, List<Node>> {
         Box::pin(async move {
-            let map = view::seen(&self.0);
+            let map = view::observed_map(&self.0);
             // In the order of their numbers.
             query.page(view::nodes(&map, self.0.control.leader()), map.version, |node| {
                 format!("{:05}", node.id)
@@ -50,9 +50,9 @@ impl Nodes for NodeBackend {
     fn node(&self, node: String) -> Answer<'_, NodeDetail> {
         Box::pin(async move {
             let id = self.find_node(&node)?;
-            let map = view::seen(&self.0);
+            let map = view::observed_map(&self.0);
             let entry = map.nodes.get(&id).ok_or_else(|| ApiError::not_found("node", &node))?;
-            let report = if entry.state.answers() { self.report_of(id).await } else { None };
+            let report = if entry.state.is_responsive() { self.fetch_report(id).await } else { None };
             let sessions = report.map(|r| r.sessions).unwrap_or_default();
             let here = (id == self.0.node).then_some(&self.0.config);
             Ok(NodeDetail {
@@ -68,15 +68,15 @@ impl Nodes for NodeBackend {
     fn stop_node(&self, node: String) -> Answer<'_, ()> {
         Box::pin(async move {
             let id = self.find_node(&node)?;
-            self.ask(id, &NodeRequest::Stop).await.map(drop)
+            self.call_node(id, &NodeRequest::Stop).await.map(drop)
         })
     }
     fn lose_node(&self, node: String, request: Lose) -> Answer<'_, ()> {
         Box::pin(async move {
             let (node, accept_loss) = (self.find_node(&node)?, request.accept_loss);
             self.propose(Command::NodeLost { node, accept_loss }).await?;
-            let what = format!("node {node} is gone for good with its disks{}", accepted(&request));
-            self.did("node-lost", what);
+            let what = format!("node {node} is gone for good with its disks{}", accept_loss_suffix(&request));
+            self.audit("node-lost", what);
             Ok(())
         })
     }

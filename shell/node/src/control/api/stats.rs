@@ -2,48 +2,48 @@
 
 use super::NodeBackend;
 use super::named::Named;
-use crate::control::asking::{NodeAnswer, NodeRequest};
+use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{Shared, recorder, unix_ms, view};
 use futures::future::join_all;
 use holdfast_api::backend::Answer;
-use holdfast_api::stats::{Chart, Line, Stats, StatsOf, StatsQuery, Unit};
+use holdfast_api::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_recorder::{Asked, MINUTE_MS, Sums, records, stats};
+use holdfast_recorder::{MINUTE_MS, StatsRequest, Sums, records, stats};
 use std::time::Duration;
 
 /// A host that reads its record under load needs some seconds.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// By then every node has on record what it served in a minute that is over.
-const NOTED_WITHIN_MS: u64 = 5000;
-const HOURS_MOST: u8 = 24;
+const RECORDING_LAG_MS: u64 = 5000;
+const MAX_HOURS: u8 = 24;
 /// Up to so many hours each minute is a step.
-const HOURS_OF_MINUTES: u8 = 4;
+const MAX_FINE_STEP_HOURS: u8 = 4;
 /// Minutes that are a step beyond.
-const MINUTES_OF_A_DAY: u64 = 5;
+const COARSE_STEP_MINUTES: u64 = 5;
 
 /// What this node has on record. None: it cannot be read.
-pub async fn tell(shared: &Shared, asked: Asked) -> Option<Vec<Sums>> {
+pub async fn read_local(shared: &Shared, asked: StatsRequest) -> Option<Vec<Sums>> {
     recorder::read(shared, move |ring| stats(records(ring), &asked)).await
 }
 
 /// The steps of the last hours. The one that goes on is the last.
-fn steps(hours: u8, now_ms: u64) -> Asked {
-    let minutes = if hours <= HOURS_OF_MINUTES { 1 } else { MINUTES_OF_A_DAY };
+fn steps(hours: u8, now_ms: u64) -> StatsRequest {
+    let minutes = if hours <= MAX_FINE_STEP_HOURS { 1 } else { COARSE_STEP_MINUTES };
     let step_ms = minutes * MINUTE_MS;
     let steps = u64::from(hours) * 60 / minutes;
     let from_ms = (now_ms / step_ms + 1).saturating_sub(steps) * step_ms;
-    let noted_ms = now_ms.saturating_sub(NOTED_WITHIN_MS);
-    Asked { from_ms, step_ms, steps: steps as usize, noted_ms, volumes: None, vm: None }
+    let noted_ms = now_ms.saturating_sub(RECORDING_LAG_MS);
+    StatsRequest { from_ms, step_ms, steps: steps as usize, noted_ms, volumes: None, vm: None }
 }
 
 impl NodeBackend {
     async fn charts(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
         let hours = query.hours.unwrap_or(1);
-        if !(1..=HOURS_MOST).contains(&hours) {
-            let what = format!("there are charts of 1 to {HOURS_MOST} hours, not of {hours}");
+        if !(1..=MAX_HOURS).contains(&hours) {
+            let what = format!("there are charts of 1 to {MAX_HOURS} hours, not of {hours}");
             return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));
         }
-        let map = view::seen(&self.0);
+        let map = view::observed_map(&self.0);
         let named = object.map(|text| self.find_named(&map, text)).transpose()?;
         let mut asked = steps(hours, unix_ms());
         let (mut only, mut cpus) = (None, 0);
@@ -59,7 +59,7 @@ impl NodeBackend {
         let nodes = map.nodes.keys().filter(|node| only.is_none_or(|only| **node == only));
         let request = NodeRequest::Stats(asked.clone());
         let told = join_all(nodes.map(|node| async {
-            let steps = match self.ask_if_up(&map, *node, &request, TOLD_WITHIN).await {
+            let steps = match self.call_node_if_up(&map, *node, &request, REPLY_TIMEOUT).await {
                 Some(NodeAnswer::Stats(steps)) => steps.filter(|steps| steps.len() == asked.steps),
                 _ => None,
             };
@@ -71,23 +71,23 @@ impl NodeBackend {
         let mut told = told.into_iter().filter_map(|(_, steps)| steps);
         let mut sums = told.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
         for other in told {
-            sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_served(other));
+            sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_workload(other));
         }
         if !silent.is_empty() {
             // Where nobody did anything, one that does not answer may have done it.
             sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
         }
         let mut charts = match (only, asked.vm) {
-            (Some(_), _) => of_host(&sums),
-            (_, Some(_)) => of_vm(&sums, cpus),
+            (Some(_), _) => host_charts(&sums),
+            (_, Some(_)) => vm_charts(&sums, cpus),
             _ => Vec::new(),
         };
-        charts.extend(of_io(&sums));
+        charts.extend(io_charts(&sums));
         Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, silent })
     }
 }
 
-impl StatsOf for NodeBackend {
+impl Statistics for NodeBackend {
     fn stats(&self, object: Option<String>, query: StatsQuery) -> Answer<'_, Stats> {
         Box::pin(async move { self.charts(object.as_deref(), query).await })
     }
@@ -107,7 +107,7 @@ fn line(name: &str, sums: &[Sums], factor: f64, of: impl Fn(&Sums) -> (u64, u64)
     Line { name: name.to_owned(), points: sums.iter().map(point).collect() }
 }
 
-fn of_host(sums: &[Sums]) -> Vec<Chart> {
+fn host_charts(sums: &[Sums]) -> Vec<Chart> {
     let processors = vec![
         line("at work", sums, 0.1, |s| (s.busy, s.seconds)),
         line("waiting for disks", sums, 0.1, |s| (s.waiting, s.seconds)),
@@ -121,7 +121,7 @@ fn of_host(sums: &[Sums]) -> Vec<Chart> {
     ]
 }
 
-fn of_vm(sums: &[Sums], cpus: u16) -> Vec<Chart> {
+fn vm_charts(sums: &[Sums], cpus: u16) -> Vec<Chart> {
     let cpus = u64::from(cpus);
     let processors = vec![line("at work", sums, 100.0, |s| (s.load.cpu_ms, s.minutes * cpus * MINUTE_MS))];
     let network = vec![
@@ -132,7 +132,7 @@ fn of_vm(sums: &[Sums], cpus: u16) -> Vec<Chart> {
 }
 
 /// What initiators had done.
-fn of_io(sums: &[Sums]) -> Vec<Chart> {
+fn io_charts(sums: &[Sums]) -> Vec<Chart> {
     let requests = vec![
         line("reads", sums, 1.0, |s| (s.io.reads, s.minutes * 60)),
         line("writes", sums, 1.0, |s| (s.io.writes, s.minutes * 60)),
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_step_is_the_one_that_goes_on() {
+    fn the_last_step_contains_the_current_time() {
         let noon = 1_800_000_000_000;
         let hour = steps(1, noon + 90_000);
         assert_eq!((hour.steps, hour.step_ms), (60, 60_000));
@@ -167,10 +167,10 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_nothing_is_known_of_has_no_point() {
+    fn a_step_without_data_has_no_point() {
         let io = holdfast_recorder::Io { reads: 90, read_us: 45_000, ..Default::default() };
         let sums = [Sums { minutes: 1, io, ..Sums::default() }, Sums::default()];
-        let charts = of_io(&sums);
+        let charts = io_charts(&sums);
         let points = |chart: usize| charts[chart].lines[0].points.clone();
         assert_eq!((points(0), points(2)), (vec![Some(1.5), None], vec![Some(0.5), None]));
         assert_eq!(charts[0].lines[1].points, [Some(0.0), None], "no writes were made");

@@ -1,8 +1,8 @@
 //! Volumes, as the API shows and changes them.
 
-use super::{NodeBackend, default_copies, odd_answer};
+use super::{NodeBackend, default_copies, unexpected_result};
 use crate::config::DEFAULT_POOL;
-use crate::control::asking::{NodeAnswer, NodeReport, NodeRequest, REPORTED_WITHIN};
+use crate::control::node_requests::{NodeAnswer, NodeReport, NodeRequest, REPORT_TIMEOUT};
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
@@ -12,7 +12,7 @@ use holdfast_api::volumes::{
     CreateVolume, DeleteVolume, ResizeVolume, Session, Volume, VolumeDetail, Volumes,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, NewTask, Single, Work};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, TaskWork};
 use holdfast_types::{NodeId, VolumeId};
 
 impl NodeBackend {
@@ -24,7 +24,7 @@ impl NodeBackend {
     /// Collects the reports of all nodes that have ever run. Also returns the nodes that are down or did not answer.
     async fn reports(&self, map: &ClusterMap) -> (Vec<NodeReport>, Vec<NodeId>) {
         let nodes = || map.nodes.values().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
-        let asked = nodes().map(|node| self.ask_if_up(map, node, &NodeRequest::Report, REPORTED_WITHIN));
+        let asked = nodes().map(|node| self.call_node_if_up(map, node, &NodeRequest::Report, REPORT_TIMEOUT));
         let (mut reports, mut silent) = (Vec::new(), Vec::new());
         let answers = futures::future::join_all(asked).await;
         for (node, answer) in nodes().zip(answers) {
@@ -85,7 +85,7 @@ fn sessions_to(volume: &str, reports: Vec<NodeReport>) -> Vec<Session> {
 impl Volumes for NodeBackend {
     fn volumes(&self, query: ListQuery) -> Answer<'_, List<Volume>> {
         Box::pin(async move {
-            let map = view::seen(&self.0);
+            let map = view::observed_map(&self.0);
             let all = map.volumes.values().map(|v| view::volume(&map, v)).collect();
             query.page(all, map.version, |volume: &Volume| volume.name.clone())
         })
@@ -93,7 +93,7 @@ impl Volumes for NodeBackend {
     fn volume(&self, name: String) -> Answer<'_, VolumeDetail> {
         Box::pin(async move {
             let volume = self.find_volume(&name)?;
-            let map = view::seen(&self.0);
+            let map = view::observed_map(&self.0);
             let (reports, _) = self.reports(&map).await;
             let mut segments: Vec<_> = map.segments_of(volume.id).map(|s| view::segment(&map, s)).collect();
             for resync in reports.iter().flat_map(|r| &r.resyncs) {
@@ -125,22 +125,23 @@ impl Volumes for NodeBackend {
                 created: unix_seconds(),
             };
             let CommandResult::Volume(id) = self.propose_volume(command, &pool).await? else {
-                return Err(odd_answer());
+                return Err(unexpected_result());
             };
             let what = format!("volume {} of {} bytes created", request.name, request.size);
-            self.did("volume-created", what);
+            self.audit("volume-created", what);
             let map = self.newest_map().await;
-            map.volumes.get(&id).map(|v| view::volume(&map, v)).ok_or_else(odd_answer)
+            map.volumes.get(&id).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
         })
     }
     fn resize_volume(&self, name: String, request: ResizeVolume) -> Answer<'_, Volume> {
         Box::pin(async move {
             let volume = self.find_volume(&name)?.id;
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-            self.propose_seen(revision, Single::ResizeVolume { volume, size: request.size }).await?;
-            self.did("volume-resized", format!("volume {name} has {} bytes now", request.size));
+            self.propose_if_match(revision, SingleCommand::ResizeVolume { volume, size: request.size })
+                .await?;
+            self.audit("volume-resized", format!("volume {name} has {} bytes now", request.size));
             let map = self.newest_map().await;
-            map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(odd_answer)
+            map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
         })
     }
     fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, ()> {
@@ -150,8 +151,8 @@ impl Volumes for NodeBackend {
                 self.check_no_clients(volume, &name).await?;
             }
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-            self.propose_seen(revision, Single::DeleteVolume { volume }).await?;
-            self.did("volume-deleted", format!("volume {name} deleted"));
+            self.propose_if_match(revision, SingleCommand::DeleteVolume { volume }).await?;
+            self.audit("volume-deleted", format!("volume {name} deleted"));
             // Who asks here next does not find it any more, whichever node leads.
             self.newest_map().await;
             Ok(())
@@ -162,18 +163,22 @@ impl Volumes for NodeBackend {
             let volume = self.find_volume(&name)?.id;
             self.propose(Command::Salvage { volume }).await?;
             let what = format!("volume {name} goes on with the copies that are left");
-            self.did("volume-salvaged", what);
+            self.audit("volume-salvaged", what);
             Ok(())
         })
     }
     fn check_volume(&self, name: String) -> Answer<'_, Task> {
         Box::pin(async move {
             let (map, volume) = (self.newest_map().await, self.find_volume(&name)?.id);
-            let task =
-                NewTask { work: Work::Check(volume), ..self.new_task(&map, format!("check volume {name}")) };
+            let task = NewTask {
+                work: TaskWork::Check(volume),
+                ..self.new_task(&map, format!("check volume {name}"))
+            };
             let command = Command::BeginTask { task: task.into(), now: unix_seconds() };
-            let CommandResult::Task(id) = self.propose(command).await? else { return Err(odd_answer()) };
-            self.begun(id).await
+            let CommandResult::Task(id) = self.propose(command).await? else {
+                return Err(unexpected_result());
+            };
+            self.show_new_task(id).await
         })
     }
 }
@@ -181,7 +186,7 @@ impl Volumes for NodeBackend {
 impl Pools for NodeBackend {
     fn pools(&self, query: ListQuery) -> Answer<'_, List<Pool>> {
         Box::pin(async move {
-            let map = view::seen(&self.0);
+            let map = view::observed_map(&self.0);
             query.page(view::pools(&map), map.version, |pool| pool.name.clone())
         })
     }

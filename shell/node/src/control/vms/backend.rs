@@ -3,8 +3,8 @@
 use super::view::{self, Reports};
 use super::{devices, images};
 use crate::config::DEFAULT_POOL;
-use crate::control::api::{NodeBackend, default_copies, odd_answer};
-use crate::control::asking::{NodeAnswer, NodeReport, NodeRequest};
+use crate::control::api::{NodeBackend, default_copies, unexpected_result};
+use crate::control::node_requests::{NodeAnswer, NodeReport, NodeRequest};
 use crate::control::{unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
 use holdfast_api::console::Console;
@@ -17,10 +17,10 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, Definition, Ended, Ending, Interface, NewDisk, NewVm,
-    Single, USER_NETWORK, Wanted,
+    ClusterMap, Command, CommandError, CommandResult, Definition, DesiredState, Interface, NewDisk, NewVm,
+    SingleCommand, USER_NETWORK, VmExit, VmExitKind,
 };
-use holdfast_director::ha::has_room_for;
+use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::migration;
 use holdfast_director::vms::usable_mib;
 use holdfast_net::Purpose;
@@ -31,20 +31,20 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The memory of a machine for which none was given.
-const MEMORY: u64 = 1 << 30;
+const DEFAULT_MEMORY: u64 = 1 << 30;
 /// How long a machine that is deleted may take to end; beyond that it is fenced and deleted all the same.
-const ENDED_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl NodeBackend {
     /// What the nodes say of the machines, of those that run any.
-    pub(crate) async fn reports_of_vms(&self, map: &ClusterMap) -> (Reports, Vec<NodeReport>) {
+    pub(crate) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, Vec<NodeReport>) {
         let mut nodes: Vec<_> = map.vms.values().filter_map(|vm| vm.run).map(|run| run.node).collect();
         nodes.extend(map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.node));
         nodes.sort_unstable();
         nodes.dedup();
-        nodes.retain(|node| map.nodes.get(node).is_some_and(|n| n.state.answers()));
-        let reports = futures::future::join_all(nodes.iter().map(|node| self.report_of(*node))).await;
+        nodes.retain(|node| map.nodes.get(node).is_some_and(|n| n.state.is_responsive()));
+        let reports = futures::future::join_all(nodes.iter().map(|node| self.fetch_report(*node))).await;
         let vms = |report: &Option<NodeReport>| report.as_ref().map(|report| report.vms.clone());
         let by_node = nodes.iter().copied().zip(reports.iter().map(vms)).collect();
         (by_node, reports.into_iter().flatten().collect())
@@ -60,13 +60,13 @@ impl NodeBackend {
 
     pub(in crate::control) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
         let vm = self.find_vm(map, name)?;
-        let (reports, _) = self.reports_of_vms(map).await;
+        let (reports, _) = self.fetch_vm_reports(map).await;
         Ok(view::vm(map, vm, &reports, unix_seconds()))
     }
 
     async fn make_vm(&self, request: CreateVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        let memory = request.memory.unwrap_or(MEMORY);
+        let memory = request.memory.unwrap_or(DEFAULT_MEMORY);
         fits_a_host(&map, memory)?;
         let uuid = request.uuid.as_deref().map(parse_uuid).transpose()?.unwrap_or_else(new_uuid);
         if let Some(other) = map.vms.values().find(|vm| vm.uuid == uuid) {
@@ -117,14 +117,14 @@ impl NodeBackend {
             .into(),
             disks: disks.into_iter().map(Growing::from).collect(),
             seed,
-            wanted: if request.stopped { Wanted::Stopped } else { Wanted::Running },
-            stays: request.no_ha,
+            wanted: if request.stopped { DesiredState::Stopped } else { DesiredState::Running },
+            pinned: request.no_ha,
             task: Some(self.new_task(&map, what.clone()).into()),
             created: unix_seconds(),
             priority: request.priority,
             uefi,
         };
-        if !request.overcommit && !has_room_for(&map, &new, unix_seconds()) {
+        if !request.overcommit && !has_failover_capacity_for(&map, &new, unix_seconds()) {
             let what = "not every virtual machine would find a place any more if a host died";
             return Err(ApiError::new(ErrorKind::Refused, what)
                 .hint("give it less memory, add a host, or accept that with --overcommit; `holdfast ha status` says more"));
@@ -133,10 +133,10 @@ impl NodeBackend {
         let of =
             if request.image.is_empty() { "made".into() } else { format!("made of image {}", request.image) };
         let made = format!("virtual machine {} {of}", request.name);
-        self.did_about("vm-created", made, [("vm", &request.name)]);
+        self.audit_with("vm-created", made, [("vm", &request.name)]);
         let map = self.newest_map().await;
         // It may have ended already: an empty disk is made in no time.
-        let task = map.tasks.values().rfind(|task| task.what == what).ok_or_else(odd_answer)?;
+        let task = map.tasks.values().rfind(|task| task.what == what).ok_or_else(unexpected_result)?;
         Ok(view::task(task, None))
     }
 
@@ -147,26 +147,28 @@ impl NodeBackend {
         if vm.run.is_some() && !force {
             return Err(CommandError::VmRuns { name: name.into() }.into());
         }
-        let want = Single::WantVm { vm: id, wanted: Wanted::Stopped, now: unix_seconds() };
-        self.propose_seen(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
-        let until = Instant::now() + ENDED_WITHIN;
+        let want =
+            SingleCommand::SetVmDesiredState { vm: id, wanted: DesiredState::Stopped, now: unix_seconds() };
+        self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
+        let until = Instant::now() + EXIT_TIMEOUT;
         while let Some(process) = self.process_of(id).await {
             if Instant::now() >= until {
                 // Its host does not answer. From here on its disks take nothing of it.
                 let why = "deleted by force".to_owned();
-                let ended = Ended { ending: Ending::Stopped, why, at: unix_seconds(), ..Ended::default() };
+                let ended =
+                    VmExit { ending: VmExitKind::Stopped, why, at: unix_seconds(), ..VmExit::default() };
                 self.propose(Command::VmEnded { vm: id, process, ended: ended.into() }).await?;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.propose(Command::DeleteVm { vm: id }).await?;
-        self.did("vm-deleted", format!("virtual machine {name} and its disks deleted"));
+        self.audit("vm-deleted", format!("virtual machine {name} and its disks deleted"));
         self.newest_map().await;
         Ok(())
     }
 
     async fn open(&self, name: String, which: Purpose) -> Result<Console, ApiError> {
-        let map = cluster_view::seen(&self.0);
+        let map = cluster_view::observed_map(&self.0);
         let run = self.find_vm(&map, &name)?.run.ok_or_else(|| does_not_run(&name))?;
         super::console::open(&self.0, &map, run, which).await
     }
@@ -179,26 +181,26 @@ impl NodeBackend {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
         let wanted = match action {
-            VmAction::Start => Wanted::Running,
-            VmAction::Shutdown => Wanted::ShutDown,
-            VmAction::Stop => Wanted::Stopped,
+            VmAction::Start => DesiredState::Running,
+            VmAction::Shutdown => DesiredState::ShutDown,
+            VmAction::Stop => DesiredState::Stopped,
             VmAction::Reset => {
                 let run = vm.run.ok_or_else(|| does_not_run(&name))?;
-                let answer = self.ask(run.node, &NodeRequest::ResetVm { process: run.process }).await?;
+                let answer = self.call_node(run.node, &NodeRequest::ResetVm { process: run.process }).await?;
                 return match answer {
                     NodeAnswer::VmReset(None) => {
                         let what = format!("virtual machine {name} was reset");
-                        self.did_about("vm-reset", what, [("vm", &name)]);
+                        self.audit_with("vm-reset", what, [("vm", &name)]);
                         self.show_vm(&map, &name).await
                     }
                     NodeAnswer::VmReset(Some(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
-                    _ => Err(odd_answer()),
+                    _ => Err(unexpected_result()),
                 };
             }
         };
-        self.propose(Command::WantVm { vm: vm.id, wanted, now: unix_seconds() }).await?;
-        let what = format!("virtual machine {name} is to be {}", said(wanted));
-        self.did_about("vm-wanted", what, [("vm", &name), ("wanted", &action.word())]);
+        self.propose(Command::SetVmDesiredState { vm: vm.id, wanted, now: unix_seconds() }).await?;
+        let what = format!("virtual machine {name} is to be {}", describe_wanted(wanted));
+        self.audit_with("vm-wanted", what, [("vm", &name), ("wanted", &action.as_str())]);
         let map = self.newest_map().await;
         self.show_vm(&map, &name).await
     }
@@ -225,18 +227,18 @@ impl NodeBackend {
             }
         };
         let command = migration::command(&map, vm, to, unix_seconds()).ok_or_else(|| does_not_run(name))?;
-        let CommandResult::Task(id) = self.propose(command).await? else { return Err(odd_answer()) };
+        let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
         let what = format!("virtual machine {name} is to move to node {to}");
-        self.did_about("vm-migrates", what, [("vm", &name)]);
-        self.begun(id).await
+        self.audit_with("vm-migrates", what, [("vm", &name)]);
+        self.show_new_task(id).await
     }
 }
 
-const fn said(wanted: Wanted) -> &'static str {
+const fn describe_wanted(wanted: DesiredState) -> &'static str {
     match wanted {
-        Wanted::Running => "running",
-        Wanted::ShutDown => "shut down",
-        Wanted::Stopped => "stopped at once",
+        DesiredState::Running => "running",
+        DesiredState::ShutDown => "shut down",
+        DesiredState::Stopped => "stopped at once",
     }
 }
 
@@ -298,10 +300,10 @@ fn new_uuid() -> u128 {
 fn size_by_image(map: &ClusterMap, request: &CreateVm) -> Result<u64, ApiError> {
     let image = map.images.get(&request.image);
     let image = image.ok_or_else(|| ApiError::not_found("image", &request.image))?;
-    if image.made_by.is_some() {
+    if image.creation_task.is_some() {
         return Err(CommandError::ImageUnfinished { name: image.name.clone() }.into());
     }
-    let source = map.volumes.get(&image.volume).ok_or_else(odd_answer)?;
+    let source = map.volumes.get(&image.volume).ok_or_else(unexpected_result)?;
     let size = request.disk_size.unwrap_or(source.size);
     if size < source.size {
         let (given, name, needs) = (show(size), &image.name, show(source.size));
@@ -320,7 +322,7 @@ async fn size_by_source(disk: &CreateDisk) -> Result<(u64, String, String), ApiE
             None => invalid("a disk has neither a size nor a source".into(), "give one of them"),
         };
     };
-    let (needs, format) = images::look_at(source).await?;
+    let (needs, format) = images::probe_file(source).await?;
     let needs = needs.next_multiple_of(BLOCK_BYTES as u64);
     let size = disk.size.unwrap_or(needs);
     if size < needs {
@@ -372,15 +374,15 @@ pub(super) fn new_mac() -> [u8; 6] {
 impl Vms for NodeBackend {
     fn vms(&self, query: ListQuery) -> Answer<'_, List<Vm>> {
         Box::pin(async move {
-            let map = cluster_view::seen(&self.0);
-            let ((reports, _), clock) = (self.reports_of_vms(&map).await, unix_seconds());
+            let map = cluster_view::observed_map(&self.0);
+            let ((reports, _), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
             let mut all: Vec<Vm> = map.vms.values().map(|vm| view::vm(&map, vm, &reports, clock)).collect();
             all.sort_by(|a, b| a.name.cmp(&b.name));
             query.page(all, map.version, |vm| vm.name.clone())
         })
     }
     fn vm(&self, name: String) -> Answer<'_, Vm> {
-        Box::pin(async move { self.show_vm(&cluster_view::seen(&self.0), &name).await })
+        Box::pin(async move { self.show_vm(&cluster_view::observed_map(&self.0), &name).await })
     }
     fn create_vm(&self, request: CreateVm) -> Answer<'_, Task> {
         Box::pin(self.make_vm(request))
@@ -395,10 +397,10 @@ impl Vms for NodeBackend {
         Box::pin(async move { self.migrate(&name, request).await })
     }
     fn freeze_vm(&self, name: String, request: FreezeVm) -> Answer<'_, Frozen> {
-        Box::pin(async move { self.freeze_vm_for(&name, Some(request)).await })
+        Box::pin(async move { self.freeze_or_thaw(&name, Some(request)).await })
     }
     fn thaw_vm(&self, name: String) -> Answer<'_, Frozen> {
-        Box::pin(async move { self.freeze_vm_for(&name, None).await })
+        Box::pin(async move { self.freeze_or_thaw(&name, None).await })
     }
     fn vm_console(&self, name: String) -> Answer<'_, Console> {
         Box::pin(self.open(name, Purpose::Console))

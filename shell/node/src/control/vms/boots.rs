@@ -6,13 +6,13 @@ use crate::config::Boot;
 use crate::control::unix_seconds;
 
 /// After so many boots that nobody asked for, within so many seconds, a host gets no machines for as long.
-const RESETS_MOST: usize = 3;
-const WITHIN_SECONDS: u64 = 30 * 60;
+const RESET_LIMIT: usize = 3;
+const RESET_WINDOW_SECONDS: u64 = 30 * 60;
 /// The kernel's name for its own run.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Takes note that the daemon runs, and says which boots came before that nobody asked for.
-pub(super) fn begin(shared: &Shared) -> Vec<u64> {
+pub(super) fn record_start(shared: &Shared) -> Vec<u64> {
     let id = std::fs::read_to_string(BOOT_ID).unwrap_or_default();
     let boots = boots_with(load(shared), id.trim(), unix_seconds().0);
     save(shared, &boots);
@@ -20,7 +20,7 @@ pub(super) fn begin(shared: &Shared) -> Vec<u64> {
 }
 
 /// The daemon ends in good order: what happens to its host after that is nothing that it has to explain.
-pub(crate) fn ended_well(shared: &Shared) {
+pub(crate) fn record_clean_stop(shared: &Shared) {
     let mut boots = load(shared);
     boots.last_mut().into_iter().for_each(|boot| boot.ended_well = true);
     save(shared, &boots);
@@ -46,7 +46,7 @@ fn boots_with(mut boots: Vec<Boot>, id: &str, now: u64) -> Vec<Boot> {
         None => boots.push(Boot { id: id.to_owned(), began: now, ended_well: false }),
     }
     // One more than counts: the first says how the second came about.
-    let old = boots.len().saturating_sub(RESETS_MOST + 1);
+    let old = boots.len().saturating_sub(RESET_LIMIT + 1);
     boots.split_off(old)
 }
 
@@ -56,10 +56,10 @@ fn resets(boots: &[Boot]) -> Vec<u64> {
 }
 
 /// Why the host gets no machines now. None: it may have some.
-pub(super) fn why_not(resets: &[u64], now: u64) -> Option<String> {
-    let recent = resets.iter().filter(|at| now < **at + WITHIN_SECONDS).count();
-    (recent >= RESETS_MOST).then(|| {
-        let minutes = WITHIN_SECONDS / 60;
+pub(super) fn quarantine_reason(resets: &[u64], now: u64) -> Option<String> {
+    let recent = resets.iter().filter(|at| now < **at + RESET_WINDOW_SECONDS).count();
+    (recent >= RESET_LIMIT).then(|| {
+        let minutes = RESET_WINDOW_SECONDS / 60;
         format!(
             "it was reset {recent} times within {minutes} minutes, and gets none until it has run that long"
         )
@@ -78,11 +78,11 @@ mod tests {
         }
         // The daemon alone was started again.
         boots = boots_with(boots, "c", 1700);
-        assert_eq!((resets(&boots), why_not(&resets(&boots), 1700)), (vec![1300, 1600], None));
+        assert_eq!((resets(&boots), quarantine_reason(&resets(&boots), 1700)), (vec![1300, 1600], None));
         boots = boots_with(boots, "d", 1900);
-        let why = why_not(&resets(&boots), 1900).expect("the third");
+        let why = quarantine_reason(&resets(&boots), 1900).expect("the third");
         assert_eq!(why, "it was reset 3 times within 30 minutes, and gets none until it has run that long");
-        assert_eq!(why_not(&resets(&boots), 1300 + 1800), None, "it ran long enough");
+        assert_eq!(quarantine_reason(&resets(&boots), 1300 + 1800), None, "it ran long enough");
         boots.last_mut().unwrap().ended_well = true;
         boots = boots_with(boots, "e", 2000);
         assert_eq!(resets(&boots), [1600, 1900], "a reboot that somebody asked for does not count");

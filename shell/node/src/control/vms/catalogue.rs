@@ -3,7 +3,7 @@
 /// An image and its list of checksums, both under one address.
 pub(super) struct Published {
     name: &'static str,
-    folder: &'static str,
+    base_url: &'static str,
     file: &'static str,
     checksums: &'static str,
 }
@@ -11,25 +11,25 @@ pub(super) struct Published {
 const ALL: [Published; 4] = [
     Published {
         name: "debian-12",
-        folder: "https://cloud.debian.org/images/cloud/bookworm/latest",
+        base_url: "https://cloud.debian.org/images/cloud/bookworm/latest",
         file: "debian-12-genericcloud-amd64.qcow2",
         checksums: "SHA512SUMS",
     },
     Published {
         name: "debian-13",
-        folder: "https://cloud.debian.org/images/cloud/trixie/latest",
+        base_url: "https://cloud.debian.org/images/cloud/trixie/latest",
         file: "debian-13-genericcloud-amd64.qcow2",
         checksums: "SHA512SUMS",
     },
     Published {
         name: "ubuntu-2204",
-        folder: "https://cloud-images.ubuntu.com/releases/22.04/release",
+        base_url: "https://cloud-images.ubuntu.com/releases/22.04/release",
         file: "ubuntu-22.04-server-cloudimg-amd64.img",
         checksums: "SHA256SUMS",
     },
     Published {
         name: "ubuntu-2404",
-        folder: "https://cloud-images.ubuntu.com/releases/24.04/release",
+        base_url: "https://cloud-images.ubuntu.com/releases/24.04/release",
         file: "ubuntu-24.04-server-cloudimg-amd64.img",
         checksums: "SHA256SUMS",
     },
@@ -38,11 +38,11 @@ const ALL: [Published; 4] = [
 impl Published {
     /// Where the image is.
     pub(super) fn source(&self) -> String {
-        format!("{}/{}", self.folder, self.file)
+        format!("{}/{}", self.base_url, self.file)
     }
     /// Where its checksum is.
     pub(super) fn checksums(&self) -> String {
-        format!("{}/{}", self.folder, self.checksums)
+        format!("{}/{}", self.base_url, self.checksums)
     }
 }
 

@@ -4,7 +4,7 @@ use super::remote;
 use crate::control::Shared;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Run};
+use holdfast_cluster::{ClusterMap, VmRun};
 use holdfast_net::{NodeStream, Purpose};
 use holdfast_qemu::Process;
 use holdfast_types::ProcessId;
@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt;
 pub(super) async fn open(
     shared: &Shared,
     map: &ClusterMap,
-    run: Run,
+    run: VmRun,
     which: Purpose,
 ) -> Result<Console, ApiError> {
     let unreachable = |what: String| {
@@ -26,17 +26,17 @@ pub(super) async fn open(
     if run.node == shared.node {
         let process = shared.vms.process(run.process);
         let process = process.ok_or_else(|| unreachable("the machine has no process yet".into()))?;
-        let console = of(&process, which).await;
+        let console = open_local(&process, which).await;
         return console.map_err(|e| unreachable(format!("the {which} does not answer: {e}")));
     }
     let address = map.nodes.get(&run.node).and_then(|n| n.address.parse().ok());
     let address = address.ok_or_else(|| ApiError::not_found("node", &run.node.to_string()))?;
-    let reached = remote::reach(shared, (run.node, address), which, run.process).await;
+    let reached = remote::connect(shared, (run.node, address), which, run.process).await;
     let stream = reached.map_err(|e| unreachable(e.to_string()))?;
     Ok(Box::new(stream.ok_or_else(|| unreachable(format!("node {} has no such {which} now", run.node)))?))
 }
 
-async fn of(process: &Process, which: Purpose) -> io::Result<Console> {
+async fn open_local(process: &Process, which: Purpose) -> io::Result<Console> {
     Ok(match which {
         Purpose::Screen => Box::new(process.vnc().await?),
         _ => Box::new(process.console().await?),
@@ -47,6 +47,6 @@ async fn of(process: &Process, which: Purpose) -> io::Result<Console> {
 pub(crate) async fn serve(shared: Arc<Shared>, mut stream: NodeStream, which: Purpose) {
     let Ok(process) = stream.read_u64().await else { return };
     let Some(process) = shared.vms.process(ProcessId(process)) else { return };
-    let Ok(console) = of(&process, which).await else { return };
-    remote::carry(stream, console).await;
+    let Ok(console) = open_local(&process, which).await else { return };
+    remote::proxy(stream, console).await;
 }

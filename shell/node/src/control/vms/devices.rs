@@ -10,8 +10,8 @@ use holdfast_api::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
 use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, BootFrom, ClusterMap, Command, Interface, NewDisk, Single, USER_NETWORK, VmChange, VmDevice,
-    slot,
+    AddedDisk, BootFrom, ClusterMap, Command, Interface, NewDisk, SingleCommand, USER_NETWORK, VmChange,
+    VmDevice, slot,
 };
 use holdfast_qemu::{Process, Processes};
 use holdfast_types::{ProcessId, VmId};
@@ -20,25 +20,25 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long whoever takes a device away waits for the guest.
-const LETS_GO_WITHIN: Duration = Duration::from_secs(15);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a device may take to come or to go before anything else has its turn with the process.
-const CHANGES_WITHIN: Duration = Duration::from_secs(10);
+const HOTPLUG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A device that is to go, and that the process has let go.
-pub(super) fn let_go(vm: &holdfast_cluster::Vm, has: &Launch) -> Option<VmDevice> {
+pub(super) fn find_detached(vm: &holdfast_cluster::Vm, has: &Launch) -> Option<VmDevice> {
     let definition = &vm.definition;
-    let mut disks = definition.disks.iter().enumerate().filter(|(_, disk)| disk.leaves);
+    let mut disks = definition.disks.iter().enumerate().filter(|(_, disk)| disk.detaching);
     let has_disk = |place: u8| has.disks.iter().any(|disk| !disk.cdrom && disk.slot == place);
     let disk = disks.find(|(position, disk)| !has_disk(slot(disk.place, *position)));
-    let mut interfaces = definition.interfaces.iter().filter(|interface| interface.leaves);
+    let mut interfaces = definition.interfaces.iter().filter(|interface| interface.detaching);
     let interface = interfaces.find(|interface| has.interfaces.iter().all(|its| its.mac != interface.mac));
     disk.map(|(_, disk)| VmDevice::Disk(disk.volume)).or(interface.map(|i| VmDevice::Interface(i.mac)))
 }
 
 /// Gives a guest a device or takes one away. What does not work is tried again.
-pub(super) async fn carry_out(processes: &Processes, process: &Process, change: &DeviceChange) {
-    match timeout(CHANGES_WITHIN, processes.change_device(process, change)).await {
+pub(super) async fn hotplug(processes: &Processes, process: &Process, change: &DeviceChange) {
+    match timeout(HOTPLUG_TIMEOUT, processes.change_device(process, change)).await {
         Ok(Ok(true)) => {}
         Ok(Ok(false)) => tracing::debug!(?change, "a guest has not let a device go yet"),
         // QEMU waits for a volume that does not answer. Meanwhile somebody may want the process to end.
@@ -51,12 +51,12 @@ pub(super) async fn carry_out(processes: &Processes, process: &Process, change: 
 }
 
 /// Tells control that a guest has let a device go.
-pub(super) async fn tell_gone(shared: &Shared, vm: VmId, device: VmDevice, process: ProcessId) {
+pub(super) async fn report_detached(shared: &Shared, vm: VmId, device: VmDevice, process: ProcessId) {
     if let Err(error) = shared.propose_until_done(Command::VmDeviceGone { vm, device, process }).await {
         tracing::warn!(process = process.0, %error, "control does not take that a device is gone");
     }
     // By the map that this node has so far it would be told again.
-    shared.newest_map_for_certain().await;
+    shared.wait_for_newest_map().await;
 }
 
 fn boot_from(device: &BootDevice) -> BootFrom {
@@ -103,17 +103,17 @@ impl NodeBackend {
             cdroms: request.cdroms,
             boot: request.boot.as_deref().map(boot),
             priority: request.priority,
-            stays: request.high_availability.map(|is_on| !is_on),
+            pinned: request.high_availability.map(|is_on| !is_on),
         };
         let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
-        self.propose_seen(revision, Single::ChangeVm { vm, change: change.into() }).await?;
-        self.changed(name, "was changed".into()).await
+        self.propose_if_match(revision, SingleCommand::ChangeVm { vm, change: change.into() }).await?;
+        self.audit_and_show(name, "was changed".into()).await
     }
 
     /// Takes note of a change, and shows what the machine is like by now.
-    async fn changed(&self, name: &str, what: String) -> Result<Vm, ApiError> {
+    async fn audit_and_show(&self, name: &str, what: String) -> Result<Vm, ApiError> {
         let what = format!("virtual machine {name} {what}");
-        self.did_about("vm-changed", what, [("vm", &name)]);
+        self.audit_with("vm-changed", what, [("vm", &name)]);
         let map = self.newest_map().await;
         self.show_vm(&map, name).await
     }
@@ -140,44 +140,44 @@ impl NodeBackend {
         let new = NewDisk { name: volume.clone(), size, copies, pool: pool.clone(), ..NewDisk::default() };
         let disk = AddedDisk { volume: known, new, created: unix_seconds() };
         self.propose_volume(Command::AddVmDisk { vm, disk: disk.into() }, &pool).await?;
-        self.changed(name, format!("has disk {volume}")).await
+        self.audit_and_show(name, format!("has disk {volume}")).await
     }
 
     /// Takes a device away, and waits for the guest. False: it has not let it go.
-    async fn take_away(&self, name: &str, device: VmDevice) -> Result<bool, ApiError> {
+    async fn detach_device(&self, name: &str, device: VmDevice) -> Result<bool, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
         self.propose(Command::RemoveVmDevice { vm, device }).await?;
         let mut maps = self.0.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
-        Ok(timeout(LETS_GO_WITHIN, maps.wait_for(|map| !has(map))).await.is_ok())
+        Ok(timeout(DETACH_TIMEOUT, maps.wait_for(|map| !has(map))).await.is_ok())
     }
 
     async fn remove_disk_of_vm(&self, name: &str, volume: &str, delete: bool) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let id = map.volume_named(volume).map(|volume| volume.id);
         let id = id.ok_or_else(|| ApiError::not_found("volume", volume))?;
-        let is_gone = self.take_away(name, VmDevice::Disk(id)).await?;
-        let vm = self.changed(name, format!("is to have disk {volume} no more")).await?;
+        let is_gone = self.detach_device(name, VmDevice::Disk(id)).await?;
+        let vm = self.audit_and_show(name, format!("is to have disk {volume} no more")).await?;
         if !is_gone {
-            return Err(held(name, &format!("disk {volume}")));
+            return Err(not_released(name, &format!("disk {volume}")));
         }
         if delete {
             self.propose(Command::DeleteVolume { volume: id }).await?;
-            self.did("volume-deleted", format!("volume {volume} deleted"));
+            self.audit("volume-deleted", format!("volume {volume} deleted"));
         }
         Ok(vm)
     }
 
     async fn remove_interface_of_vm(&self, name: &str, mac: &str) -> Result<Vm, ApiError> {
-        let is_gone = self.take_away(name, VmDevice::Interface(parse_mac(mac)?)).await?;
-        let vm = self.changed(name, format!("is to have interface {mac} no more")).await?;
-        if is_gone { Ok(vm) } else { Err(held(name, &format!("interface {mac}"))) }
+        let is_gone = self.detach_device(name, VmDevice::Interface(parse_mac(mac)?)).await?;
+        let vm = self.audit_and_show(name, format!("is to have interface {mac} no more")).await?;
+        if is_gone { Ok(vm) } else { Err(not_released(name, &format!("interface {mac}"))) }
     }
 }
 
 /// The guest has its say in what is taken from it.
-fn held(name: &str, what: &str) -> ApiError {
+fn not_released(name: &str, what: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, format!("the guest of {name} has not let {what} go yet"))
         .hint("it goes once the guest lets it, or with the end of the machine's process")
 }
@@ -203,7 +203,7 @@ impl VmDevices for NodeBackend {
             let map = self.newest_map().await;
             let (vm, interface) = (self.find_vm(&map, &name)?.id, interface(&request)?);
             self.propose(Command::AddVmInterface { vm, interface: interface.into() }).await?;
-            self.changed(&name, format!("has an interface on network {}", request.network)).await
+            self.audit_and_show(&name, format!("has an interface on network {}", request.network)).await
         })
     }
     fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm> {

@@ -1,7 +1,7 @@
 //! Images from elsewhere: looked at by their first bytes, fetched to a file, and compared with what they should sum to. curl(1) fetches, with this host's
 //! proxies and authorities; sha256sum(1) and sha512sum(1) sum.
 
-use super::images::last_words;
+use super::images::last_stderr_line;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use std::path::Path;
@@ -17,21 +17,24 @@ const HEAD_BYTES: u64 = 4096;
 /// The longest list of checksums that is read.
 const LIST_BYTES: u64 = 1 << 20;
 /// How long a first answer may take.
-const ANSWER_SECONDS: &str = "20";
-const SILENT_SECONDS: &str = "60";
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT_SECONDS: &str = "20";
+const STALL_TIMEOUT_SECONDS: &str = "60";
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 fn curl(url: &str) -> Command {
     let mut command = Command::new("curl");
-    command.args(["-fsSL", "--connect-timeout", ANSWER_SECONDS]).args(ONLY_HTTP).args(["--url", url]);
+    command
+        .args(["-fsSL", "--connect-timeout", CONNECT_TIMEOUT_SECONDS])
+        .args(ONLY_HTTP)
+        .args(["--url", url]);
     // Whoever sends nothing for so long has gone.
-    command.args(["--speed-limit", "1", "--speed-time", SILENT_SECONDS]);
+    command.args(["--speed-limit", "1", "--speed-time", STALL_TIMEOUT_SECONDS]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
 }
 
 /// The first bytes behind a URL, and how many there are in all, if the server says so.
-async fn begin(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), ApiError> {
+async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), ApiError> {
     let failed = |what: String| ApiError::new(ErrorKind::Refused, format!("{url}: {what}"));
     let mut command = curl(url);
     // The heads of all answers go before the content.
@@ -55,15 +58,17 @@ async fn begin(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), ApiError>
         content = &content[end + 4..];
     }
     if content.is_empty() {
-        return Err(failed(last_words(&mut child).await).hint("check the address, and this host's way there"));
+        return Err(
+            failed(last_stderr_line(&mut child).await).hint("check the address, and this host's way there")
+        );
     }
     Ok((content[..content.len().min(most as usize)].to_vec(), length))
 }
 
 /// The size of the disk behind a URL, and its format.
-pub(super) async fn look_at(url: &str) -> Result<(u64, String), ApiError> {
-    let (head, length) = begin(url, HEAD_BYTES).await?;
-    what_it_is(&head, length).ok_or_else(|| {
+pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
+    let (head, length) = fetch_prefix(url, HEAD_BYTES).await?;
+    detect_format(&head, length).ok_or_else(|| {
         ApiError::new(
             ErrorKind::Invalid,
             format!("{url} is no image that can be taken from a URL: those are qcow2 or raw, not packed"),
@@ -73,7 +78,7 @@ pub(super) async fn look_at(url: &str) -> Result<(u64, String), ApiError> {
 }
 
 /// By the first bytes: qcow2 has its disk's size at byte 24 (docs/interop/qcow2.txt of QEMU); anything else that is a known format has it elsewhere.
-fn what_it_is(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
+fn detect_format(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
     const OTHERS: [&[u8]; 8] = [
         b"KDMV",
         b"COWD",
@@ -95,7 +100,7 @@ fn what_it_is(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
 
 /// What a file should sum to, by the list that is published at `list`.
 pub(super) async fn published_checksum(list: &str, source: &str) -> Result<String, ApiError> {
-    let (text, _) = begin(list, LIST_BYTES).await?;
+    let (text, _) = fetch_prefix(list, LIST_BYTES).await?;
     let file = source.rsplit('/').next().unwrap_or_default();
     find_checksum(&String::from_utf8_lossy(&text), file)
         .ok_or_else(|| ApiError::new(ErrorKind::Refused, format!("{list} has no checksum of {file}")))
@@ -106,14 +111,14 @@ fn find_checksum(list: &str, file: &str) -> Option<String> {
         let (sum, name) = line.split_once(char::is_whitespace)?;
         (name.trim_start().trim_start_matches('*') == file).then_some(sum)
     })?;
-    check_text(match line.len() {
+    normalise_checksum(match line.len() {
         64 => format!("sha256:{line}"),
         _ => format!("sha512:{line}"),
     })
 }
 
 /// A checksum as it is kept, if it is one.
-pub(super) fn check_text(text: String) -> Option<String> {
+pub(super) fn normalise_checksum(text: String) -> Option<String> {
     let (kind, digits) = text.split_once(':')?;
     let len = match kind {
         "sha256" => 64,
@@ -126,7 +131,7 @@ pub(super) fn check_text(text: String) -> Option<String> {
 
 /// Fetches what is behind a URL to a file.
 pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)) -> Result<(), String> {
-    let (_, length) = begin(url, 1).await.map_err(|e| e.to_string())?;
+    let (_, length) = fetch_prefix(url, 1).await.map_err(|e| e.to_string())?;
     let mut child = curl(url)
         .args(["--retry", "5", "-o"])
         .arg(file)
@@ -140,9 +145,9 @@ pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)
                 if ended.map_err(|e| e.to_string())?.success() {
                     return Ok(());
                 }
-                return Err(format!("{url}: {}", last_words(&mut child).await));
+                return Err(format!("{url}: {}", last_stderr_line(&mut child).await));
             }
-            () = tokio::time::sleep(LOOK_EVERY) => {
+            () = tokio::time::sleep(PROGRESS_INTERVAL) => {
                 let done_bytes = tokio::fs::metadata(file).await.map_or(0, |m| m.len());
                 tell(Progress { done_bytes, total_bytes: total_bytes.max(done_bytes) });
             }
@@ -173,12 +178,12 @@ mod tests {
         let mut qcow2 = b"QFI\xfb\0\0\0\x03".to_vec();
         qcow2.resize(24, 0);
         qcow2.extend(7_u64.to_be_bytes());
-        assert_eq!(what_it_is(&qcow2, None), Some((7, "qcow2".into())));
-        assert_eq!(what_it_is(&qcow2[..20], Some(9)), None, "cut off");
-        assert_eq!(what_it_is(&[0; 600], Some(4096)), Some((4096, "raw".into())));
-        assert_eq!(what_it_is(&[0; 600], None), None, "nobody knows how large it is");
-        assert_eq!(what_it_is(b"<html>not found</html>", Some(22)), None);
-        assert_eq!(what_it_is(b"\xfd7zXZ\0\0", Some(4096)), None);
+        assert_eq!(detect_format(&qcow2, None), Some((7, "qcow2".into())));
+        assert_eq!(detect_format(&qcow2[..20], Some(9)), None, "cut off");
+        assert_eq!(detect_format(&[0; 600], Some(4096)), Some((4096, "raw".into())));
+        assert_eq!(detect_format(&[0; 600], None), None, "nobody knows how large it is");
+        assert_eq!(detect_format(b"<html>not found</html>", Some(22)), None);
+        assert_eq!(detect_format(b"\xfd7zXZ\0\0", Some(4096)), None);
     }
 
     #[test]

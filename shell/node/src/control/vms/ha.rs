@@ -11,7 +11,7 @@ use holdfast_director::ha;
 fn status(map: &ClusterMap) -> HaStatus {
     let now = unix_seconds();
     let mut losses: Vec<HostLoss> = Vec::new();
-    for (node, leaves) in ha::without_a_place(map, now) {
+    for (node, leaves) in ha::unprotected_vms(map, now) {
         match losses.last_mut().filter(|loss| loss.node == node.0) {
             Some(loss) => loss.vms.push(leaving(leaves)),
             None => losses.push(HostLoss { node: node.0, vms: vec![leaving(leaves)] }),
@@ -25,12 +25,12 @@ fn status(map: &ClusterMap) -> HaStatus {
 
 impl HighAvailability for NodeBackend {
     fn ha(&self) -> Answer<'_, HaStatus> {
-        Box::pin(async move { Ok(status(&view::seen(&self.0))) })
+        Box::pin(async move { Ok(status(&view::observed_map(&self.0))) })
     }
     fn what_if(&self, node: String) -> Answer<'_, HostLoss> {
         Box::pin(async move {
-            let (map, node) = (view::seen(&self.0), self.find_node(&node)?);
-            let vms = ha::what_if(&map, node, unix_seconds());
+            let (map, node) = (view::observed_map(&self.0), self.find_node(&node)?);
+            let vms = ha::simulate_host_failure(&map, node, unix_seconds());
             Ok(HostLoss { node: node.0, vms: vms.into_iter().map(leaving).collect() })
         })
     }
@@ -45,7 +45,7 @@ impl HighAvailability for NodeBackend {
                 0 => "high availability is armed".to_owned(),
                 seconds => format!("high availability is disarmed for {seconds} s"),
             };
-            self.did("ha-disarmed", what);
+            self.audit("ha-disarmed", what);
             Ok(status(&*self.newest_map().await))
         })
     }

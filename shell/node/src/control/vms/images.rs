@@ -4,7 +4,7 @@
 
 use super::{catalogue, fetch, view};
 use crate::config::DEFAULT_POOL;
-use crate::control::api::{NodeBackend, default_copies, odd_answer};
+use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::{Shared, unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
 use holdfast_api::images::{AddImage, Image, Images, is_url};
@@ -67,10 +67,10 @@ impl Info {
 
 impl NodeBackend {
     async fn make_image(&self, request: AddImage) -> Result<Task, ApiError> {
-        let (source, checksum) = what_to_take(&request).await?;
+        let (source, checksum) = resolve_source(&request).await?;
         let (virtual_size, format) = match is_url(&source) {
-            true => fetch::look_at(&source).await?,
-            false => look_at(&source).await?,
+            true => fetch::probe_url(&source).await?,
+            false => probe_file(&source).await?,
         };
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let map = self.newest_map().await;
@@ -89,15 +89,15 @@ impl NodeBackend {
         };
         let command = Command::CreateImage(new.into());
         let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
-            return Err(odd_answer());
+            return Err(unexpected_result());
         };
-        self.did("image-added", format!("image {} made of {source}", request.name));
-        self.begun(id).await
+        self.audit("image-added", format!("image {} made of {source}", request.name));
+        self.show_new_task(id).await
     }
 }
 
 /// Where an image comes from, and what that has to sum to, if anybody says so.
-async fn what_to_take(request: &AddImage) -> Result<(String, String), ApiError> {
+async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError> {
     let published = || {
         catalogue::find(&request.name).ok_or_else(|| {
             let hint = format!(
@@ -112,7 +112,7 @@ async fn what_to_take(request: &AddImage) -> Result<(String, String), ApiError> 
         None => published().map(|image| (image.source(), Some(image.checksums())))?,
     };
     let checksum = match (&request.checksum, list) {
-        (Some(checksum), _) => fetch::check_text(checksum.clone()).ok_or_else(|| {
+        (Some(checksum), _) => fetch::normalise_checksum(checksum.clone()).ok_or_else(|| {
             let what = format!("{checksum:?} is no checksum: sha256: and 64 digits, or sha512: and 128");
             ApiError::new(ErrorKind::Invalid, what)
         })?,
@@ -123,7 +123,7 @@ async fn what_to_take(request: &AddImage) -> Result<(String, String), ApiError> 
 }
 
 /// The size of the disk that a file is, and its format, or why no image can be made of it.
-pub(super) async fn look_at(path: &str) -> Result<(u64, String), ApiError> {
+pub(super) async fn probe_file(path: &str) -> Result<(u64, String), ApiError> {
     let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
     if !Path::new(path).is_absolute() {
         return Err(invalid(format!("{path:?} is not an absolute path of a file on the node's host")));
@@ -166,7 +166,7 @@ fn last_line(text: &[u8]) -> String {
 }
 
 /// Why a program failed, as it said itself.
-pub(super) async fn last_words(child: &mut Child) -> String {
+pub(super) async fn last_stderr_line(child: &mut Child) -> String {
     let mut said = Vec::new();
     if let Some(mut stderr) = child.stderr.take() {
         // What cannot be read is not there to be told.
@@ -184,13 +184,13 @@ enum Content {
 }
 
 /// The volumes that a task is to fill, and with what. None: what it was to make is deleted.
-fn what_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Vec<(Volume, Content)>> {
+fn volumes_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Vec<(Volume, Content)>> {
     let volume = |id: VolumeId| map.volumes.get(&id).cloned();
-    if let Some(image) = map.images.values().find(|image| image.made_by == Some(task)) {
+    if let Some(image) = map.images.values().find(|image| image.creation_task == Some(task)) {
         let (source, format, checksum) = (image.source.clone(), image.format.clone(), image.checksum.clone());
         return Some(vec![(volume(image.volume)?, Content::Source { source, format, checksum })]);
     }
-    let vm = map.vms.values().find(|vm| vm.made_by == Some(task))?;
+    let vm = map.vms.values().find(|vm| vm.creation_task == Some(task))?;
     let (disks, mut all) = (&vm.definition.disks, Vec::new());
     if !vm.seed.is_empty() {
         all.push((volume(disks.last()?.volume)?, Content::Seed(vm.seed.clone())));
@@ -222,13 +222,13 @@ fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
 
 /// Fills the new volumes that a task is for. Stops as soon as the task is cancelled or one of the volumes is deleted.
 pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
-    let all = what_to_fill(shared, map, task).ok_or("what it was to copy does not exist any more")?;
+    let all = volumes_to_fill(shared, map, task).ok_or("what it was to copy does not exist any more")?;
     let copy = async {
         for (volume, content) in &all {
             match content {
                 Content::Seed(seed) => write_seed(shared, task, seed, volume).await?,
                 Content::Source { source, format, checksum } => {
-                    take(shared, task, (source, format, checksum), volume).await?;
+                    import(shared, task, (source, format, checksum), volume).await?;
                 }
             }
         }
@@ -248,7 +248,7 @@ pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Res
 }
 
 /// Copies, by way of a file where the source is elsewhere.
-async fn take(
+async fn import(
     shared: &Shared,
     task: TaskId,
     (source, format, checksum): (&str, &str, &str),
@@ -260,10 +260,10 @@ async fn take(
     }
     let file = temporary_file(shared, task);
     let path = file.to_string_lossy();
-    fetch::fetch(source, &file, |progress| shared.vms.tell(task, progress)).await?;
+    fetch::fetch(source, &file, |progress| shared.vms.set_progress(task, progress)).await?;
     fetch::verify(&file, checksum).await?;
     // Its first bytes promised a disk; this is all of it.
-    look_at(&path).await.map_err(|e| e.to_string())?;
+    probe_file(&path).await.map_err(|e| e.to_string())?;
     convert(shared, task, &path, format, volume).await
 }
 
@@ -297,11 +297,11 @@ async fn convert(
         while let Ok(Some(part)) = parts.next_segment().await {
             let Some(per_cent) = per_cent(&part) else { continue };
             let done_bytes = (total_bytes as f64 * per_cent / 100.0) as u64;
-            shared.vms.tell(task, Progress { done_bytes, total_bytes });
+            shared.vms.set_progress(task, Progress { done_bytes, total_bytes });
         }
     }
     // Read before the wait: a full pipe would keep the program from ending.
-    let why = last_words(&mut child).await;
+    let why = last_stderr_line(&mut child).await;
     match child.wait().await {
         Ok(status) if status.success() => Ok(()),
         Ok(_) => Err(why),
@@ -318,7 +318,7 @@ fn per_cent(part: &[u8]) -> Option<f64> {
 impl Images for NodeBackend {
     fn images(&self, query: ListQuery) -> Answer<'_, List<Image>> {
         Box::pin(async move {
-            let map = cluster_view::seen(&self.0);
+            let map = cluster_view::observed_map(&self.0);
             let all = map.images.values().map(|image| view::image(&map, image)).collect();
             query.page(all, map.version, |image: &Image| image.name.clone())
         })
@@ -329,7 +329,7 @@ impl Images for NodeBackend {
     fn delete_image(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::DeleteImage { name: name.clone() }).await?;
-            self.did("image-deleted", format!("image {name} deleted"));
+            self.audit("image-deleted", format!("image {name} deleted"));
             self.newest_map().await;
             Ok(())
         })

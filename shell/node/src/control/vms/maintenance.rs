@@ -3,21 +3,26 @@
 use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
-use holdfast_api::maintenance::{Leaving, Maintain, Maintenance, Maintenances};
+use holdfast_api::maintenance::{Maintain, Maintenance, Maintenances, VmRelocation};
 use holdfast_cluster::{ClusterMap, Command, Vm};
-use holdfast_director::migration::{Leaves, evacuation};
+use holdfast_director::migration::{PlannedMigration, evacuation};
 use holdfast_types::NodeId;
 
 /// A machine, and where it goes or why it stays.
-pub(super) fn leaving(leaves: Leaves) -> Leaving {
+pub(super) fn leaving(leaves: PlannedMigration) -> VmRelocation {
     let to = leaves.to.as_ref().ok().map(|to| to.0);
-    Leaving { vm: leaves.name, to, task: None, why: leaves.to.err() }
+    VmRelocation { vm: leaves.name, to, task: None, why: leaves.to.err() }
 }
 
 fn maintenance(map: &ClusterMap, node: NodeId) -> Maintenance {
     let on_its_way = |vm: &Vm| {
         let target = vm.migration.filter(|_| vm.run.is_some_and(|run| run.node == node))?;
-        Some(Leaving { vm: vm.name.clone(), to: Some(target.node.0), task: Some(target.task.0), why: None })
+        Some(VmRelocation {
+            vm: vm.name.clone(),
+            to: Some(target.node.0),
+            task: Some(target.task.0),
+            why: None,
+        })
     };
     let waits = evacuation(map, node, unix_seconds()).into_iter().map(leaving);
     Maintenance {
@@ -30,17 +35,17 @@ fn maintenance(map: &ClusterMap, node: NodeId) -> Maintenance {
 
 impl Maintenances for NodeBackend {
     fn maintenance(&self, node: String) -> Answer<'_, Maintenance> {
-        Box::pin(async move { Ok(maintenance(&view::seen(&self.0), self.find_node(&node)?)) })
+        Box::pin(async move { Ok(maintenance(&view::observed_map(&self.0), self.find_node(&node)?)) })
     }
     fn maintain(&self, node: String, request: Maintain) -> Answer<'_, Maintenance> {
         Box::pin(async move {
             let node = self.find_node(&node)?;
-            self.propose(Command::Maintain { node, on: request.on, now: unix_seconds() }).await?;
+            self.propose(Command::SetMaintenance { node, on: request.on, now: unix_seconds() }).await?;
             let what = match request.on {
                 true => format!("node {node} is in maintenance: its virtual machines move to others"),
                 false => format!("node {node} is in maintenance no more"),
             };
-            self.did_about("maintenance", what, [("node", &node), ("on", &request.on)]);
+            self.audit_with("maintenance", what, [("node", &node), ("on", &request.on)]);
             Ok(maintenance(&*self.newest_map().await, node))
         })
     }

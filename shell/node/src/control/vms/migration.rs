@@ -6,13 +6,13 @@
 //! memory is sent the source may go on at any time, whatever became of a proposal: without that memory the target never will.
 
 use super::{remote, unix_seconds};
-use crate::control::{Shared, TRY_AGAIN, sessions};
+use crate::control::{RETRY_DELAY, Shared, sessions};
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm};
 use holdfast_net::{NodeStream, Purpose};
 use holdfast_qemu::Process;
 use holdfast_types::{ProcessId, SegmentKey, SessionId, VmId};
-use holdfast_vm::{Life, PausedWhy, Sending};
+use holdfast_vm::{Lifecycle, MemoryTransfer, PauseReason};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, copy_bidirectional};
@@ -20,18 +20,18 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// How long a guest's agent may take to let its file systems go on before the guest moves.
-const THAWS_WITHIN: Duration = Duration::from_secs(2);
+const THAW_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the process that takes a guest may need to begin: its disks may be slow to answer.
-const BEGINS_WITHIN: Duration = Duration::from_secs(60);
+const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a guest stands still for its disks to change hands. Then it goes on where it was.
-const SWITCHED_WITHIN: Duration = Duration::from_secs(2);
+const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the other host has to say why it does not take a guest.
-const EXPLAINED_WITHIN: Duration = Duration::from_secs(3);
+const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
 /// Between looks at the progress.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A machine that leaves this host.
-pub(super) struct Leaves {
+pub(super) struct OutgoingMigration {
     vm: VmId,
     name: String,
     source: ProcessId,
@@ -39,26 +39,26 @@ pub(super) struct Leaves {
 }
 
 /// What a task moves. None: it is another kind of task, or its move was given up.
-pub(super) fn of_task(map: &ClusterMap, task: TaskId) -> Option<Leaves> {
+pub(super) fn find_by_task(map: &ClusterMap, task: TaskId) -> Option<OutgoingMigration> {
     let leaves = |vm: &Vm| {
         let target = vm.migration.filter(|moving| moving.task == task)?;
-        let run = vm.run.filter(|run| !run.loads)?;
-        Some(Leaves { vm: vm.id, name: vm.name.clone(), source: run.process, target })
+        let run = vm.run.filter(|run| !run.loading_memory)?;
+        Some(OutgoingMigration { vm: vm.id, name: vm.name.clone(), source: run.process, target })
     };
     map.vms.values().find_map(|vm| leaves(vm))
 }
 
 /// Moves a machine away from this host. If that fails it goes on here.
-pub(super) async fn send(shared: &Arc<Shared>, leaves: &Leaves) -> Result<(), String> {
+pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Result<(), String> {
     let process = shared.vms.process(leaves.source).ok_or("the machine has no process here yet")?;
     // From another host nobody would let its file systems go on.
-    let _ = timeout(THAWS_WITHIN, process.thaw()).await;
+    let _ = timeout(THAW_TIMEOUT, process.thaw()).await;
     // Whatever carries the memory ends with this function, and the target with it unless it has all.
     let mut carriers = JoinSet::new();
     let began = Instant::now();
     let sent = tokio::select! {
-        sent = send_most(shared, leaves, &process, &mut carriers) => sent,
-        () = is_given_up(shared, leaves) => Err("it was given up".to_owned()),
+        sent = precopy(shared, leaves, &process, &mut carriers) => sent,
+        () = wait_until_ended(shared, leaves) => Err("it was given up".to_owned()),
     };
     let still_since = Instant::now();
     let switched = match sent {
@@ -67,10 +67,10 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &Leaves) -> Result<(), St
     };
     if let Err(why) = switched {
         // One that has just ended does not go on.
-        let _ = process.stay().await;
+        let _ = process.cancel_migration().await;
         return Err(why);
     }
-    is_given_up(shared, leaves).await;
+    wait_until_ended(shared, leaves).await;
     let has_gone = |map: &ClusterMap| {
         map.vms.get(&leaves.vm).and_then(|vm| vm.run).is_some_and(|run| run.process == leaves.target.process)
     };
@@ -85,7 +85,7 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &Leaves) -> Result<(), St
 }
 
 /// Returns when the move is none any more: it is done, or given up.
-async fn is_given_up(shared: &Shared, leaves: &Leaves) {
+async fn wait_until_ended(shared: &Shared, leaves: &OutgoingMigration) {
     let is_over = |map: &Arc<ClusterMap>| {
         map.vms
             .get(&leaves.vm)
@@ -97,17 +97,17 @@ async fn is_given_up(shared: &Shared, leaves: &Leaves) {
 }
 
 /// Sends the memory while the guest runs. It stands still when this returns.
-async fn send_most(
+async fn precopy(
     shared: &Arc<Shared>,
-    leaves: &Leaves,
+    leaves: &OutgoingMigration,
     process: &Process,
     carriers: &mut JoinSet<()>,
 ) -> Result<(), String> {
-    let mut stream = match reach(shared, leaves.target).await {
+    let mut stream = match connect_to_target(shared, leaves.target).await {
         Ok(stream) => stream,
         Err(why) => {
             // The other host's reason is the better one, and ends the move.
-            sleep(EXPLAINED_WITHIN).await;
+            sleep(TARGET_ERROR_WAIT).await;
             return Err(why);
         }
     };
@@ -118,40 +118,40 @@ async fn send_most(
     });
     let mut events = process.events();
     loop {
-        match process.sending().await.map_err(|e| e.to_string())? {
-            Sending::StandsStill => return Ok(()),
-            Sending::Failed(why) => return Err(why),
-            Sending::Done => return Err("QEMU did not wait for its disks to change hands".into()),
-            Sending::Runs { done, total } => {
+        match process.migration_progress().await.map_err(|e| e.to_string())? {
+            MemoryTransfer::PreSwitchover => return Ok(()),
+            MemoryTransfer::Failed(why) => return Err(why),
+            MemoryTransfer::Done => return Err("QEMU did not wait for its disks to change hands".into()),
+            MemoryTransfer::Copying { done, total } => {
                 let progress = Progress { done_bytes: done, total_bytes: total };
-                shared.vms.tell(leaves.target.task, progress);
+                shared.vms.set_progress(leaves.target.task, progress);
             }
         }
         // Any event is a reason to look again.
-        let _ = timeout(LOOK_EVERY, events.recv()).await;
+        let _ = timeout(PROGRESS_INTERVAL, events.recv()).await;
     }
 }
 
 /// A connection with the process that takes the guest, which has begun.
-async fn reach(shared: &Shared, target: Migration) -> Result<NodeStream, String> {
+async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStream, String> {
     let address = shared.map().nodes.get(&target.node).and_then(|n| n.address.parse().ok());
     let address = address.ok_or_else(|| format!("there is no node {} any more", target.node))?;
-    let reached = remote::reach(shared, (target.node, address), Purpose::Memory, target.process).await;
+    let reached = remote::connect(shared, (target.node, address), Purpose::Memory, target.process).await;
     reached.map_err(|e| e.to_string())?.ok_or_else(|| format!("node {} does not take it", target.node))
 }
 
 /// Gives the disks of a guest that stands still to the other process, and sends that the rest of the memory.
-async fn switch(shared: &Arc<Shared>, leaves: &Leaves, process: &Process) -> Result<(), String> {
+async fn switch(shared: &Arc<Shared>, leaves: &OutgoingMigration, process: &Process) -> Result<(), String> {
     let late = |_| "its disks did not change hands in time".to_owned();
-    timeout(SWITCHED_WITHIN, give_disks(shared, leaves)).await.map_err(late)??;
+    timeout(SWITCHOVER_TIMEOUT, transfer_disks(shared, leaves)).await.map_err(late)??;
     process.switch_over().await.map_err(|e| e.to_string())
 }
 
-async fn give_disks(shared: &Arc<Shared>, leaves: &Leaves) -> Result<(), String> {
+async fn transfer_disks(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Result<(), String> {
     let process = leaves.target.process;
     let command = Command::SwitchVm { vm: leaves.vm, process };
     shared.propose_until_done(command).await.map_err(|e| e.to_string())?;
-    let map = shared.newest_map_for_certain().await;
+    let map = shared.wait_for_newest_map().await;
     let vm = map.vms.get(&leaves.vm);
     let run = vm.and_then(|vm| vm.run).filter(|run| run.process == process).ok_or("it was given up")?;
     let disks = vm.into_iter().flat_map(|vm| vm.definition.volumes());
@@ -164,31 +164,35 @@ async fn give_disks(shared: &Arc<Shared>, leaves: &Leaves) -> Result<(), String>
 /// Takes the memory of a guest that comes to this host.
 pub(crate) async fn receive(shared: Arc<Shared>, mut stream: NodeStream) {
     let Ok(number) = stream.read_u64().await else { return };
-    let Ok(process) = timeout(BEGINS_WITHIN, begun(&shared, ProcessId(number))).await else { return };
+    let Ok(process) =
+        timeout(TARGET_START_TIMEOUT, wait_for_incoming_process(&shared, ProcessId(number))).await
+    else {
+        return;
+    };
     match process.receive_memory().await {
-        Ok(memory) => remote::carry(stream, memory).await,
+        Ok(memory) => remote::proxy(stream, memory).await,
         Err(error) => tracing::warn!(process = number, %error, "QEMU does not take a guest"),
     }
 }
 
 /// The process once it waits for its guest. The agent starts it as soon as its map says so.
-async fn begun(shared: &Shared, process: ProcessId) -> Arc<Process> {
+async fn wait_for_incoming_process(shared: &Shared, process: ProcessId) -> Arc<Process> {
     loop {
         let process = shared.vms.process(process);
-        let waits = |p: &Arc<Process>| *p.state().borrow() == Life::Paused(PausedWhy::Incoming);
+        let waits = |p: &Arc<Process>| *p.state().borrow() == Lifecycle::Paused(PauseReason::Incoming);
         if let Some(process) = process.filter(waits) {
             return process;
         }
-        sleep(TRY_AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Notes that a process has the whole memory of its guest: from then on it is the machine's only one.
-pub(super) async fn loaded(shared: &Shared, vm: VmId, process: ProcessId) {
+pub(super) async fn report_loaded(shared: &Shared, vm: VmId, process: ProcessId) {
     let command = Command::VmLoaded { vm, process, now: unix_seconds() };
     if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(process = process.0, %error, "control does not take that a machine has come");
     }
     // By the map that this node has so far it would be told again.
-    shared.newest_map_for_certain().await;
+    shared.wait_for_newest_map().await;
 }

@@ -8,25 +8,25 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::networks::{AddNetwork, Network, Networks};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, Uplink};
-use holdfast_qemu::{Bridge, Found, keep_bridges};
+use holdfast_qemu::{Bridge, BridgeStatus, reconcile_bridges};
 use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Bridges are looked at again so often: an administrator, or what manages the host's network, may have taken one away.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps the bridges on this host, and takes note of which there are.
-pub async fn keep(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn maintain_bridges(shared: Arc<Shared>) -> anyhow::Result<()> {
     // An older map may have networks that were deleted.
-    shared.newest_map_for_certain().await;
+    shared.wait_for_newest_map().await;
     let mut maps = shared.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
-        let is_kept = match look(&shared, &map).await {
+        let is_kept = match apply_networks(&shared, &map).await {
             Ok(found) => {
-                shared.vms.take_note(found);
+                shared.vms.set_bridges(found);
                 true
             }
             Err(error) => {
@@ -37,21 +37,21 @@ pub async fn keep(shared: Arc<Shared>) -> anyhow::Result<()> {
         let changed = maps.wait_for(|newer| newer.networks != map.networks);
         if is_kept && map.networks.is_empty() {
             changed.await?;
-        } else if let Ok(ended) = timeout(LOOK_EVERY, changed).await {
+        } else if let Ok(ended) = timeout(RECONCILE_INTERVAL, changed).await {
             ended?;
         }
     }
 }
 
-async fn look(shared: &Shared, map: &ClusterMap) -> std::io::Result<Found> {
+async fn apply_networks(shared: &Shared, map: &ClusterMap) -> std::io::Result<BridgeStatus> {
     let uplink = |uplink: &Uplink| holdfast_qemu::Uplink { device: uplink.device.clone(), vlan: uplink.vlan };
     let needed = map
         .networks
         .values()
         .map(|network| Bridge { name: network.bridge.clone(), uplink: network.uplink.as_ref().map(uplink) });
-    let found = keep_bridges(&format!("holdfast {}", map.cluster), &needed.collect::<Vec<_>>()).await?;
+    let found = reconcile_bridges(&format!("holdfast {}", map.cluster), &needed.collect::<Vec<_>>()).await?;
     if let Some(processes) = shared.vms.processes.get() {
-        processes.keep_on_bridges().await?;
+        processes.reattach_taps().await?;
     }
     Ok(found)
 }
@@ -75,13 +75,13 @@ fn command(request: AddNetwork) -> Result<Command, ApiError> {
 impl Networks for NodeBackend {
     fn networks(&self, query: ListQuery) -> Answer<'_, List<Network>> {
         Box::pin(async move {
-            let map = cluster_view::seen(&self.0);
+            let map = cluster_view::observed_map(&self.0);
             let all = map.networks.values().map(|network| view::network(&map, network)).collect();
             query.page(all, map.version, |network: &Network| network.name.clone())
         })
     }
     fn network(&self, name: String) -> Answer<'_, Network> {
-        Box::pin(async move { find(&cluster_view::seen(&self.0), &name) })
+        Box::pin(async move { find(&cluster_view::observed_map(&self.0), &name) })
     }
     fn add_network(&self, request: AddNetwork) -> Answer<'_, Network> {
         Box::pin(async move {
@@ -89,14 +89,14 @@ impl Networks for NodeBackend {
             self.propose(command(request)?).await?;
             let network = find(&*self.newest_map().await, &name)?;
             let what = format!("network {name} added: bridge {}", network.bridge);
-            self.did("network-added", what);
+            self.audit("network-added", what);
             Ok(network)
         })
     }
     fn delete_network(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::DeleteNetwork { name: name.clone() }).await?;
-            self.did("network-deleted", format!("network {name} deleted"));
+            self.audit("network-deleted", format!("network {name} deleted"));
             self.newest_map().await;
             Ok(())
         })

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
 
 /// A connection with a process of another node. None: that node has no such process now, and hung up.
-pub(super) async fn reach(
+pub(super) async fn connect(
     shared: &Shared,
     (node, address): (NodeId, SocketAddr),
     purpose: Purpose,
@@ -24,7 +24,7 @@ pub(super) async fn reach(
 }
 
 /// Says that the process is there, and carries what it and the other node have for each other, until either ends.
-pub(super) async fn carry(mut stream: NodeStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
+pub(super) async fn proxy(mut stream: NodeStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.write_u8(1).await.is_ok() && stream.flush().await.is_ok() {
         let _ = copy_bidirectional(&mut stream, &mut process).await;
     }

@@ -1,14 +1,14 @@
 //! Tasks, and what carries them out.
 
 use super::{images, migration, view};
-use crate::control::api::{NodeBackend, odd_answer};
-use crate::control::asking::NodeReport;
+use crate::control::api::{NodeBackend, unexpected_result};
+use crate::control::node_requests::NodeReport;
 use crate::control::{Shared, check, unix_seconds, view as cluster_view};
 use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task, Tasks, Wait};
-use holdfast_cluster::{ClusterMap, Command, Format, NewTask, TaskId, Work};
+use holdfast_cluster::{ClusterMap, Command, Format, NewTask, TaskId, TaskWork};
 use holdfast_types::Growing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The longest that somebody may wait for a task's end with one request.
-const WAIT_MOST: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 pub(in crate::control) fn progress(reports: &[NodeReport]) -> BTreeMap<u64, Progress> {
     reports.iter().flat_map(|report| &report.tasks).map(|(task, progress)| (*task, *progress)).collect()
@@ -37,13 +37,13 @@ impl NodeBackend {
     }
 
     /// A task that has just begun.
-    pub(in crate::control) async fn begun(&self, id: TaskId) -> Result<Task, ApiError> {
+    pub(in crate::control) async fn show_new_task(&self, id: TaskId) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        map.tasks.get(&id).map(|task| view::task(task, None)).ok_or_else(odd_answer)
+        map.tasks.get(&id).map(|task| view::task(task, None)).ok_or_else(unexpected_result)
     }
 
     async fn wait_for_task(&self, id: u64, wait: Wait) -> Result<Task, ApiError> {
-        let limit = Duration::from_millis(wait.wait_ms).min(WAIT_MOST);
+        let limit = Duration::from_millis(wait.wait_ms).min(MAX_WAIT);
         let mut maps = self.0.control.map();
         let ended = maps.wait_for(|map| map.tasks.get(&TaskId(id)).is_none_or(|task| task.ended.is_some()));
         // Whoever asks for no wait gets what is so now.
@@ -52,31 +52,31 @@ impl NodeBackend {
         let task = map.tasks.get(&TaskId(id)).ok_or_else(|| ApiError::not_found("task", &id.to_string()))?;
         let progress = match task.ended {
             Some(_) => None,
-            None => progress(&self.reports_of_vms(&map).await.1).get(&id).copied(),
+            None => progress(&self.fetch_vm_reports(&map).await.1).get(&id).copied(),
         };
         Ok(view::task(task, progress))
     }
 }
 
 /// Begins the tasks that the map has for this run of the daemon, each once.
-pub(super) fn carry_on(shared: &Arc<Shared>, map: &Arc<ClusterMap>) {
+pub(super) fn start_assigned(shared: &Arc<Shared>, map: &Arc<ClusterMap>) {
     let run = map.nodes.get(&shared.node).map(|n| n.incarnation);
     let is_mine = |task: &&Growing<holdfast_cluster::Task>| {
         task.ended.is_none() && task.node == shared.node && Some(task.run) == run
     };
     for task in map.tasks.values().filter(is_mine) {
-        if shared.vms.begin(task.id) {
-            tokio::spawn(carry_out(shared.clone(), map.clone(), task.id));
+        if shared.vms.begin_task(task.id) {
+            tokio::spawn(execute(shared.clone(), map.clone(), task.id));
         }
     }
 }
 
-async fn carry_out(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
+async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
     let work = map.tasks.get(&task).map(|task| task.work).unwrap_or_default();
-    let done = match (work, migration::of_task(&map, task)) {
-        (Work::Check(volume), _) => check::volume(&shared, volume, task).await,
-        (Work::Named, Some(leaves)) => migration::send(&shared, &leaves).await.map(|()| String::new()),
-        (Work::Named, None) => images::fill(&shared, &map, task).await.map(|()| String::new()),
+    let done = match (work, migration::find_by_task(&map, task)) {
+        (TaskWork::Check(volume), _) => check::volume(&shared, volume, task).await,
+        (TaskWork::Implicit, Some(leaves)) => migration::send(&shared, &leaves).await.map(|()| String::new()),
+        (TaskWork::Implicit, None) => images::fill(&shared, &map, task).await.map(|()| String::new()),
     };
     let now = unix_seconds();
     let command = match done {
@@ -91,15 +91,15 @@ async fn carry_out(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
         tracing::warn!(%error, task = task.0, "control does not take that a task has ended");
     }
     // By the map that this node has so far it would be begun again.
-    shared.newest_map_for_certain().await;
+    shared.wait_for_newest_map().await;
     shared.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
 }
 
 impl Tasks for NodeBackend {
     fn tasks(&self, query: ListQuery) -> Answer<'_, List<Task>> {
         Box::pin(async move {
-            let map = cluster_view::seen(&self.0);
-            let progress = progress(&self.reports_of_vms(&map).await.1);
+            let map = cluster_view::observed_map(&self.0);
+            let progress = progress(&self.fetch_vm_reports(&map).await.1);
             let task =
                 |task: &Growing<holdfast_cluster::Task>| view::task(task, progress.get(&task.id.0).copied());
             query.page(map.tasks.values().map(task).collect(), map.version, |task| key(task.id))
@@ -112,7 +112,7 @@ impl Tasks for NodeBackend {
         Box::pin(async move {
             let error = "cancelled".to_owned();
             self.propose(Command::EndTask { task: TaskId(id), error, now: unix_seconds() }).await?;
-            self.did("task-cancelled", format!("task {id} was cancelled"));
+            self.audit("task-cancelled", format!("task {id} was cancelled"));
             self.wait_for_task(id, Wait::default()).await
         })
     }

@@ -8,7 +8,7 @@ use holdfast_api::vms::{
     BootDevice, DiskBus, InterfaceModel, Vm, VmDisk, VmEnded, VmInterface, VmNext, VmState,
 };
 use holdfast_cluster::{
-    BootFrom, ClusterMap, Ending, Interface, NodeState, USER_NETWORK, UnixSeconds, Wanted,
+    BootFrom, ClusterMap, DesiredState, Interface, NodeState, USER_NETWORK, UnixSeconds, VmExitKind,
 };
 use holdfast_director::vms::{TAKEOVER_AFTER, place};
 use holdfast_qemu::GuestInterface;
@@ -28,7 +28,7 @@ pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports,
             volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
             size: volume.map_or(0, |v| v.size),
             bus: if disk.sata { DiskBus::Sata } else { DiskBus::Virtio },
-            leaves: disk.leaves,
+            leaves: disk.detaching,
         }
     };
     let writer = vm.definition.disks.first().and_then(|disk| map.writers.get(&disk.volume));
@@ -42,31 +42,36 @@ pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports,
         generation: writer.map_or(0, |writer| writer.generation.0),
         cpus: vm.definition.cpus,
         memory: u64::from(vm.definition.memory_mib) << 20,
-        high_availability: !vm.stays,
+        high_availability: !vm.pinned,
         priority: vm.priority,
         image: Some(vm.definition.image.clone()).filter(|image| !image.is_empty()),
         uefi: vm.definition.uefi.is_some(),
         boot: boot(&vm.definition.boot),
         disks: vm.definition.disks.iter().map(|d| disk(d)).collect(),
         cdroms: vm.definition.cdroms.clone(),
-        interfaces: vm.definition.interfaces.iter().map(|i| interface(i, said(vm, reports))).collect(),
+        interfaces: vm
+            .definition
+            .interfaces
+            .iter()
+            .map(|i| interface(i, guest_interfaces(vm, reports)))
+            .collect(),
         next: vm.next.as_ref().map(|next| VmNext {
             cpus: next.cpus,
             memory: u64::from(next.memory_mib) << 20,
             cdroms: next.cdroms.clone(),
             boot: boot(&next.boot),
         }),
-        task: vm.made_by.map(|task| task.0),
+        task: vm.creation_task.map(|task| task.0),
         migrates_to: vm
             .migration
-            .filter(|_| vm.run.is_some_and(|run| !run.loads))
+            .filter(|_| vm.run.is_some_and(|run| !run.loading_memory))
             .map(|target| target.node.0),
         ended: vm.ended.as_ref().map(|ended| VmEnded {
             how: match ended.ending {
-                Ending::Stopped => "stopped",
-                Ending::ShutDown => "shut-down",
-                Ending::Crashed => "crashed",
-                Ending::Refused => "refused",
+                VmExitKind::Stopped => "stopped",
+                VmExitKind::ShutDown => "shut-down",
+                VmExitKind::Crashed => "crashed",
+                VmExitKind::Refused => "refused",
             }
             .into(),
             why: ended.why.clone(),
@@ -80,11 +85,11 @@ pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports,
 
 /// What tells a machine from the one that it was before somebody changed it.
 pub(crate) fn revision(vm: &holdfast_cluster::Vm) -> String {
-    crate::control::view::revision(&(&*vm.definition, &vm.next, vm.priority, vm.stays))
+    crate::control::view::revision(&(&*vm.definition, &vm.next, vm.priority, vm.pinned))
 }
 
 /// What a machine's guest said of its interfaces.
-fn said<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> &'a [GuestInterface] {
+fn guest_interfaces<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> &'a [GuestInterface] {
     let reported = vm.run.and_then(|run| Some((run.process.0, reports.get(&run.node)?.as_ref()?)));
     let process = reported.and_then(|(number, all)| all.iter().find(|process| process.process == number));
     process.map_or(&[], |process| &process.interfaces)
@@ -100,7 +105,7 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
         mac,
         network: network.into(),
         model,
-        leaves: interface.leaves,
+        leaves: interface.detaching,
     }
 }
 
@@ -121,22 +126,24 @@ fn state(
     reports: &Reports,
     clock: UnixSeconds,
 ) -> (VmState, Option<String>) {
-    if let Some(task) = vm.made_by {
+    if let Some(task) = vm.creation_task {
         return (VmState::Creating, Some(format!("task {} makes its disks", task.0)));
     }
     let Some(run) = vm.run else {
         return match (vm.wanted, place(map, vm, clock)) {
-            (Wanted::Stopped | Wanted::ShutDown, _) => (VmState::Stopped, None),
-            (Wanted::Running, Ok(node)) => {
+            (DesiredState::Stopped | DesiredState::ShutDown, _) => (VmState::Stopped, None),
+            (DesiredState::Running, Ok(node)) => {
                 (VmState::Waiting, Some(format!("it is about to start on node {node}")))
             }
-            (Wanted::Running, Err(waits)) => (VmState::Waiting, Some(waits.to_string())),
+            (DesiredState::Running, Err(waits)) => (VmState::Waiting, Some(waits.to_string())),
         };
     };
     let node = run.node;
-    if map.nodes.get(&node).is_none_or(|n| !n.state.answers()) {
-        let next = match (map.nodes.get(&node).map(|n| n.state), vm.stays) {
-            _ if vm.wanted != Wanted::Running => "it is not to run any more, and counts as stopped soon",
+    if map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive()) {
+        let next = match (map.nodes.get(&node).map(|n| n.state), vm.pinned) {
+            _ if vm.wanted != DesiredState::Running => {
+                "it is not to run any more, and counts as stopped soon"
+            }
             (_, true) => "it stays there, and goes on with it",
             (Some(NodeState::Stopped), _) => "its daemon was stopped: the machine goes on when it is back",
             _ => "the machine is started on another node soon",
@@ -149,7 +156,7 @@ fn state(
     let process =
         processes.iter().find(|process| process.process == run.process.0).map(|process| &process.state);
     match process {
-        Some(_) if vm.wanted != Wanted::Running => (VmState::ShuttingDown, None),
+        Some(_) if vm.wanted != DesiredState::Running => (VmState::ShuttingDown, None),
         None | Some(ProcessState::Starting) => (VmState::Starting, None),
         Some(ProcessState::Running) => {
             (VmState::Running, vm.migration.map(|target| format!("it moves to node {}", target.node)))
@@ -168,7 +175,7 @@ pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image 
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
         source: image.source.clone(),
         checksum: Some(image.checksum.clone()).filter(|sum| !sum.is_empty()),
-        task: image.made_by.map(|task| task.0),
+        task: image.creation_task.map(|task| task.0),
         created_ms: image.created.as_millis(),
     }
 }

@@ -1,0 +1,139 @@
+//! The watchman looks at the problems of each moment and says which alarms begin, and which are over. What lasts only for a moment is none; what
+//! comes and goes is one alarm.
+
+use crate::{Alarm, AlarmChange, AlarmRegistry, Code, Problem, Subject};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use holdfast_types::UnixSeconds;
+
+/// An alarm is over when its problem was not seen for so long.
+const CLEAR_SECONDS: u64 = 20;
+/// What there is to say of an alarm is written anew so often: counts change all the time.
+const SUMMARY_UPDATE_SECONDS: u64 = 60;
+
+/// See the module's text.
+#[derive(Clone, Debug, Default)]
+pub struct Debouncer {
+    /// Since when there are problems that are no alarms yet.
+    first_seen: BTreeMap<(Code, Subject), UnixSeconds>,
+    /// When the problems of alarms were seen last.
+    last_seen: BTreeMap<u64, UnixSeconds>,
+    /// When alarms were written anew last.
+    last_updated: BTreeMap<u64, UnixSeconds>,
+}
+
+impl Debouncer {
+    /// What is to change in the book, by what is wrong now. None: nothing.
+    pub fn evaluate(
+        &mut self,
+        now: UnixSeconds,
+        problems: &[Problem],
+        book: &AlarmRegistry,
+    ) -> Option<AlarmChange> {
+        // Nothing was later than now: the clock has been set back.
+        let times = self
+            .first_seen
+            .values_mut()
+            .chain(self.last_seen.values_mut())
+            .chain(self.last_updated.values_mut());
+        times.for_each(|time| *time = now.min(*time));
+        let find = |alarm: &Alarm| problems.iter().find(|problem| problem.key() == alarm.key());
+        let active: Vec<&Alarm> = book.active().collect();
+        let (mut changed, mut ended) = (Vec::new(), Vec::new());
+        for alarm in &active {
+            let Some(problem) = find(alarm) else {
+                // One who has just begun to look gives it the same time.
+                let seen = *self.last_seen.entry(alarm.id).or_insert(now);
+                if now.0 >= seen.0 + CLEAR_SECONDS {
+                    ended.push(alarm.id);
+                }
+                continue;
+            };
+            self.last_seen.insert(alarm.id, now);
+            let is_worse = problem.severity > alarm.severity;
+            let said = *self.last_updated.entry(alarm.id).or_insert(now);
+            let is_due = now.0 >= said.0 + SUMMARY_UPDATE_SECONDS && problem.summary != alarm.summary;
+            if is_worse || is_due {
+                self.last_updated.insert(alarm.id, now);
+                changed.push((alarm.id, problem.clone()));
+            }
+        }
+        let is_known = |problem: &&Problem| active.iter().any(|a| a.key() == problem.key());
+        let new: Vec<&Problem> = problems.iter().filter(|problem| !is_known(problem)).collect();
+        let before = core::mem::take(&mut self.first_seen);
+        let mut raised = Vec::new();
+        for problem in new {
+            let key = (problem.code, problem.subject.clone());
+            let begun = before.get(&key).copied().unwrap_or(now);
+            if now.0 >= begun.0 + problem.code.entry().hold_seconds {
+                let since_ms = problem.since_ms.unwrap_or(begun.as_millis()).min(begun.as_millis());
+                raised.push(Problem { since_ms: Some(since_ms), ..problem.clone() });
+            }
+            self.first_seen.insert(key, begun);
+        }
+        self.last_seen.retain(|id, _| active.iter().any(|alarm| alarm.id == *id));
+        self.last_updated.retain(|id, _| active.iter().any(|alarm| alarm.id == *id));
+        let is_nothing = raised.is_empty() && changed.is_empty() && ended.is_empty();
+        (!is_nothing).then_some(AlarmChange::Evaluated { raised, changed, ended, now })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Noun;
+    use std::string::{String, ToString};
+
+    fn down(node: u16) -> Problem {
+        Problem::new(Code::NodeDown, Subject::new(Noun::Node, node), "node does not answer".to_string())
+    }
+
+    /// Looks each second and applies what comes of it; when alarms began and ended.
+    fn watch(seconds: core::ops::Range<u64>, wrong: impl Fn(u64) -> bool) -> Vec<String> {
+        let (mut watchman, mut book, mut said) = (Debouncer::default(), AlarmRegistry::default(), Vec::new());
+        for second in seconds {
+            let problems = if wrong(second) { Vec::from([down(2)]) } else { Vec::new() };
+            let Some(change) = watchman.evaluate(UnixSeconds(second), &problems, &book) else { continue };
+            if let AlarmChange::Evaluated { raised, ended, .. } = &change {
+                said.extend(raised.iter().map(|_| std::format!("raised at {second}")));
+                said.extend(ended.iter().map(|_| std::format!("ended at {second}")));
+            }
+            assert_eq!(book.apply(change), Ok(true));
+        }
+        said
+    }
+
+    #[test]
+    fn a_lasting_or_flapping_problem_raises_exactly_one_alarm() {
+        assert_eq!(watch(0..100, |second| (10..29).contains(&second)), Vec::<String>::new());
+        assert_eq!(watch(0..100, |second| (10..50).contains(&second)), ["raised at 30", "ended at 69"]);
+        let flaps = |second: u64| (10..60).contains(&second) && !(40..45).contains(&second);
+        assert_eq!(watch(0..100, flaps), ["raised at 30", "ended at 79"]);
+    }
+
+    #[test]
+    fn an_alarm_ends_although_the_clock_was_set_back() {
+        let (mut watchman, mut book) = (Debouncer::default(), AlarmRegistry::default());
+        let mut look = |now, problems: &[Problem]| {
+            let change = watchman.evaluate(UnixSeconds(now), problems, &book);
+            change.into_iter().for_each(|change| assert_eq!(book.apply(change), Ok(true)));
+            book.active().count()
+        };
+        assert_eq!((look(5000, &[down(2)]), look(5020, &[down(2)])), (0, 1));
+        assert_eq!((look(1000, &[]), look(1020, &[])), (1, 0));
+    }
+
+    #[test]
+    fn a_new_leader_keeps_the_existing_alarms() {
+        let (mut first, mut book) = (Debouncer::default(), AlarmRegistry::default());
+        for second in 0..=20 {
+            first.evaluate(UnixSeconds(second), &[down(2)], &book).into_iter().for_each(|change| {
+                assert_eq!(book.apply(change), Ok(true));
+            });
+        }
+        let mut second = Debouncer::default();
+        assert_eq!(second.evaluate(UnixSeconds(30), &[down(2)], &book), None);
+        assert_eq!(second.evaluate(UnixSeconds(31), &[], &book), None, "it may be late, not over");
+        assert!(second.evaluate(UnixSeconds(50), &[], &book).is_some());
+    }
+}

@@ -1,0 +1,177 @@
+//! The problems of hosts that only they know themselves: their clocks, their certificates, how fast their disks fill up.
+
+use crate::disk_problems;
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use holdfast_alarm::{Code, Noun, Problem, Subject};
+use holdfast_cluster::ClusterMap;
+use holdfast_types::{DiskId, NodeId, UnixSeconds};
+
+/// A clock that is further off is wrong.
+const MAX_CLOCK_SKEW_MS: u64 = 2000;
+/// A certificate is renewed long before so little is left of it.
+const CERTIFICATE_WARNING_SECONDS: u64 = 14 * DAY_SECONDS;
+/// A disk that is full within that time fills up.
+const FULL_WITHIN_SECONDS: u64 = 7 * DAY_SECONDS;
+/// Nobody knows how fast a disk fills up before it was looked at for so long: a large copy is no trend.
+const OBSERVED_SECONDS: u64 = 6 * 3600;
+const DAY_SECONDS: u64 = 86_400;
+
+/// What a host says of itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostFacts {
+    /// Its node.
+    pub node: NodeId,
+    /// So many milliseconds its clock is before (or, below zero, behind) that of whoever asks.
+    pub clock_ms: i64,
+    /// When its certificate ends.
+    pub certificate_ends: UnixSeconds,
+}
+
+pub(crate) fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
+    let of = |node| Subject::new(Noun::Node, node);
+    let right = median_clock(hosts);
+    let clocks = hosts.iter().filter(|host| host.clock_ms.abs_diff(right) > MAX_CLOCK_SKEW_MS).map(|host| {
+        let where_to = if host.clock_ms > right { "ahead of" } else { "behind" };
+        let seconds = host.clock_ms.abs_diff(right) / 1000;
+        let what = format!("the clock of node {} is {seconds} s {where_to} that of the others", host.node);
+        Problem::new(Code::ClockOff, of(host.node), what)
+    });
+    let ends = hosts.iter().filter(|host| host.certificate_ends.0 < now.0 + CERTIFICATE_WARNING_SECONDS).map(
+        |host| {
+            let what = match host.certificate_ends.0.checked_sub(now.0) {
+                Some(left) => format!("the certificate of node {} ends {}", host.node, in_days(left)),
+                None => format!("the certificate of node {} has ended", host.node),
+            };
+            Problem::new(Code::CertificateEnds, of(host.node), what)
+        },
+    );
+    clocks.chain(ends).collect()
+}
+
+fn in_days(seconds: u64) -> String {
+    match seconds / DAY_SECONDS {
+        0 => "within a day".into(),
+        1 => "in 1 day".into(),
+        days => format!("in {days} days"),
+    }
+}
+
+/// The clock in the middle: that of whoever asks may be the one that is off. Of two in the middle, the one nearer to it.
+fn median_clock(hosts: &[HostFacts]) -> i64 {
+    let mut clocks: Vec<i64> = hosts.iter().map(|host| host.clock_ms).collect();
+    clocks.sort_unstable();
+    let middle = clocks.len().saturating_sub(1) / 2..clocks.len() / 2 + 1;
+    let middle = clocks.get(middle).unwrap_or_default();
+    middle.iter().copied().min_by_key(|clock_ms| clock_ms.unsigned_abs()).unwrap_or_default()
+}
+
+/// How much room disks had, hour by hour.
+#[derive(Clone, Debug, Default)]
+pub struct SpaceHistory {
+    hours: VecDeque<(UnixSeconds, Vec<(DiskId, u64)>)>,
+}
+
+impl SpaceHistory {
+    /// Without any.
+    pub const EMPTY: SpaceHistory = SpaceHistory { hours: VecDeque::new() };
+
+    /// Takes note of the room that there is. To be called now and then.
+    pub fn sample(&mut self, now: UnixSeconds, map: &ClusterMap) {
+        // What was later than now was so by a clock that was off.
+        self.hours.retain(|(at, _)| *at <= now);
+        if self.hours.back().is_some_and(|(last, _)| now.0 < last.0 + 3600) {
+            return;
+        }
+        self.hours.push_back((now, map.disks.values().map(|disk| (disk.id, disk.free)).collect()));
+        while self.hours.front().is_some_and(|(first, _)| first.0 + DAY_SECONDS < now.0) {
+            self.hours.pop_front();
+        }
+    }
+
+    /// Disks that are full within a week if it goes on as in the last day.
+    pub(crate) fn problems(&self, now: UnixSeconds, map: &ClusterMap) -> Vec<Problem> {
+        let Some((first, then)) = self.hours.front().filter(|(first, _)| now.0 >= first.0 + OBSERVED_SECONDS)
+        else {
+            return Vec::new();
+        };
+        let fills_up = |(id, before): &(DiskId, u64)| {
+            let disk = map.disks.get(id).filter(|disk| disk.serves() && disk.free > 0)?;
+            let taken = before.checked_sub(disk.free).filter(|taken| *taken > 0)?;
+            let left = u128::from(disk.free) * u128::from(now.0 - first.0) / u128::from(taken);
+            let left = u64::try_from(left).ok().filter(|left| *left < FULL_WITHIN_SECONDS)?;
+            let what = format!("is full {} if it goes on like this", in_days(left));
+            Some(disk_problems::problem(Code::DiskFillsUp, disk, what))
+        };
+        then.iter().filter_map(fills_up).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_cluster::{Disk, DiskState};
+    use holdfast_types::DiskIncarnation;
+
+    #[test]
+    fn a_clock_that_is_off_and_a_certificate_that_ends_are_told() {
+        let host = |node, clock_ms, days| HostFacts {
+            node: NodeId(node),
+            clock_ms,
+            certificate_ends: UnixSeconds(days * DAY_SECONDS),
+        };
+        let said = |of: &[HostFacts]| -> Vec<String> {
+            hosts(of, UnixSeconds(0)).into_iter().map(|problem| problem.summary).collect()
+        };
+        assert_eq!(
+            said(&[host(1, 900, 300), host(2, -3100, 300), host(3, 0, 9)]),
+            [
+                "the clock of node 2 is 3 s behind that of the others",
+                "the certificate of node 3 ends in 9 days"
+            ]
+        );
+        // Node 1 asks, and it is the one whose clock is off; of two hosts nobody knows which.
+        let asked = [host(1, 0, 300), host(2, -60_000, 300), host(3, -60_010, 300)];
+        assert_eq!(said(&asked), ["the clock of node 1 is 60 s ahead of that of the others"]);
+        assert_eq!(said(&asked[..2]), ["the clock of node 2 is 60 s behind that of the others"]);
+        assert_eq!(said(&asked[..1]), Vec::<String>::new());
+        let ends = ["the certificate of node 1 ends within a day", "the certificate of node 2 ends in 1 day"];
+        assert_eq!(said(&[host(1, 0, 0), host(2, 0, 1)]), ends);
+    }
+
+    #[test]
+    fn a_disk_that_fills_up_is_told_a_week_before_and_a_large_copy_is_not() {
+        let disk = |free| Disk {
+            id: DiskId(1),
+            node: NodeId(1),
+            incarnation: DiskIncarnation(1),
+            state: DiskState::Ok,
+            size: 1000 << 30,
+            free,
+            path: "/dev/sdb".into(),
+            boot_nonce: 0,
+            pool: "default".into(),
+            slow: false,
+        };
+        let mut map = ClusterMap::default();
+        let mut room = SpaceHistory::default();
+        let mut days = Vec::new();
+        for hour in 0..24 {
+            // 5 GiB an hour.
+            map.disks.insert(DiskId(1), disk((600 - 5 * hour) << 30));
+            let now = UnixSeconds(hour * 3600);
+            room.sample(now, &map);
+            days.push(room.problems(now, &map).len());
+        }
+        assert_eq!(days.iter().position(|found| *found > 0), Some(6), "{days:?}");
+        let what = &room.problems(UnixSeconds(23 * 3600), &map)[0].summary;
+        assert!(what.contains("is full in 4 days"), "{what}");
+        // A clock that is a year off for a moment costs what was known, not the next year.
+        room.sample(UnixSeconds(365 * DAY_SECONDS), &map);
+        room.sample(UnixSeconds(24 * 3600), &map);
+        map.disks.insert(DiskId(1), disk(400 << 30));
+        assert_eq!(room.problems(UnixSeconds(31 * 3600), &map).len(), 1);
+    }
+}

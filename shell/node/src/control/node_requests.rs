@@ -1,0 +1,270 @@
+//! What nodes ask each other for the API, and what they answer.
+
+use super::api::{NodeBackend, stats};
+use super::check::{self, SegmentCheckResult};
+use super::preparing::{self, PreparingDisk};
+use super::rpc::RpcKind;
+use super::vms::{ProcessReport, guest_agent};
+use super::{Shared, admin, fences, members, sessions, unix_ms, why};
+use bytes::Bytes;
+use holdfast_api::event_log::LogQuery;
+use holdfast_api::events::Event;
+use holdfast_api::tasks::Progress;
+use holdfast_api::volumes::{ResyncProgress, Session};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, FenceTarget};
+use holdfast_engine::FrontEndKind;
+use holdfast_net::Roster;
+use holdfast_types::{Duration as Pace, GatewayId, Lsn, NodeId, ProcessId, SegmentKey, SessionId};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// What one node's API asks of another node. As JSON: both ends may be of different versions for a while.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum NodeRequest {
+    /// Its sessions, resyncs, and the disks that it prepares.
+    Report,
+    /// To check a segment that it owns.
+    Check(SegmentKey),
+    /// To put a fence against a session into the log of a segment that it owns.
+    Fence { segment: SegmentKey, gateway: GatewayId, session: SessionId },
+    /// Whether the initiator of a session that it has is still there.
+    AskInitiator { gateway: GatewayId, session: SessionId },
+    /// To hand over and stop.
+    Stop,
+    /// Whom it takes for members of the cluster.
+    Members,
+    /// The admin token that counts.
+    AdminToken,
+    /// To begin a virtual machine anew, as its reset button does.
+    ResetVm { process: ProcessId },
+    /// To have the file systems of a guest stand still for so long.
+    FreezeVm { process: ProcessId, seconds: u64 },
+    /// To let them go on.
+    ThawVm { process: ProcessId },
+    /// What it has on record.
+    Past(why::HistoryRequest),
+    /// What it had to do, by its record.
+    Stats(holdfast_recorder::StatsRequest),
+    /// What is in its event log.
+    Events(LogQuery),
+    /// What only its host knows.
+    Host,
+}
+
+/// How long the report of another node is waited for; what it would say is left out then.
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum NodeAnswer {
+    Report(NodeReport),
+    /// None: it does not own the segment.
+    Checked(Option<SegmentCheckResult>),
+    /// Whether the fence is committed.
+    Fenced(bool),
+    /// None: that is not known yet.
+    IsThere(Option<bool>),
+    Stopping,
+    Members(Roster),
+    /// None: it does not have it.
+    AdminToken(Option<String>),
+    /// None: done; else why not.
+    VmReset(Option<String>),
+    /// How many file systems stand still or go on, or why none does.
+    VmFrozen(Result<u64, String>),
+    Past(why::HistoryReply),
+    /// None: its record cannot be read.
+    Stats(Option<Vec<holdfast_recorder::Sums>>),
+    /// None: its log cannot be read.
+    Events(Option<Vec<Event>>),
+    /// The time by its clock, and when its certificate ends, in seconds since 1970.
+    Host {
+        clock_ms: u64,
+        certificate_ends: u64,
+    },
+    NotUnderstood,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct NodeReport {
+    pub(super) sessions: Vec<Session>,
+    pub(super) resyncs: Vec<Resync>,
+    #[serde(default)]
+    pub(super) preparing: Vec<PreparingDisk>,
+    #[serde(default)]
+    pub(super) vms: Vec<ProcessReport>,
+    /// How far its tasks are.
+    #[serde(default)]
+    pub(super) tasks: Vec<(u64, Progress)>,
+}
+
+/// A resync that a node's owner drives.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Resync {
+    pub(super) segment: SegmentKey,
+    pub(super) disk: String,
+    pub(super) progress: ResyncProgress,
+}
+
+/// Answers another node's API.
+pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
+    let answer = match serde_json::from_slice(&request) {
+        Ok(NodeRequest::Report) => NodeAnswer::Report(report(shared).await),
+        Ok(NodeRequest::Check(segment)) => {
+            NodeAnswer::Checked(check::check_local(shared, segment, Pace::ZERO).await)
+        }
+        Ok(NodeRequest::Fence { segment, gateway, session }) => {
+            NodeAnswer::Fenced(fences::fence(shared, (segment, gateway, session)).await)
+        }
+        Ok(NodeRequest::AskInitiator { gateway, session }) => {
+            NodeAnswer::IsThere(sessions::is_initiator_alive(shared, FenceTarget { gateway, session }).await)
+        }
+        Ok(NodeRequest::Stop) => {
+            shared.stop.notify_one();
+            NodeAnswer::Stopping
+        }
+        Ok(NodeRequest::AdminToken) => NodeAnswer::AdminToken(admin::current(shared).map(|t| t.to_string())),
+        Ok(NodeRequest::ResetVm { process }) => {
+            let reset = match shared.vms.process(process) {
+                Some(process) => process.reset().await.map_err(|e| e.to_string()),
+                None => Err("the machine has no process yet".into()),
+            };
+            NodeAnswer::VmReset(reset.err())
+        }
+        Ok(NodeRequest::FreezeVm { process, seconds }) => {
+            NodeAnswer::VmFrozen(guest_agent::freeze(shared, process, Pace::from_secs(seconds)).await)
+        }
+        Ok(NodeRequest::ThawVm { process }) => NodeAnswer::VmFrozen(guest_agent::thaw(shared, process).await),
+        Ok(NodeRequest::Past(asked)) => NodeAnswer::Past(why::read_history(shared, asked).await),
+        Ok(NodeRequest::Stats(asked)) => NodeAnswer::Stats(stats::read_local(shared, asked).await),
+        Ok(NodeRequest::Events(query)) => {
+            let log = shared.events.log().clone();
+            let read = tokio::task::spawn_blocking(move || log.tail(query)).await;
+            NodeAnswer::Events(read.ok().and_then(Result::ok))
+        }
+        Ok(NodeRequest::Host) => {
+            let ends = shared.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());
+            let certificate_ends = ends.map_or(u64::MAX, |ends| ends.as_secs());
+            NodeAnswer::Host { clock_ms: unix_ms(), certificate_ends }
+        }
+        Ok(NodeRequest::Members) => NodeAnswer::Members(members::roster(&shared.map())),
+        Err(_) => NodeAnswer::NotUnderstood,
+    };
+    serde_json::to_vec(&answer).unwrap_or_default().into()
+}
+
+/// What a node gets that is to be told nothing.
+pub fn refusal_reply() -> Bytes {
+    serde_json::to_vec(&NodeAnswer::NotUnderstood).unwrap_or_default().into()
+}
+
+async fn report(shared: &Shared) -> NodeReport {
+    let (preparing, vms) = (preparing::local_disks(shared), shared.vms.report().await);
+    let tasks = shared.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).clone();
+    let tasks = tasks.into_iter().filter_map(|(task, progress)| Some((task, progress?))).collect();
+    let Some(status) = shared.data.status().await else {
+        return NodeReport { preparing, vms, tasks, ..NodeReport::default() };
+    };
+    let map = shared.map();
+    let session = |s: &holdfast_engine::route::sessions::SessionStatus| Session {
+        protocol: match s.kind {
+            FrontEndKind::Iscsi => "iscsi".into(),
+            FrontEndKind::Nbd => "nbd".into(),
+        },
+        initiator: s.initiator.clone(),
+        volume: s.volume.and_then(|v| map.volumes.get(&v)).map(|v| v.name.clone()),
+        node: shared.node.0,
+    };
+    let resyncs = status.owned.iter().flat_map(|(segment, owner)| {
+        owner.copies.iter().filter_map(move |copy| {
+            let resync = copy.resync.as_ref()?;
+            let extent = holdfast_types::EXTENT_BYTES as u64;
+            let progress = ResyncProgress {
+                kind: match (resync.extents_total, resync.since) {
+                    (0, _) => "journal".into(),
+                    (_, Lsn(0)) => "full".into(),
+                    _ => "changed-extents".into(),
+                },
+                done_bytes: u64::from(resync.extents_done) * extent,
+                total_bytes: u64::from(resync.extents_total) * extent,
+            };
+            Some(Resync { segment: *segment, disk: copy.replica.disk.to_string(), progress })
+        })
+    });
+    NodeReport {
+        sessions: status.sessions.iter().map(session).collect(),
+        resyncs: resyncs.collect(),
+        preparing,
+        vms,
+        tasks,
+    }
+}
+
+/// Has the owner of a segment fence a session. False: not done yet, ask again.
+pub async fn fence(shared: &Arc<Shared>, owner: NodeId, segment: SegmentKey, target: FenceTarget) -> bool {
+    let FenceTarget { gateway, session } = target;
+    let answer =
+        NodeBackend::new(shared).call_node(owner, &NodeRequest::Fence { segment, gateway, session }).await;
+    matches!(answer, Ok(NodeAnswer::Fenced(true)))
+}
+
+/// Asks the node of a session whether its initiator is still there. None: it does not know yet, or does not answer.
+pub async fn is_initiator_alive(shared: &Arc<Shared>, target: FenceTarget) -> Option<bool> {
+    let FenceTarget { gateway, session } = target;
+    let backend = NodeBackend::new(shared);
+    match backend.call_node(gateway.node, &NodeRequest::AskInitiator { gateway, session }).await {
+        Ok(NodeAnswer::IsThere(is_there)) => is_there,
+        _ => None,
+    }
+}
+
+/// Whether a node's daemon runs and answers.
+pub async fn is_responsive(shared: &Arc<Shared>, node: NodeId) -> bool {
+    NodeBackend::new(shared).fetch_report(node).await.is_some()
+}
+
+impl NodeBackend {
+    pub(super) async fn call_node(
+        &self,
+        node: NodeId,
+        request: &NodeRequest,
+    ) -> Result<NodeAnswer, ApiError> {
+        let body: Bytes = serde_json::to_vec(request).unwrap_or_default().into();
+        let answer = if node == self.0.node {
+            handle_request(&self.0, body).await
+        } else {
+            let address = self.0.map().nodes.get(&node).map(|n| n.address.clone());
+            let address = address.ok_or_else(|| ApiError::not_found("node", &node.to_string()))?;
+            let answer = self.0.rpc.request(node, &address, RpcKind::Node, body).await;
+            answer.map_err(|e| ApiError::new(ErrorKind::Unreachable, e.to_string()))?
+        };
+        serde_json::from_slice(&answer).map_err(|e| {
+            ApiError::new(ErrorKind::Internal, format!("node {node} gave an unusable answer: {e}"))
+        })
+    }
+
+    /// What a node answers within that time. One that is down is not asked.
+    pub(super) async fn call_node_if_up(
+        &self,
+        map: &ClusterMap,
+        node: NodeId,
+        request: &NodeRequest,
+        within: Duration,
+    ) -> Option<NodeAnswer> {
+        let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive()) || node == self.0.node;
+        match is_up {
+            true => tokio::time::timeout(within, self.call_node(node, request)).await.ok()?.ok(),
+            false => None,
+        }
+    }
+
+    /// Who has just stopped to answer is not waited for.
+    pub(super) async fn fetch_report(&self, node: NodeId) -> Option<NodeReport> {
+        let answer = self.call_node(node, &NodeRequest::Report);
+        match tokio::time::timeout(REPORT_TIMEOUT, answer).await {
+            Ok(Ok(NodeAnswer::Report(report))) => Some(report),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! The folder of one process: its working folder, in which its sockets and logs lie, and what it was started with.
+//!
+//! A socket's path has room for 108 bytes, and a folder may lie deeper: sockets are reached through the opened folder.
+//! Logs do not grow for ever: QEMU appends to them, so they are emptied in place, and what was in them is kept once.
+//!
+//! Under systemd QEMU is another user, and a guest may have taken it over: it can put anything into its folder. So nothing here
+//! follows a link of its making, nor waits for what is no file.
+
+use holdfast_net::atomic;
+use holdfast_vm::{CONSOLE_LOG, ExitReason, Launch};
+use rustix::fs::{Mode, OFlags};
+use std::fs::{DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use tokio::net::{UnixListener, UnixStream};
+
+/// What a process was started with.
+const LAUNCH: &str = "launch.json";
+/// How it ended.
+const EXIT_REASON: &str = "ending.json";
+/// What QEMU itself said.
+pub(crate) const QEMU_LOG: &str = "qemu.log";
+/// The last picture of its screen.
+pub(crate) const SCREENSHOT: &str = "screen.png";
+/// No more is read of any file: a picture of the largest screen has less.
+const MAX_FILE_BYTES: u64 = 64 << 20;
+/// A log that is longer is begun anew.
+const MAX_LOG_BYTES: u64 = 4 << 20;
+
+#[derive(Debug)]
+pub(crate) struct ProcessDir {
+    path: PathBuf,
+    opened: OwnedFd,
+}
+
+impl ProcessDir {
+    /// Makes the folder of a process that is about to start. It is an error if there is one.
+    pub(crate) fn create(path: &Path, launch: &Launch) -> io::Result<Self> {
+        DirBuilder::new().mode(0o700).create(path)?;
+        let folder = Self::open(path)?;
+        folder.save_launch(launch)?;
+        Ok(folder)
+    }
+
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        let path = path.canonicalize()?;
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let opened = rustix::fs::open(&path, flags, Mode::empty())?;
+        Ok(Self { path, opened })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Lets any user write there, and take away only what is his own. Who is to come this far is for the folders above to say.
+    pub(crate) fn share(&self) -> io::Result<()> {
+        std::fs::set_permissions(&self.path, Permissions::from_mode(0o1777))
+    }
+
+    /// What the process was started with. `None`: it is not to be reported any more, or never came to be started.
+    pub(crate) fn launch(&self) -> io::Result<Option<Launch>> {
+        self.json(LAUNCH)
+    }
+
+    /// Keeps what it has by now, if that has changed.
+    pub(crate) fn save_launch(&self, launch: &Launch) -> io::Result<()> {
+        atomic::write(&self.path.join(LAUNCH), &serde_json::to_vec_pretty(launch)?, atomic::PRIVATE)
+    }
+
+    /// Whether nobody wants to know of a process any more.
+    pub(crate) fn is_forgotten(path: &Path) -> bool {
+        !path.join(LAUNCH).exists()
+    }
+
+    /// How the process ended, if somebody saw it.
+    pub(crate) fn exit_reason(&self) -> io::Result<Option<ExitReason>> {
+        self.json(EXIT_REASON)
+    }
+
+    fn json<T: serde::de::DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+        match self.read(name) {
+            Ok(text) => Ok(Some(serde_json::from_slice(&text)?)),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(e),
+        }
+    }
+
+    /// Puts a file there that QEMU writes to. Before it begins, nobody else can.
+    pub(crate) fn create_shared_file(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let path = self.path.join(name);
+        std::fs::write(&path, content)?;
+        std::fs::set_permissions(&path, Permissions::from_mode(0o666))
+    }
+
+    /// When a file was written to last. None: it cannot be known.
+    pub(crate) fn modified_at(&self, name: &str) -> Option<SystemTime> {
+        std::fs::symlink_metadata(self.path.join(name)).and_then(|file| file.modified()).ok()
+    }
+
+    /// What is in a file.
+    pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        let file = open_file(OpenOptions::new().read(true), &self.path.join(name))?;
+        let mut content = Vec::new();
+        file.take(MAX_FILE_BYTES).read_to_end(&mut content)?;
+        Ok(content)
+    }
+
+    /// Keeps how the process ended for who asks after the daemon was started anew.
+    pub(crate) fn save_exit_reason(&self, ending: &ExitReason) -> io::Result<()> {
+        atomic::write(&self.path.join(EXIT_REASON), &serde_json::to_vec(ending)?, atomic::PRIVATE)
+    }
+
+    /// Takes away everything but the logs and the last picture.
+    pub(crate) fn forget(&self) -> io::Result<()> {
+        // What it was started with goes first: without it nobody looks at the folder.
+        std::fs::remove_file(self.path.join(LAUNCH))?;
+        for entry in std::fs::read_dir(&self.path)?.flatten() {
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            if !name.contains(".log") && name != SCREENSHOT {
+                let path = entry.path();
+                std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A connection with one of the process's sockets.
+    pub(crate) async fn connect(&self, socket: &str) -> io::Result<UnixStream> {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let socket = rustix::fs::openat(&self.opened, socket, flags, Mode::empty())?;
+        UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await
+    }
+
+    /// A socket that QEMU, which may be another user, can connect with. Who is to come this far is for the folders above to say.
+    pub(crate) fn listen(&self, socket: &str) -> io::Result<UnixListener> {
+        let path = self.path.join(socket);
+        match std::fs::remove_file(&path) {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+            _ => {}
+        }
+        let listener = UnixListener::bind(format!("/proc/self/fd/{}/{socket}", self.opened.as_raw_fd()))?;
+        std::fs::set_permissions(&path, Permissions::from_mode(0o666))?;
+        Ok(listener)
+    }
+
+    /// A log to append to.
+    pub(crate) fn log(&self) -> io::Result<File> {
+        OpenOptions::new().append(true).create(true).open(self.path.join(QEMU_LOG))
+    }
+
+    /// The last `bytes` of a log, as far as they are there.
+    pub(crate) fn tail(&self, name: &str, bytes: usize) -> Vec<u8> {
+        let end = read_end(&self.path.join(name), bytes);
+        let missing = bytes - end.len();
+        [read_end(&self.path.join(format!("{name}.1")), missing), end].concat()
+    }
+
+    /// Empties the logs that are too long. What a guest writes at that moment may be lost to the log.
+    pub(crate) fn trim_logs(&self) -> io::Result<()> {
+        for name in [CONSOLE_LOG, QEMU_LOG] {
+            let path = self.path.join(name);
+            if path.metadata().is_ok_and(|m| m.len() > MAX_LOG_BYTES) {
+                let mut log = open_file(OpenOptions::new().read(true).write(true), &path)?;
+                let kept = self.path.join(format!("{name}.1"));
+                let mut kept = open_file(OpenOptions::new().write(true).create(true).truncate(true), &kept)?;
+                io::copy(&mut log, &mut kept)?;
+                log.set_len(0)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// What QEMU said last, without the time and its own name.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        last_error(&String::from_utf8_lossy(&self.tail(QEMU_LOG, 16 << 10)))
+    }
+}
+
+/// Opens what is a file, and neither a link nor something that would have the daemon wait.
+fn open_file(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
+    let file = options.custom_flags(flags.bits().cast_signed()).open(path)?;
+    match file.metadata()?.is_file() {
+        true => Ok(file),
+        false => Err(io::Error::new(io::ErrorKind::InvalidInput, "not a file")),
+    }
+}
+
+/// The end of a file. One that cannot be read has none.
+fn read_end(path: &Path, bytes: usize) -> Vec<u8> {
+    let mut end = Vec::new();
+    let read = |end: &mut Vec<u8>| {
+        let mut file = open_file(OpenOptions::new().read(true), path)?;
+        let start = file.metadata()?.len().saturating_sub(bytes as u64);
+        file.seek(SeekFrom::Start(start))?;
+        file.take(bytes as u64).read_to_end(end)
+    };
+    if let Err(e) = read(&mut end)
+        && e.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), error = %e, "a log cannot be read");
+    }
+    end
+}
+
+/// The last error in QEMU's log: hints on further lines follow it, and warnings say what did not end it.
+fn last_error(log: &str) -> Option<String> {
+    let own = |line: &str| line.split_once("qemu-system-x86_64: ").map(|(_, said)| said.to_owned());
+    let error = log.lines().rev().filter_map(own).find(|said| !said.starts_with("warning: "));
+    let any = || log.lines().rev().map(str::trim).find(|l| !l.is_empty()).map(str::to_owned);
+    error.or_else(any)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::fs::FileType;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn a_log_that_is_too_long_is_emptied_and_its_end_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = folder.path().join(CONSOLE_LOG);
+        let folder = ProcessDir::open(folder.path()).unwrap();
+        let long = [vec![b'.'; MAX_LOG_BYTES as usize], b"the end".to_vec()].concat();
+        std::fs::write(&log, &long).unwrap();
+        folder.trim_logs().unwrap();
+        assert_eq!(log.metadata().unwrap().len(), 0);
+        std::fs::write(&log, b", and more").unwrap();
+        assert_eq!(folder.tail(CONSOLE_LOG, 17), b"the end, and more");
+        assert_eq!(folder.tail(CONSOLE_LOG, 4), b"more");
+        assert_eq!(folder.tail("none", 4), b"");
+    }
+
+    #[tokio::test]
+    async fn symlinks_and_fifos_planted_by_a_guest_are_rejected() {
+        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = |name: &str| dir.path().join(name);
+        let secret = other.path().join("secret");
+        std::fs::write(&secret, "secret").unwrap();
+        let folder = ProcessDir::open(dir.path()).unwrap();
+
+        symlink(&secret, path(SCREENSHOT)).unwrap();
+        assert!(folder.read(SCREENSHOT).is_err());
+        symlink(&secret, path(CONSOLE_LOG)).unwrap();
+        assert_eq!(folder.tail(CONSOLE_LOG, 9), b"");
+        std::fs::remove_file(path(CONSOLE_LOG)).unwrap();
+        std::fs::write(path(CONSOLE_LOG), vec![b'.'; MAX_LOG_BYTES as usize + 1]).unwrap();
+        symlink(&secret, path("console.log.1")).unwrap();
+        assert!(folder.trim_logs().is_err());
+        rustix::fs::mknodat(rustix::fs::CWD, path(EXIT_REASON), FileType::Fifo, Mode::RWXU, 0).unwrap();
+        assert!(folder.exit_reason().is_err());
+        let _listener = std::os::unix::net::UnixListener::bind(other.path().join("socket")).unwrap();
+        symlink(other.path().join("socket"), path("qmp.sock")).unwrap();
+        assert!(folder.connect("qmp.sock").await.is_err());
+        assert_eq!(std::fs::read(&secret).unwrap(), b"secret");
+
+        std::fs::create_dir(path("folder")).unwrap();
+        std::fs::write(path(LAUNCH), "").unwrap();
+        folder.forget().unwrap();
+        assert!(!path("folder").exists() && !path(EXIT_REASON).exists());
+    }
+
+    #[test]
+    fn the_last_error_skips_hints_and_warnings() {
+        let log = "2026-12-20T16:57:01.5Z qemu-system-x86_64: unsupported machine type\nUse -machine help\n\
+                   2026-12-20T16:57:01.6Z qemu-system-x86_64: warning: netdev a has no peer\n";
+        assert_eq!(last_error(log).unwrap(), "unsupported machine type");
+        assert_eq!(
+            last_error("setsid: failed to execute qemu\n\n").unwrap(),
+            "setsid: failed to execute qemu"
+        );
+        assert_eq!(last_error(""), None);
+    }
+}

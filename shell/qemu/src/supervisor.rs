@@ -1,0 +1,145 @@
+//! The task that keeps one process: it learns from the monitor and from the system, passes commands on, and sees to it that a
+//! process whose guest will not go on is ended.
+//!
+//! It ends with the process, or when nobody has a handle any more. The process goes on then.
+
+use crate::monitor::{Monitor, MonitorEvent, MonitorRequest};
+use crate::process_dir::{ProcessDir, SCREENSHOT};
+use crate::system::SystemProcess;
+use crate::unit::is_host_shutting_down;
+use crate::variables::VariableSaver;
+use holdfast_vm::{Event, Lifecycle, ProcessInput, needs_status_query};
+use std::sync::Arc;
+use tokio::sync::{Notify, broadcast, mpsc, watch};
+use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until};
+
+/// How long a process has to end by itself once it was told to. One whose disks do not answer cannot.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the logs and the variables of a UEFI are looked at.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) struct Supervisor {
+    pub(crate) folder: Arc<ProcessDir>,
+    pub(crate) system: SystemProcess,
+    pub(crate) life: watch::Sender<Lifecycle>,
+    pub(crate) events: broadcast::Sender<Event>,
+    pub(crate) orders: mpsc::Receiver<MonitorRequest>,
+    pub(crate) stop: Arc<Notify>,
+    pub(crate) variables: Option<VariableSaver>,
+}
+
+impl Supervisor {
+    pub(crate) async fn run(mut self) {
+        let mut monitor = Monitor::new();
+        let mut kill_at = None;
+        let mut logs = every(HOUSEKEEPING_INTERVAL);
+        loop {
+            tokio::select! {
+                biased;
+                () = self.system.exited() => return self.on_exit(monitor).await,
+                () = at(kill_at) => {
+                    self.system.kill();
+                    kill_at = Some(Instant::now() + QUIT_TIMEOUT);
+                }
+                () = self.stop.notified() => self.update_state(&ProcessInput::StopAsked, &mut monitor, &mut kill_at),
+                order = self.orders.recv(), if monitor.has_capacity() => match order {
+                    Some(order) => monitor.submit(order),
+                    None => return,
+                },
+                news = monitor.next(&self.folder) => for news in news {
+                    self.on_monitor_event(news, &mut monitor, &mut kill_at);
+                },
+                _ = logs.tick() => {
+                    let folder = Arc::clone(&self.folder);
+                    blocking("a log cannot be emptied", move || folder.trim_logs()).await;
+                    if let Some(variables) = &mut self.variables {
+                        let life = self.life.borrow().clone();
+                        variables.save_if_changed(&self.folder, &life).await;
+                    }
+                }
+            }
+        }
+    }
+
+    fn on_monitor_event(&mut self, news: MonitorEvent, monitor: &mut Monitor, kill_at: &mut Option<Instant>) {
+        match &news {
+            MonitorEvent::Ready if self.life.borrow().is_alive() => monitor.query_status(),
+            MonitorEvent::Ready => monitor.quit(SCREENSHOT),
+            MonitorEvent::Event(event) if needs_status_query(event) => monitor.query_status(),
+            MonitorEvent::Event(_) | MonitorEvent::Status(_) => {}
+        }
+        if let Some(fact) = news.to_input() {
+            self.update_state(&fact, monitor, kill_at);
+        }
+        if let MonitorEvent::Event(event) = news {
+            // Nobody may be listening.
+            let _ = self.events.send(event);
+        }
+    }
+
+    fn update_state(
+        &mut self,
+        fact: &ProcessInput<'_>,
+        monitor: &mut Monitor,
+        kill_at: &mut Option<Instant>,
+    ) {
+        let before = self.life.borrow().clone();
+        let after = before.clone().after(fact);
+        if after == before {
+            return;
+        }
+        if !after.is_alive() {
+            monitor.quit(SCREENSHOT);
+            // Before its first word it has no guest, and may wait for its disks for good.
+            let patience = if before == Lifecycle::Starting { Duration::ZERO } else { QUIT_TIMEOUT };
+            *kill_at = Some(Instant::now() + patience);
+        }
+        self.life.send_replace(after);
+    }
+
+    /// The process is gone: how, is kept before anybody is told.
+    async fn on_exit(mut self, monitor: Monitor) {
+        let mut life = self.life.borrow().clone();
+        for news in monitor.drain().await {
+            life = news.to_input().into_iter().fold(life, |life, fact| life.after(&fact));
+        }
+        let status = self.system.status();
+        let how = [status, self.folder.last_error()].into_iter().flatten().collect::<Vec<_>>().join(": ");
+        let how = if how.is_empty() { "ended while nobody watched" } else { &how };
+        let life = life.after(&if is_host_shutting_down().await {
+            ProcessInput::GoneWithHost
+        } else {
+            ProcessInput::Gone { how }
+        });
+        if let Some(ending) = life.exit_reason().cloned() {
+            let folder = Arc::clone(&self.folder);
+            blocking("how a process ended cannot be kept", move || folder.save_exit_reason(&ending)).await;
+        }
+        if let Some(variables) = self.variables.take() {
+            variables.save_on_exit(&self.folder).await;
+        }
+        self.life.send_replace(life);
+    }
+}
+
+/// Does what may wait for a disk where it holds up nobody. An error is told: the process does not depend on it.
+async fn blocking(what: &'static str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(Ok(())) => {}
+        Ok(Err(e)) => tracing::warn!(error = %e, "{what}"),
+        Err(e) => tracing::warn!(error = %e, "{what}"),
+    }
+}
+
+async fn at(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}
+
+fn every(period: Duration) -> Interval {
+    let mut interval = interval(period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    interval
+}

@@ -1,0 +1,332 @@
+//! What is told of real faults, each in a cluster of its own: one message, and one more when it is over. `./x alarms` runs them and prints what
+//! came, and after how long.
+
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::hosts::{self, Cut, isolated};
+use holdfast_tests::nbd::Client;
+use holdfast_tests::post::WebServer;
+use holdfast_tests::powered::FaultyDisks;
+use holdfast_tests::process::Signal;
+use holdfast_tests::until;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::writer::Writer;
+use serde_json::Value;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// The longest that a problem lasts before it is an alarm is two minutes.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Somebody who is told.
+struct Listener {
+    server: WebServer,
+    began: Instant,
+}
+
+impl Listener {
+    /// Over that address, which every node reaches.
+    fn start(cluster: &Cluster, address: &str) -> Self {
+        let server = WebServer::start(address);
+        cluster.cli(1, &["alarm", "target", "webhook", "pager", &server.url()]);
+        Self { server, began: Instant::now() }
+    }
+
+    /// The codes of each message, with what it is about.
+    fn messages(&self) -> Vec<(String, Vec<String>)> {
+        let read = |body: &str| -> Option<(String, Vec<String>)> {
+            let message: Value = serde_json::from_str(body).ok()?;
+            let codes =
+                message["alarms"].as_array()?.iter().filter_map(|a| Some(a["code"].as_str()?.to_owned()));
+            Some((message["about"].as_str()?.to_owned(), codes.collect()))
+        };
+        self.server.posts().iter().filter_map(|post| read(&post.body)).collect()
+    }
+
+    /// Waits for the message about that, and says what it was.
+    fn wait_message(&self, about: &str, code: &str) {
+        let is_it =
+            |message: &(String, Vec<String>)| message.0 == about && message.1.iter().any(|c| c == code);
+        until(&format!("{about}: {code}"), NOTIFY_TIMEOUT, || self.messages().iter().any(is_it));
+        println!("{code} {about} after {:.0?}", self.began.elapsed());
+    }
+
+    /// One message for the fault, and one for its end.
+    fn assert_notified_once(&self) {
+        let told = self.messages();
+        let count = |about: &str| told.iter().filter(|message| message.0 == about).count();
+        assert_eq!((count("raised"), count("ended")), (1, 1), "{told:?}");
+    }
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_disk_that_does_not_answer() {
+    let powered = FaultyDisks::new();
+    let cluster = Cluster::with(powered.options());
+    let listener = Listener::start(&cluster, cluster.address(1));
+    let _writers = Writer::through_each(&cluster);
+    let hung = powered.hang(cluster.owner(0));
+    listener.wait_message("raised", "disk-silent");
+    drop(hung);
+    listener.wait_message("ended", "disk-silent");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_disk_that_is_slow() {
+    let powered = FaultyDisks::new();
+    let cluster = Cluster::with(powered.options());
+    let listener = Listener::start(&cluster, cluster.address(1));
+    let _writers = Writer::through_each(&cluster);
+    let victim = cluster.owner(0);
+    powered.slow_down(victim, Duration::from_millis(300));
+    listener.wait_message("raised", "disk-slow");
+    powered.slow_down(victim, Duration::ZERO);
+    listener.wait_message("ended", "disk-slow");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_disk_that_is_gone_and_whose_copies_have_no_other_place() {
+    let mut cluster = Cluster::start(3);
+    let listener = Listener::start(&cluster, cluster.address(1));
+    let victim = cluster.owner(0) % 3 + 1;
+    cluster.kill(victim);
+    std::fs::remove_file(cluster.disk(victim)).expect("the disk can be taken away");
+    cluster.start_node(victim);
+    listener.wait_message("raised", "disk-missing");
+    let all = cluster.json(victim, &["disk", "ls"]);
+    let old = all
+        .as_array()
+        .and_then(|all| all.iter().find(|disk| disk["state"] == "missing"))
+        .expect("it is listed")["id"]
+        .clone();
+    cluster.cli(victim, &["disk", "add", &format!("{}:1G", cluster.disk(victim).display())]);
+    // Once its copies have another place it can go.
+    until("it is removed", LIMIT, || {
+        cluster.try_cli(victim, &["disk", "rm", old.as_str().expect("an id")]).is_ok()
+    });
+    listener.wait_message("ended", "disk-missing");
+    listener.assert_notified_once();
+}
+
+/// Writes these MiB of the volume; whether there is room.
+fn write(client: &mut Client, mut mib: Range<u64>) -> bool {
+    mib.all(|at| client.write(at << 20, &[0xa5; 1 << 20]).is_ok())
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_disk_that_is_full() {
+    let cluster = Cluster::with(Options { volume: "2G".to_owned(), ..Options::new(1) });
+    let listener = Listener::start(&cluster, cluster.address(1));
+    // Other tests write to the same real disk.
+    cluster.cli(1, &["alarm", "mute", "--code", "disk-slow", "--reason", "it is to be filled"]);
+    let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
+    assert!(!write(&mut client, 0..2048), "a disk of 1 GiB took 2 GiB");
+    listener.wait_message("raised", "disk-full");
+    client.trim(0, 512 << 20).expect("a discard needs no room");
+    listener.wait_message("ended", "disk-full");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_disk_that_is_full_within_a_week_if_it_goes_on_like_this() {
+    let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
+    let listener = Listener::start(&cluster, cluster.address(1));
+    let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
+    let set_clocks = |off| (1..=3).for_each(|node| cluster.set_clock(node, off));
+    // How much room there was before these disks were there is forgotten after a day.
+    set_clocks("+25h");
+    // An alarm that nobody is told of says that the leader has looked, how much there is now as well.
+    cluster.cli(1, &["ha", "disarm", "--for", "1h"]);
+    until("the leader has looked", LIMIT, || {
+        cluster.json(1, &["alarm", "ls"]).to_string().contains("ha-disarmed")
+    });
+    assert!(write(&mut client, 0..96), "there is room");
+    // What is wrong for a moment would have been so for hours.
+    cluster.wait_healthy();
+    set_clocks("+32h");
+    listener.wait_message("raised", "disk-fills-up");
+    client.trim(0, 96 << 20).expect("it can be discarded");
+    listener.wait_message("ended", "disk-fills-up");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_clock_that_is_off() {
+    let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
+    let listener = Listener::start(&cluster, cluster.address(1));
+    // The leader's, by which the others are judged and all messages are sent.
+    let victim = cluster.leader();
+    cluster.set_clock(victim, "+1h");
+    listener.wait_message("raised", "clock-off");
+    let first = listener.server.posts()[0].body.clone();
+    assert!(first.contains(&format!("the clock of node {victim} is ")), "it says whose: {first}");
+    cluster.set_clock(victim, "+0");
+    listener.wait_message("ended", "clock-off");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_certificate_that_cannot_be_renewed() {
+    let mut cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
+    let listener = Listener::start(&cluster, cluster.address(1));
+    // The authority's key is a secret: somebody tidies it away, and nobody misses it for most of a year.
+    let (key, aside) = (cluster.dir(3).join("identity/ca.key"), cluster.folder().join("ca.key"));
+    std::fs::rename(&key, &aside).expect("the key is there");
+    cluster.kill_all();
+    for node in 1..=3 {
+        cluster.set_clock(node, "+355d");
+        cluster.spawn(node);
+    }
+    listener.wait_message("raised", "certificate-ends");
+    let first = listener.server.posts()[0].body.clone();
+    assert!(first.contains("the certificate of node 3 ends in"), "it says whose: {first}");
+    std::fs::rename(&aside, &key).expect("the key can be brought back");
+    listener.wait_message("ended", "certificate-ends");
+    listener.assert_notified_once();
+}
+
+/// Hosts with networks of their own; the listener is on the first.
+fn on_hosts() -> (Cluster, Listener) {
+    let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+    let listener = Listener::start(&cluster, &format!("{}%{}", hosts::address(1), hosts::name(1)));
+    (cluster, listener)
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn two_hosts_that_do_not_reach_one_another() {
+    isolated("two_hosts_that_do_not_reach_one_another", || {
+        let (cluster, listener) = on_hosts();
+        cluster.hosts().cut(2, &[3], Cut::All);
+        listener.wait_message("raised", "path-broken");
+        cluster.hosts().heal(2);
+        listener.wait_message("ended", "path-broken");
+        listener.assert_notified_once();
+    });
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_cable_that_loses_packets() {
+    isolated("a_cable_that_loses_packets", || {
+        let (cluster, listener) = on_hosts();
+        cluster.hosts().cut(2, &[3], Cut::Loss);
+        cluster.hosts().cut(3, &[2], Cut::Loss);
+        listener.wait_message("raised", "packets-lost");
+        [2, 3].into_iter().for_each(|host| cluster.hosts().heal(host));
+        listener.wait_message("ended", "packets-lost");
+    });
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_machine_that_crashes_again_and_again() {
+    let cluster = Cluster::start(3);
+    cluster.add_image();
+    let listener = Listener::start(&cluster, cluster.address(1));
+    cluster.run_vm("web", &[]);
+    for _ in 0..2 {
+        let home = cluster.wait_vm_runs("web", None);
+        let before = cluster.vm_pids(home);
+        cluster.signal_vms(home, Signal::Kill);
+        until("it has ended", LIMIT, || cluster.vm_pids(home) != before);
+    }
+    listener.wait_message("raised", "vm-crashes");
+    cluster.cli(1, &["vm", "stop", "web"]);
+    listener.wait_message("ended", "vm-crashes");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_machine_that_no_host_can_run() {
+    let cluster = Cluster::start(3);
+    cluster.add_image();
+    let listener = Listener::start(&cluster, cluster.address(1));
+    cluster.cli(1, &["network", "add", "lan", "--bridge", "nobody-has"]);
+    // It is made, and waits; whoever asked for it is told so.
+    let _ = cluster.try_cli(1, &["vm", "run", "tiny", "web", "--memory", "128M", "--network", "lan"]);
+    listener.wait_message("raised", "vm-waits");
+    cluster.cli(1, &["vm", "stop", "web"]);
+    listener.wait_message("ended", "vm-waits");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn two_hosts_that_die_at_once_and_writes_that_wait_for_them() {
+    let mut cluster = Cluster::start(5);
+    let (carriers, _) = cluster.copies();
+    let living = (1..=5).find(|node| !carriers.contains(node)).expect("two have no copy");
+    let listener = Listener::start(&cluster, cluster.address(living));
+    carriers[..2].iter().for_each(|node| cluster.kill(*node));
+    listener.wait_message("raised", "node-down");
+    let first = listener.server.posts()[0].body.clone();
+    assert!(first.contains("writes-wait"), "it says what follows: {first}");
+    carriers[..2].iter().for_each(|node| cluster.start_node(*node));
+    listener.wait_message("ended", "node-down");
+    listener.assert_notified_once();
+}
+
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn a_pager_that_takes_nothing() {
+    let mut cluster = Cluster::start(3);
+    let listener = Listener::start(&cluster, cluster.address(1));
+    cluster.cli(1, &["alarm", "target", "webhook", "dead", "http://127.0.0.1:1/"]);
+    cluster.kill(3);
+    listener.wait_message("raised", "node-down");
+    listener.wait_message("raised", "alarms-untold");
+    cluster.cli(1, &["alarm", "target", "rm", "dead"]);
+    listener.wait_message("ended", "alarms-untold");
+}
+
+/// Ordinary work, with hosts that are restarted one by one: once, or for as many minutes as HOLDFAST_MINUTES says.
+#[test]
+#[ignore = "takes minutes: ./x alarms"]
+fn normal_operation_sends_no_notifications() {
+    let minutes =
+        std::env::var("HOLDFAST_MINUTES").map_or(0, |text| text.parse().expect("a number of minutes"));
+    let mut cluster = Cluster::start(3);
+    let listener = Listener::start(&cluster, cluster.address(1));
+    let _writers = Writer::through_each(&cluster);
+    cluster.add_image();
+    cluster.run_vm("web", &[]);
+    let mut restarts = 0;
+    while restarts == 0 || listener.began.elapsed() < Duration::from_secs(60 * minutes) {
+        for node in 1..=3 {
+            let home = cluster.wait_vm_runs("web", None);
+            if home == node {
+                cluster.cli(node, &["vm", "migrate", "web"]);
+            }
+            cluster.cli(node, &["node", "stop"]);
+            cluster.wait_exit(node);
+            // As long as a host takes to start anew, and longer than anything waits before it is an alarm.
+            std::thread::sleep(Duration::from_secs(45));
+            cluster.start_node(node);
+            cluster.wait_healthy();
+            cluster.cli(node, &["volume", "create", "scratch", "--size", "64M"]);
+            cluster.cli(node, &["volume", "check", "scratch"]);
+            cluster.cli(node, &["volume", "rm", "scratch", "--yes"]);
+            restarts += 1;
+        }
+    }
+    // Nothing more can be told once no alarm is left.
+    until("every alarm is over", NOTIFY_TIMEOUT, || {
+        cluster.json(1, &["alarm", "ls"]) == serde_json::json!([])
+    });
+    println!(
+        "{restarts} restarts in {:.0?}, and {} messages",
+        listener.began.elapsed(),
+        listener.messages().len()
+    );
+    assert_eq!(listener.messages(), []);
+}

@@ -1,0 +1,116 @@
+//! Initiators that come at once: to a volume that was made a moment ago, in crowds, and to one that is about to go.
+
+use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::libiscsi::Session;
+use holdfast_tests::nbd::Client;
+use holdfast_tests::process::{ChildGuard, Signal, binary};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{fail_run, until};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+
+/// What a daemon may open here: the node itself needs some dozens.
+const FILES: &str = "256";
+
+/// A login request as it goes over the wire: immediate, from the operational stage to the full feature phase.
+fn login(target: &str) -> Vec<u8> {
+    let text = format!("InitiatorName=iqn.2026-11.test:a\0TargetName=iqn.2026-11.io.holdfast:{target}\0");
+    let mut pdu = vec![0; 48 + text.len().next_multiple_of(4)];
+    pdu[..2].copy_from_slice(&[0x43, 0x87]);
+    pdu[5..8].copy_from_slice(&(text.len() as u32).to_be_bytes()[1..]);
+    pdu[48..48 + text.len()].copy_from_slice(text.as_bytes());
+    pdu
+}
+
+#[test]
+fn a_volume_can_be_used_over_a_node_that_has_not_heard_of_it() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let late = leader % 3 + 1;
+    cluster.signal(late, Signal::Stop);
+    until("the volume is made", LIMIT, || {
+        let create = ["volume", "create", "new", "--size", "64M", "--copies", "2"];
+        cluster
+            .try_cli(leader, &create)
+            .map_or_else(|said| said.contains("there is a volume named"), |_| true)
+    });
+    // It has the request before it can have the map.
+    let mut initiator = TcpStream::connect((cluster.address(late), 3260)).expect("the socket listens");
+    initiator.write_all(&login("new")).expect("the kernel takes it");
+    cluster.signal(late, Signal::Cont);
+    initiator.set_read_timeout(Some(LIMIT)).expect("a timeout");
+    let mut answer = [0; 48];
+    initiator.read_exact(&mut answer).expect("the login is answered");
+    assert_eq!((answer[0], answer[36], answer[37]), (0x23, 0, 0), "opcode and status of the login response");
+}
+
+#[test]
+fn a_crowd_of_idle_initiators_leaves_the_node_the_files_that_it_needs() {
+    let mut cluster = Cluster::start(1);
+    cluster.kill(1);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -n $0; exec \"$@\"", FILES]).arg(binary()).args(["node", "run", "--dir"]);
+    limited.arg(cluster.dir(1));
+    let daemon = ChildGuard::spawn_quiet(&mut limited);
+    until("the node serves", LIMIT, || Client::connect(cluster.address(1), VOLUME, LIMIT).is_ok());
+    let files: usize = FILES.parse().expect("a number");
+    let crowd: Vec<Client> =
+        (0..files).map_while(|_| Client::connect(cluster.address(1), VOLUME, LIMIT).ok()).collect();
+    println!("{} initiators with {FILES} files", crowd.len());
+    until("the node says that it does well", LIMIT, || cluster.json(1, &["status"])["health"] == "healthy");
+    until("an event tells of it", LIMIT, || {
+        let events = cluster.json(1, &["events", "--last", "1000"]).to_string();
+        events.contains("connection-refused") && events.contains("as many initiators are connected")
+    });
+    assert!(crowd.len() > files / 4, "{} are served", crowd.len());
+    drop(crowd);
+    until("others are let in again", LIMIT, || Client::connect(cluster.address(1), VOLUME, LIMIT).is_ok());
+    drop(daemon);
+}
+
+#[test]
+fn deleting_a_volume_in_use_requires_disconnect() {
+    let cluster = Cluster::start(2);
+    let mut client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
+    client.write(0, &[1; 4096]).expect("a write");
+    let said = cluster.refused(1, &["volume", "rm", VOLUME, "--yes"]);
+    assert!(said.contains("through node 2") && said.contains("--disconnect"), "{said}");
+    client.write(0, &[2; 4096]).expect("it is served as before");
+    cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--disconnect"]);
+    until("its session ends", LIMIT, || client.read(0, 4096).is_err());
+}
+
+#[test]
+fn a_volume_is_not_deleted_while_a_node_that_may_have_clients_is_silent_or_down() {
+    let mut cluster = Cluster::start(3);
+    let asked = cluster.leader();
+    let silent = asked % 3 + 1;
+    let assert_refused = |cluster: &Cluster, why: &str| {
+        let Err(said) = cluster.try_cli(asked, &["volume", "rm", VOLUME, "--yes"]) else {
+            fail_run("a volume was deleted under its client");
+        };
+        assert!(said.contains(why) && said.contains("--disconnect"), "{said}");
+    };
+    let mut client = Client::connect(cluster.address(silent), VOLUME, LIMIT).expect("the export opens");
+    client.write(0, &[1; 4096]).expect("a write");
+    cluster.signal(silent, Signal::Stop);
+    let why = format!("node {silent} does not answer");
+    assert_refused(&cluster, &why);
+    until("the node is down", LIMIT, || cluster.json(asked, &["node", "ls"])[silent - 1]["state"] == "down");
+    assert_refused(&cluster, &why);
+    cluster.signal(silent, Signal::Cont);
+    client.write(0, &[2; 4096]).expect("the client continues");
+    drop(client);
+
+    // Only the map remembers an iSCSI session after its daemon has restarted.
+    let (portal, target) =
+        (format!("{}:3260", cluster.address(silent)), format!("iqn.2026-11.io.holdfast:{VOLUME}"));
+    let mut session = Session::login_as(&portal, &target, 1).expect("the login succeeds");
+    session.write(0, &[3; 4096], LIMIT).expect("a write");
+    cluster.kill(silent);
+    cluster.start_node(silent);
+    cluster.wait_healthy();
+    assert_refused(&cluster, &format!("holdfast.bench:1 through node {silent}"));
+    cluster.cli(asked, &["volume", "rm", VOLUME, "--yes", "--disconnect"]);
+}
