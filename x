@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# One word for each thing one does with this tree; `./x help` lists them.
+# Task runner for this project; `./x help` lists its commands.
 #
-# `up` is only a script over the commands that a real host uses too: holdfast init, join, node run,
-# volume create, status. It keeps no state of its own but a marker, a process id and a log in each node's folder.
+# `up` only calls the commands that a real host uses: holdfast init, join, node run, volume create and status. Its only
+# state is a marker file, and a PID file and a log in each node's directory.
 set -euo pipefail
 called_from=$PWD
 root=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
@@ -11,7 +11,7 @@ cd "$root"
 readonly VOLUME=demo VOLUME_SIZE=4G IQN=iqn.2026-11.io.holdfast
 readonly MAX_NODES=7 DEFAULT_NODES=3 DEFAULT_DISK_SIZE=6G
 readonly READY_SECONDS=60 HEALTHY_SECONDS=5 STOP_SECONDS=20
-# Every port of a node, on the node's own loopback address: iSCSI, NBD, node to node, its data, API, metrics.
+# Ports that a node opens on its own loopback address: iSCSI, NBD, control traffic, data traffic, API, metrics.
 readonly PORTS="3260 10809 7400 7401 7402 7403"
 readonly DENY_VERSION=0.20.2
 readonly MARKER=.holdfast-demo
@@ -19,7 +19,7 @@ readonly BUILD_PACKAGES="gcc libc6-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
 readonly VM_PACKAGES="qemu-system-x86 ovmf syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
-readonly BROWSER=chromium-headless-shell # a package of Debian, and the program in it
+readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
 readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
@@ -102,11 +102,11 @@ bytes() { # 6G -> 6442450944
 }
 human() { awk -v b="$1" 'BEGIN { if (b >= 2^30) printf "%.1f GiB", b / 2^30; else printf "%.0f MiB", b / 2^20 }'; }
 
-# ---- what must be installed ------------------------------------------------------------------------------
+# ---- dependencies ----------------------------------------------------------------------------------------
 
 install_packages() {
     command -v dpkg-query >/dev/null || fail "this is not Debian or Ubuntu; install by hand what corresponds to: $*"
-    # Twice: qemu-system-x86 takes away an installed qemu-utils of another version, and apt refuses to be given both.
+    # Install twice: qemu-system-x86 removes a qemu-utils of another version, and apt refuses to install both at once.
     install_missing "$@"
     install_missing "$@"
 }
@@ -133,7 +133,7 @@ toolchain() { sed -n 's/^channel *= *"\(.*\)"/\1/p' rust-toolchain.toml; }
 
 install_toolchain() {
     local want; want=$(toolchain)
-    # A rustup of an earlier run may not be on the PATH of this shell.
+    # An earlier run may have installed rustup without adding it to this shell's PATH.
     command -v cargo >/dev/null || PATH=$HOME/.cargo/bin:$PATH
     if cargo --version 2>/dev/null | grep -q " $want "; then return 0; fi
     local how="missing: the Rust toolchain $want; install rustup (https://rustup.rs), then: rustup toolchain install $want"
@@ -148,7 +148,7 @@ install_toolchain() {
 }
 
 target_dir() { local t=${CARGO_TARGET_DIR:-$root/target}; case $t in /*) echo "$t" ;; *) echo "$root/$t" ;; esac; }
-# The daemon: HOLDFAST_BIN, as the tests have it, or the release build.
+# Prints the daemon's path: HOLDFAST_BIN if the tests set it, otherwise the release build.
 binary() { echo "${HOLDFAST_BIN:-$(target_dir)/release/holdfast}"; }
 build_failed() { fail "the build failed; what cargo said is above"; }
 build_binary() { [ -n "${HOLDFAST_BIN:-}" ] || cargo build --release --locked -q -p holdfast || build_failed; }
@@ -160,7 +160,7 @@ node_numbers() { local d; for d in "$dir"/node[1-9]; do [ -d "$d" ] && echo "${d
 set_up() { [ -e "$(node_dir "$1")/holdfast.toml" ]; }
 holdfast() { local n=$1; shift; "$(binary)" "$@" --dir "$(node_dir "$n")"; }
 
-# Prints the process id of node $1's daemon, if it lives. The command line is compared, since ids are reused.
+# Prints the PID of node $1's daemon if it is running. Also compares the command line, because PIDs are reused.
 daemon_pid() {
     local pid; pid=$(cat "$(node_dir "$1")/daemon.pid" 2>/dev/null) || return 1
     [ -n "$pid" ] && { tr '\0' ' ' <"/proc/$pid/cmdline"; } 2>/dev/null | grep -qF "node run --dir $(node_dir "$1") " || return 1
@@ -177,7 +177,7 @@ start_daemon() {
     done
     setsid "$(binary)" node run --dir "$d" >>"$d/daemon.log" 2>&1 </dev/null &
     echo $! >"$d/daemon.pid"
-    # Until it has become the daemon the child has the command line of this script, and would be taken for a dead one.
+    # Wait for the exec. Before it, the child has this script's command line and would count as dead.
     until daemon_pid "$n" >/dev/null || ! kill -0 "$!" 2>/dev/null; do sleep 0.01; done
 }
 
@@ -192,7 +192,7 @@ wait_ready() {
     done
 }
 
-# The processes of node $1's virtual machines: each works in a folder of its own below the node's.
+# Prints the PIDs of node $1's VMs. Their working directories are under the node's directory.
 vm_pids() {
     local p at vms; vms=$(node_dir "$1")/vms/
     for p in /proc/[0-9]*; do
@@ -204,12 +204,12 @@ kill_vms() {
     local n pids
     for n in "$@"; do
         pids=$(vm_pids "$n")
-        # shellcheck disable=SC2086 # a list of numbers; one that has just ended is what is wanted
+        # shellcheck disable=SC2086 # a list of PIDs; some may have exited already
         [ -z "$pids" ] || kill -KILL $pids 2>/dev/null || true
     done
 }
 
-# Stops the daemons of the nodes given: politely and together, then by force.
+# Stops the daemons of the given nodes together: with SIGTERM first, then by force.
 stop_daemons() {
     local n pid deadline=$((SECONDS + STOP_SECONDS))
     for n in "$@"; do pid=$(daemon_pid "$n") && kill -TERM "$pid" 2>/dev/null; done
@@ -224,7 +224,7 @@ stop_daemons() {
 
 answering_node() { local n; for n in $(node_numbers); do holdfast "$n" status --json >/dev/null 2>&1 && { echo "$n"; return 0; }; done; return 1; }
 
-# ---- verbs over a cluster --------------------------------------------------------------------------------
+# ---- commands for the demo cluster -----------------------------------------------------------------------
 
 claim_dir() {
     if [ -e "$dir" ] && [ ! -e "$dir/$MARKER" ]; then
@@ -248,7 +248,7 @@ check_room() {
 set_up_node() {
     local n=$1 d token; d=$(node_dir "$1")
     set_up "$n" && return 0
-    rm -rf "$d" # what an interrupted attempt left; a node that was set up has its configuration
+    rm -rf "$d" # left by an interrupted attempt: a complete node has a configuration file
     if [ "$n" = 1 ]; then
         holdfast 1 init --addr 127.0.0.1 --disk "$d/disk.img:$size" --name demo --json >/dev/null || fail "init failed"
     else
@@ -263,7 +263,7 @@ up() {
     local n have fresh=0 existing=0
     claim_dir
     for n in $(node_numbers); do if set_up "$n"; then existing=$n; fi; done
-    # An attempt that was interrupted is taken up where it was.
+    # Resume an interrupted attempt.
     have=${nodes:-$(cat "$dir/$MARKER")}
     [ "${have:-0}" -ge "$existing" ] || [ -n "$nodes" ] || have=$existing
     [ "${have:-0}" -gt 0 ] || have=$DEFAULT_NODES
@@ -294,7 +294,7 @@ up() {
     if [ "$detach" = yes ] || [ ! -t 1 ]; then status_text; else watch_status; fi
 }
 
-# On a host that is busy control may answer too late, and nobody knows then whether the volume is made: it is asked for again.
+# Retries, because on a busy host the request may time out with an unknown outcome.
 create_volume() {
     local said deadline=$((SECONDS + READY_SECONDS))
     until said=$(holdfast 1 volume create $VOLUME --size $VOLUME_SIZE --copies "$1" 2>&1 >/dev/null) ||
@@ -306,7 +306,7 @@ create_volume() {
 image_file() { echo "$(target_dir)/images/$IMAGE.img"; }
 make_image() { images/$IMAGE/make.sh "$(target_dir)/images" || fail "the image $IMAGE was not made; what was said is above"; }
 
-# Machines can be had once every node has said what it can run, a moment after its start.
+# Retries until the nodes have reported their VM capabilities, shortly after they start.
 add_image() {
     local said deadline=$((SECONDS + READY_SECONDS))
     until said=$(holdfast 1 image add $IMAGE "$(image_file)" 2>&1 >/dev/null) || [[ $said == *"there is an image named"* ]]; do
@@ -315,7 +315,7 @@ add_image() {
     done
 }
 
-# The first thing that is shown shall not be a segment whose owner begins. What takes longer is shown as it is.
+# Waits briefly, so that the first status does not show segments that are still activating.
 wait_healthy() {
     local deadline=$((SECONDS + HEALTHY_SECONDS))
     until holdfast 1 status 2>/dev/null | grep -q '^health *healthy' || [ $SECONDS -ge $deadline ]; do sleep 0.1; done
@@ -377,8 +377,8 @@ status_text() {
     done
 }
 
-# The state, shown anew each second until Ctrl-C. Another process shows it, which ignores the interrupt, and this one does
-# nothing but wait: bash can lose an interrupt, or take it for a failure, while it runs a command substitution.
+# Shows the status every second until Ctrl-C. A child that ignores SIGINT prints it, while this process only waits.
+# During a command substitution, bash could lose the signal or treat it as a failure.
 watch_status() {
     trap '' INT
     show_status &
@@ -389,7 +389,7 @@ watch_status() {
 
 show_status() {
     local text lines=0
-    while kill -0 $$ 2>/dev/null; do # it ends with the process that waits, however that ended
+    while kill -0 $$ 2>/dev/null; do # exit together with the parent, even if it is killed
         text=$(status_text)
         [ $lines -eq 0 ] || printf '\033[%dA\033[J' $lines
         printf '%s\n\nCtrl-C leaves; the cluster goes on.\n' "$text"
@@ -453,7 +453,7 @@ clean() {
     say "Removed the cluster in $dir."
 }
 
-# ---- verbs over the tree ---------------------------------------------------------------------------------
+# ---- commands for the source tree ------------------------------------------------------------------------
 
 lint() {
     [ $# = 0 ] || bad "lint takes no arguments"
@@ -467,9 +467,8 @@ lint() {
     deny
 }
 
-# Makes clippy the compiler of this workspace's crates, as `cargo clippy` does it: what is compiled is linted on the way.
-# To lint first and compile then would read every dependency twice. As options, since the tests call `./x up`, which
-# builds without them.
+# Compiles the workspace's crates with clippy, so that one pass both lints and builds. These are options instead of
+# environment variables, because the tests call `./x up`, which builds without clippy.
 WITH_CLIPPY=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
 export CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 
@@ -485,8 +484,7 @@ check_habits() {
     cargo test --locked -q --workspace "${WITH_CLIPPY[@]}" --test tidy || fail "a habit of the tree is broken"
 }
 
-# Installs cargo-deny if it is missing. What it checks takes a second: a build without optimisation is ready several
-# times sooner.
+# Installs cargo-deny if it is missing. An unoptimised build is ready much sooner, and the check takes only a second.
 install_deny() {
     local log
     [ "$(cargo deny --version 2>/dev/null)" != "cargo-deny $DENY_VERSION" ] || return 0
@@ -502,7 +500,7 @@ install_deny() {
     rm -rf "$(target_dir)/tools"
 }
 
-# Advisories need the advisory database, which is fetched: on request only, so that a lint needs no network.
+# Skips advisories, so that linting needs no network.
 deny() {
     say "dependencies (licences, bans, sources)"
     install_deny
@@ -518,7 +516,7 @@ totals_of() {
         END { print p + 0, f + 0, s + 0 }'
 }
 
-# Builds every test, and what they need. One build: the daemon under test is that of the tests' own profile.
+# Builds all tests and their dependencies. The daemon under test comes from the same build.
 build_tests() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $TEST_PACKAGES
@@ -535,26 +533,26 @@ build_tests() {
     tests/guest/make.sh "$(target_dir)/guest" || fail "the guests' first file system was not made; what was said is above"
     export HOLDFAST_BIN HOLDFAST_RECORD
     HOLDFAST_BIN=$(target_dir)/debug/holdfast
-    # Where tests leave figures, and wrong results.
+    # Tests record measurements and wrong results in this directory.
     HOLDFAST_RECORD=$(target_dir)/record
     rm -rf "$HOLDFAST_RECORD"
     mkdir -p "$HOLDFAST_RECORD"
 }
 
-# The clusters' disks in memory, where there is enough: whatever a test writes is flushed on three of them. Tests that cut the
-# power have a file system of their own on top, which forgets what was not flushed.
+# Keeps the test clusters' disks in memory if there is enough, because each write is flushed on three disks. Power-cut
+# tests add their own file system on top, which drops unflushed data.
 clusters_in_memory() {
     at=$(target_dir)/clusters
     mkdir -p "$at"
     [ "$(id -u)" = 0 ] && [ "$(awk '/^MemAvailable/ { print int($2 / 1048576) }' /proc/meminfo)" -ge 18 ] || return 0
     mount -t tmpfs -o size=14G clusters "$at" 2>/dev/null || return 0
     trap 'keep_what_failed' EXIT
-    # Disks are made at their full size, of which little is written: only that takes memory.
+    # Disk files are allocated at full size. On this sparse image, only written blocks use memory.
     truncate -s 200G "$at/disk" && mkfs.ext4 -q -O ^has_journal -N 100000 "$at/disk" &&
         mount -o loop,discard,noinit_itable "$at/disk" "$at" 2>/dev/null || umount "$at" # without loop devices: on the disk
 }
 
-# A failed test leaves its cluster's folder: logs and configuration are kept, disks are too large.
+# Saves the logs and configuration of failed tests. Their disks are too large to keep.
 keep_what_failed() {
     mountpoint -q "$at" || return 0
     local kept; kept=$(target_dir)/failed
@@ -591,7 +589,7 @@ run_tests() {
     read -r passed broken skipped < <(totals_of "$log")
     flaky=$(sed 's/\x1b\[[0-9;]*m//g' "$log" | grep -E '^ *FLAKY ' | sort -u || true)
     rm -f "$log"
-    # A build that failed, or a runner that died, counts: it leaves no line of its own.
+    # A failed build or a crashed runner reports no failed test, so count it as one.
     if [ $failed = 1 ] && [ "$broken" = 0 ]; then broken=1; fi
     say "" "Figures, taken while other tests ran; ./x stalls takes them one at a time, and judges:"
     sort -u "$HOLDFAST_RECORD/figures" 2>/dev/null || true
@@ -607,7 +605,7 @@ run_tests() {
     [ "$broken" = 0 ] && [ "$passed" -gt 0 ]
 }
 
-# How long requests wait when something fails: the tests that have such figures, one at a time, over an optimised daemon.
+# Measures how long requests stall during failures. Runs one test at a time against the release build.
 stalls() {
     [ $# = 0 ] || bad "stalls takes no arguments"
     build_tests
@@ -622,7 +620,7 @@ stalls() {
     ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "what begins with 'over' missed its goal"
 }
 
-# What becomes of virtual machines when hosts, disks and networks fail, over an optimised daemon.
+# Reports how VMs survive host, disk and network failures, using the release build.
 disasters() {
     [ $# = 0 ] || bad "disasters takes no arguments"
     build_tests
@@ -633,7 +631,7 @@ disasters() {
     cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'binary(disasters)'
 }
 
-# What is told of real faults, each in a cluster of its own.
+# Checks the alarms that real faults raise, each in its own cluster.
 alarms() {
     [ $# = 0 ] || bad "alarms takes no arguments"
     build_tests
@@ -686,7 +684,7 @@ make_package() {
     install_toolchain
     say "Building"
     unset HOLDFAST_BIN
-    # One after the other, as other verbs do: built together they would share features, and be built anew by those.
+    # Build separately, as the other commands do. A joint build would unify features and force them to rebuild.
     build_binary
     build_diagnose
     say "Packing"

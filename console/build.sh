@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Compiles src/ to dist/, one file to one file, and takes the libraries as they were published to vendor/. Both are committed: only who changes
-# the console needs Node. dist/SOURCES has the hash of each file, by which a test finds that one of them was left behind.
+# Compiles each file in src/ to one file in dist/, and copies the unmodified libraries to vendor/. Both directories are committed, so you
+# need Node only to change the console. dist/SOURCES lists the hash of each file, which lets a test detect stale output.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")"
 [ -d node_modules ] || npm ci --no-audit --no-fund

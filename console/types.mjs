@@ -1,4 +1,4 @@
-// Makes src/types.d.ts of docs/openapi.json, so that the compiler knows what the API says.
+// Generates src/types.d.ts from docs/openapi.json, so that the compiler checks our use of the API.
 import { readFile, writeFile } from "node:fs/promises";
 
 const { components } = JSON.parse(await readFile("../docs/openapi.json", "utf8"));

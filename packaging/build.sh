@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Packs what cargo has built as a Debian package, and prints its path; `./x package` builds and calls it.
+# Packs the release build as a Debian package and prints its path. `./x package` calls this script.
 #
-# usage: build.sh TARGET_DIR     the package is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb
+# usage: build.sh TARGET_DIR
+# The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb.
 #
-# What is in it: both programs, the files of this folder, and what `holdfast` itself prints of its grammar: completions and manual pages.
+# The package contains both programs, the files of this directory, and generated completions and manual pages.
 set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
@@ -12,11 +13,11 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 tree=$work/tree doc=$work/tree/usr/share/doc/holdfast
 
-# A value of [workspace.package].
+# Prints a value from [workspace.package].
 manifest() { sed -n '/^\[workspace.package\]/,/^$/s/^'"$1"' *= *"\(.*\)"/\1/p' Cargo.toml; }
 
-# The version of Cargo.toml. A tree that is not at its tag has the commit's time and name as well, and is older than the release
-# that is to come (~), or newer than the one that has been (+).
+# Prints the version from Cargo.toml. An untagged tree also gets the commit's time and hash. Its version sorts before
+# the upcoming release (~), or after a published one (+).
 version() {
     local base tag clean=yes sign="~"
     base=$(manifest version) tag=v$(manifest version)
@@ -30,7 +31,7 @@ version() {
     echo "$base${sign}git$(TZ=UTC git log -1 --abbrev=9 --date=format-local:%Y%m%d%H%M%S --format=%cd.%h)$([ $clean = yes ] || echo .changed)"
 }
 
-# CHANGELOG.md as Debian's tools read it: apt-listchanges shows on an upgrade what is new.
+# Converts CHANGELOG.md to Debian's format, so that apt-listchanges shows it on an upgrade.
 changelog() {
     awk -v version="$version" -v by="$maintainer" -v now="$(LC_ALL=C date -uR -d "@$SOURCE_DATE_EPOCH")" '
         function end() { if (begun) printf "\n -- %s  %s\n\n", by, date; begun = 0 }
@@ -49,7 +50,7 @@ changelog() {
         END { end() }' CHANGELOG.md
 }
 
-# The licences of what is linked into the programs, each text once, with those that it came with.
+# Prints each licence text of the linked crates once, with the crates that use it.
 notices() {
     local name folder file sum
     declare -A text=() of=()
@@ -71,14 +72,14 @@ notices() {
         printf '\n%s\n%s\n\n' "$(printf '=%.0s' {1..80})" "$name" | fold -sw 100
         cat "$file"
     done
-    # What the web console has in it is served by the daemon, as it was published.
+    # The daemon also serves the web console's libraries, unmodified.
     find console/vendor -type f -iname 'licen*' | LC_ALL=C sort | while read -r file; do
         printf '\n%s\n%s\n\n' "$(printf '=%.0s' {1..80})" "web console, ${file#console/vendor/}"
         cat "$file"
     done
 }
 
-# What the programs are linked with, as packages of at least the version that has every symbol.
+# Prints the shared library packages that the programs need, with minimum versions.
 depends() {
     mkdir -p "$work/depends/debian"
     printf 'Source: holdfast\n\nPackage: holdfast\nArchitecture: any\n' >"$work/depends/debian/control"
@@ -86,14 +87,14 @@ depends() {
 }
 
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y CHANGELOG.md)
-export SOURCE_DATE_EPOCH # of every file in the package: the same commit makes the same package
+export SOURCE_DATE_EPOCH # fixes all file times, so that the package is reproducible
 version=$(version) architecture=$(dpkg --print-architecture)
 maintainer="${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-holdfast@localhost}>"
 
 mkdir -p "$tree"/{DEBIAN,usr/bin,usr/lib/systemd/system,usr/lib/udev/rules.d,usr/share/man/man1} "$doc" \
     "$tree"/usr/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 for program in holdfast holdfast-diagnose; do
-    # Names of functions stay, for what a daemon logs when it panics; names of files and lines are three quarters of the size.
+    # Keep function names for backtraces. Strip file names and line numbers, which are three quarters of the size.
     strip --strip-debug -o "$tree/usr/bin/$program" "$release/$program"
 done
 install -m 644 packaging/holdfast.service packaging/holdfast.socket "$tree/usr/lib/systemd/system/"

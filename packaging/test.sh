@@ -1,17 +1,18 @@
 #!/usr/bin/env bash
-# Installs, uses, upgrades and removes the package on a clean Debian 12 and a clean Debian 13; `./x package --test` calls it, as root.
+# Installs, uses, upgrades and removes the package on a clean Debian 12 and 13. `./x package --test` calls this script
+# as root.
 #
 # usage: test.sh TARGET_DIR PACKAGE
 #
-# A virtual machine runs there too, of TARGET_DIR/images/tiny.img, which images/tiny/make.sh makes.
+# The test also runs a VM from TARGET_DIR/images/tiny.img, which images/tiny/make.sh builds.
 #
-# A release is made once, by mmdebstrap from where this machine's own packages come from, and kept as TARGET_DIR/package/base-NAME-*.tar. The
-# test works on a copy: first without systemd running, as when an image is built, then booted in a container whose only network is a
-# loopback of its own. What it starts ends with it.
+# mmdebstrap builds each base system once from this host's mirror, cached as TARGET_DIR/package/base-NAME-*.tar. The
+# test works on a copy: first without systemd, as in an image build, then booted in a container without network. All
+# processes that it starts exit with it.
 set -euo pipefail
 target=${1:?the folder of the build} package=$(readlink -f "${2:?the package}")
 readonly RELEASES="12:bookworm 13:trixie"
-# Beyond what every Debian has: what boots it, what is to read the package's files, an initiator, and what the package recommends.
+# Packages added to the base system: init, tools that read our files, an initiator, and our recommended packages.
 readonly INCLUDED=systemd,systemd-sysv,udev,man-db,libnbd-bin,qemu-system-x86,qemu-utils
 readonly WAIT_SECONDS=120
 readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304
@@ -20,7 +21,7 @@ root=$work/root log=$work/log image=$target/images/tiny.img
 
 clean_up() {
     if [ -n "$container" ]; then
-        kill -TERM "$container" && sleep 1 && kill -TERM "$container" || true # the second one does not wait for its services
+        kill -TERM "$container" && sleep 1 && kill -TERM "$container" || true # the second signal skips the clean shutdown
         wait "$container" || true
     fi 2>/dev/null
     rm -rf --one-file-system "$work"
@@ -29,7 +30,7 @@ trap clean_up EXIT
 trap 'exit 130' INT TERM
 
 fail() { printf 'package: %s\n' "$1" >&2; exit 1; }
-# Runs a command that has to succeed. Its sentence is what holds then.
+# Runs a command that must succeed. The first argument describes the property that it checks.
 check() {
     local sentence=$1
     shift
@@ -52,7 +53,7 @@ make_base() {
     # shellcheck disable=SC2016 # apt fills these in
     mirror=$(apt-get indextargets --format '$(CODENAME) $(COMPONENT) $(REPO_URI)' 'Created-By: Packages' |
         awk -v own="$own" '$1 == own && $2 == "main" { print $3; exit }')
-    # Elsewhere than on Debian mmdebstrap knows where Debian is.
+    # On other distributions, let mmdebstrap choose its default mirror.
     [ "$(. /etc/os-release && echo "$ID")" = debian ] || mirror=""
     apt-config dump | grep -E '^Acquire::(http|https|Check)' >"$work/apt.conf" || true
     echo "Making a clean $suite, once"
@@ -64,7 +65,7 @@ make_base() {
 offline() { env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive chroot "$root" "$@"; }
 
 boot() {
-    # The options: it works where nothing runs that keeps a list of containers.
+    # --register=no and --keep-unit make this work without systemd-machined.
     SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn -q --register=no --keep-unit --private-network --console=pipe \
         --machine="holdfast-$1" -D "$root" -b >"$work/console" 2>&1 </dev/null &
     container=$!
@@ -81,11 +82,11 @@ shut_down() {
     container=""
 }
 
-# ---- what has to hold ------------------------------------------------------------------------------------
+# ---- checks ----------------------------------------------------------------------------------------------
 
 apt() { local where=$1; shift; "$where" apt-get -q -y -o APT::Sandbox::User=root "$@"; }
 install() { apt "$1" install --reinstall "/${package##*/}"; }
-files() { # what the system has, without what every installation changes
+files() { # lists the system's files, except those that every installation changes
     (cd "$root" && find . -xdev \( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run -o -path ./tmp -o -path ./var/tmp \
         -o -path ./var/log -o -path ./var/cache -o -path ./var/lib/apt -o -path ./var/lib/dpkg -o -path ./var/lib/systemd \
         -o -path .$DATA \) -prune -o -print | sort)
@@ -110,7 +111,7 @@ volume_has_it() { inside sh -c "cd /var/tmp && rm -f read && nbdcopy nbd://127.0
 restarted() { [ "$(daemon)" != "$1" ] && inside systemctl is-active holdfast.service; }
 unit() { inside systemctl show -P MainPID 'holdfast-vm-web-*.service'; }
 runs() { inside holdfast vm show web | grep -x 'state *running'; }
-has_a_user_of_its_own() { [ "$(inside stat -c %u "/proc/$(unit)")" -ge 61184 ]; } # systemd's numbers for such users begin there
+has_a_user_of_its_own() { [ "$(inside stat -c %u "/proc/$(unit)")" -ge 61184 ]; } # the first UID of systemd's dynamic users
 no_unit() { [ -z "$(inside systemctl list-units --all --no-legend 'holdfast-vm-*')" ]; }
 goes_on() { [ "$(unit)" = "$1" ] && until_it_does runs; }
 guest_said() { grep -r --include=console.log "$1" "$root$DATA/vms"; }

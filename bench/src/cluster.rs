@@ -1,5 +1,6 @@
-//! A cluster of real daemons for one setup, on addresses of its own, made and asked through the command line only.
-//! Its daemons end when it is dropped; its folder belongs to the caller.
+//! A cluster of real daemons on dedicated addresses, created and queried only through the command line.
+//!
+//! Dropping the cluster kills its daemons. The caller must remove the directory that holds their data.
 
 use crate::command;
 use crate::error::BenchError;
@@ -11,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-/// The volume that is measured.
+/// Name of the benchmarked volume.
 pub const VOLUME: &str = "bench";
-/// Node i has this network's address i: not the demo's.
+/// Address prefix, distinct from the demo cluster's. Node `i` uses `127.0.7.i`.
 const NETWORK: &str = "127.0.7";
-/// How long anything of a fresh cluster may take.
+/// Timeout for each step of cluster startup.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Lines of a daemon's log that are shown when it ended.
+/// Number of log lines shown if a daemon exits.
 const LOG_LINES: usize = 8;
 
 struct Node {
@@ -26,17 +27,17 @@ struct Node {
     daemon: Child,
 }
 
-/// A cluster; nodes count from 1.
+/// A running benchmark cluster. Nodes are numbered from 1.
 pub struct Cluster {
     binary: String,
     nodes: Vec<Node>,
 }
 
 impl Cluster {
-    /// Starts one in a folder, with a volume of so many MiB and a copy on each node, up to three.
+    /// Starts a cluster in `folder` and creates a volume with one copy per node, up to three.
     pub fn start(binary: &Path, folder: &Path, nodes: usize, volume_mib: u64) -> Result<Cluster, BenchError> {
         let mut cluster = Cluster { binary: binary.to_string_lossy().into_owned(), nodes: Vec::new() };
-        // Room for the volume, the journal, and the pages that describe them.
+        // Make each disk larger than the volume, to leave room for the journal and metadata.
         let disk_mib = volume_mib * 5 / 4 + 1024;
         for _ in 0..nodes {
             cluster.add(folder, disk_mib)?;
@@ -73,17 +74,16 @@ impl Cluster {
         self.wait(&format!("node {n} answers"), |c| c.json(n, &["status"]).is_ok())
     }
 
-    /// How many nodes it has.
+    /// Returns the number of nodes.
     pub fn size(&self) -> usize {
         self.nodes.len()
     }
 
-    /// A node's address.
     pub fn address(&self, n: usize) -> String {
         format!("{NETWORK}.{n}")
     }
 
-    /// Where a node serves the volume over NBD.
+    /// Returns the NBD URL of the volume on node `n`.
     pub fn nbd(&self, n: usize) -> String {
         format!("nbd://{}:10809/{VOLUME}", self.address(n))
     }
@@ -130,7 +130,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// An error with the end of its log when a daemon is no more.
+    /// Returns an error with the tail of the log if a daemon has exited.
     pub fn check_alive(&mut self) -> Result<(), BenchError> {
         for (i, node) in self.nodes.iter_mut().enumerate() {
             if let Ok(Some(status)) = node.daemon.try_wait() {
@@ -147,12 +147,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// What each daemon used so far.
+    /// Returns the resource usage of each daemon.
     pub fn usage(&self) -> Vec<Usage> {
         self.nodes.iter().map(|n| usage_of(n.daemon.id()).unwrap_or_default()).collect()
     }
 
-    /// What all daemons used so far.
+    /// Returns the total CPU time of all daemons.
     pub fn cpu(&self) -> Duration {
         self.usage().iter().map(|u| u.cpu).sum()
     }
@@ -161,7 +161,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for node in &mut self.nodes {
-            // What is measured is over, and the folder is thrown away: nothing is worth an orderly stop.
+            // Kill the daemons without a clean shutdown, because their data is about to be deleted.
             let _ = node.daemon.kill();
         }
         for node in &mut self.nodes {

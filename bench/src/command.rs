@@ -1,4 +1,4 @@
-//! Programs that are run to their end, and ended when Ctrl-C asks for it.
+//! Runs external programs to completion, killing them on Ctrl-C.
 
 use crate::error::BenchError;
 use crate::interrupt;
@@ -8,12 +8,12 @@ use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
-/// How often a running program is looked at.
+/// Interval between checks for program exit and Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How much of an error is shown.
+/// Number of trailing output characters shown if a program fails.
 const MAX_ERROR_CHARS: usize = 600;
 
-/// Runs a program; its standard output.
+/// Runs a program and returns its standard output.
 pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
     let start = |source| BenchError::Start { program: program.to_owned(), source };
     let mut command = interrupt::child(program);
@@ -45,13 +45,13 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
 fn read_output(from: Option<impl Read>) -> String {
     let mut bytes = Vec::new();
     if let Some(mut from) = from {
-        // What could be read until then is what there is to show.
+        // On a read error, keep the output read so far.
         let _ = from.read_to_end(&mut bytes);
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Runs a program that prints JSON, perhaps after notes.
+/// Runs a program and parses its JSON output, skipping any text before the first `{`.
 pub fn json(program: &str, arguments: &[&str]) -> Result<Value, BenchError> {
     let text = run(program, arguments)?;
     let json = text.find('{').map_or("", |at| &text[at..]);

@@ -1,63 +1,47 @@
-//! Why a benchmark ended early.
+//! The benchmark's error type.
 
 use std::io;
 use std::path::PathBuf;
 use thiserror::Error;
 
-/// Why a benchmark ended early.
+/// An error that aborts the benchmark.
 #[derive(Debug, Error)]
 pub enum BenchError {
-    /// Ctrl-C.
+    /// The benchmark received SIGINT (Ctrl-C) or SIGTERM.
     #[error("stopped")]
     Interrupted,
-    /// There is no daemon to measure.
+    /// The `holdfast` binary was not found.
     #[error("{} is not there; build it (cargo build --release -p holdfast) or set HOLDFAST_BIN", path.display())]
-    NoBinary {
-        /// Where it was looked for.
-        path: PathBuf,
-    },
+    NoBinary { path: PathBuf },
     /// A program could not be started.
     #[error("{program} cannot be started: {source}; is it installed?")]
-    Start {
-        /// Which.
-        program: String,
-        /// What the system said.
-        source: io::Error,
-    },
+    Start { program: String, source: io::Error },
     /// A program failed.
     #[error("{program} failed: {said}")]
     Failed {
-        /// Which, with what it was to do.
+        /// The program and its arguments.
         program: String,
-        /// The end of what it said.
+        /// The tail of the program's output.
         said: String,
     },
-    /// A program's output is not what it should be.
+    /// A program did not print the expected JSON.
     #[error("{program} printed no usable JSON")]
-    Output {
-        /// Which.
-        program: String,
-    },
-    /// The cluster did not get there in time.
+    Output { program: String },
+    /// The cluster did not reach the expected state in time.
     #[error("{what}: not within {seconds} s")]
     Timeout {
-        /// What was waited for.
+        /// Description of the expected state.
         what: String,
-        /// How long.
+        /// The timeout that expired.
         seconds: u64,
     },
     /// The iSCSI session failed.
     #[error("iSCSI: {said}")]
     Iscsi {
-        /// libiscsi's words.
+        /// The error message from libiscsi.
         said: String,
     },
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// Where.
-        path: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }

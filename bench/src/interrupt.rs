@@ -1,5 +1,6 @@
-//! Ctrl-C: the first one asks for an orderly end, which stops the daemons and removes their folder; a second one
-//! ends the process at once. Daemons die with their parent either way.
+//! Ctrl-C handling. The first signal requests a clean exit, which stops the daemons and removes their
+//! directory. A second signal terminates the process immediately. In both cases the daemons die with their
+//! parent.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -15,7 +16,7 @@ extern "C" fn handle_signal(signal: libc::c_int) {
     unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
-/// From here on SIGINT and SIGTERM ask for an end.
+/// Installs handlers that make SIGINT and SIGTERM request a clean exit.
 pub fn install_handlers() {
     for signal in [libc::SIGINT, libc::SIGTERM] {
         let handler = handle_signal as extern "C" fn(libc::c_int);
@@ -24,12 +25,12 @@ pub fn install_handlers() {
     }
 }
 
-/// Whether the end was asked for.
+/// Returns true if a signal has requested an exit.
 pub fn is_requested() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 
-/// A child that Ctrl-C on the terminal does not reach, and that dies when this process does.
+/// Builds a command whose process does not receive the terminal's Ctrl-C and dies with this process.
 pub fn child(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
     command.process_group(0);

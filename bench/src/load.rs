@@ -1,7 +1,9 @@
-//! Who makes the load of a row: fio on the raw file and over NBD, libiscsi over iSCSI.
+//! Load generators: fio for NBD and the baseline, and libiscsi for iSCSI. The baseline is the "raw file", a
+//! file on the same disk that is accessed without Holdfast.
 //!
-//! Raw writes at depth 1 are flushed one by one. At greater depth they are not flushed, which is the most that the
-//! disk gives; what it gives with a flush after each write of as many writers is measured beside it.
+//! At queue depth 1, each baseline write is flushed. At greater depths there are two baselines for writes.
+//! `raw` does not flush, which gives the disk's maximum rate. `raw_flushed` uses as many writers as the queue
+//! depth, each flushing after every write.
 
 use crate::command::{json, run};
 use crate::error::BenchError;
@@ -10,12 +12,12 @@ use holdfast_tests::libiscsi::{Load, Session};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Writes the span once, to the raw file.
+/// Fills the baseline file with `scale.span_mib` MiB of data before the measurements.
 pub fn fill_raw(file: &str, scale: Scale) -> Result<(), BenchError> {
     fill(&["--ioengine=io_uring", "--direct=1", "--end_fsync=1", &format!("--filename={file}")], scale)
 }
 
-/// Writes the span once over NBD.
+/// Fills the volume over NBD with `scale.span_mib` MiB of data before the measurements.
 pub fn fill_nbd(url: &str, scale: Scale) -> Result<(), BenchError> {
     fill(&["--ioengine=nbd", &format!("--uri={url}")], scale)
 }
@@ -25,7 +27,8 @@ fn fill(more: &[&str], scale: Scale) -> Result<(), BenchError> {
     run("fio", &[&["--name=fill", "--rw=write", "--bs=1M", "--iodepth=4", &size], more].concat()).map(drop)
 }
 
-/// A round on the raw file.
+/// Measures the baseline: runs a workload directly on `file`, without Holdfast. Writes are flushed only at
+/// queue depth 1.
 pub fn raw(file: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let file = format!("--filename={file}");
     let depth = format!("--iodepth={}", row.depth);
@@ -36,14 +39,15 @@ pub fn raw(file: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError
     fio(row, scale.raw_seconds, scale, &[&["--direct=1"], engine].concat())
 }
 
-/// A round on the raw file by as many writers as the row is deep, each of which flushes after each write.
+/// Measures the baseline for durable writes: `row.depth` writers access `file` directly, and each flushes
+/// after every write.
 pub fn raw_flushed(file: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let (file, jobs) = (format!("--filename={file}"), format!("--numjobs={}", row.depth));
     let more = ["--direct=1", "--ioengine=psync", "--fdatasync=1", "--group_reporting", &jobs, &file];
     fio(row, scale.raw_seconds, scale, &more)
 }
 
-/// A row over NBD.
+/// Runs a workload over NBD.
 pub fn nbd(url: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let (uri, depth) = (format!("--uri={url}"), format!("--iodepth={}", row.depth));
     fio(row, scale.seconds, scale, &["--ioengine=nbd", &uri, &depth])
@@ -58,7 +62,7 @@ fn fio(row: Row, seconds: u64, scale: Scale, more: &[&str]) -> Result<Measuremen
         .ok_or_else(|| BenchError::Output { program: "fio".to_owned() })
 }
 
-/// Reads fio's report. The time of a flushed write is that of the write and of its flush.
+/// Parses fio's report. The latency of a flushed write includes the flush.
 fn parse_fio_report(report: &Value, write: bool, flushed: bool) -> Option<Measurement> {
     let job = report["jobs"].get(0)?;
     let side = &job[if write { "write" } else { "read" }];
@@ -82,7 +86,7 @@ pub fn login(address: &str, volume: &str) -> Result<Session, BenchError> {
         .map_err(|said| BenchError::Iscsi { said })
 }
 
-/// A row over iSCSI.
+/// Runs a workload over iSCSI.
 pub fn iscsi(session: &mut Session, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
     let load = Load {
         write: row.write,

@@ -1,8 +1,10 @@
-//! `./x bench`: the raw file, one copy on one node, and three copies on three nodes, over NBD and iSCSI, in one run
-//! on one disk, with ratios to the raw file. A command, never a timed test.
+//! `./x bench`: compares Holdfast over NBD and iSCSI with a baseline, which is direct I/O to a file on the
+//! same disk (the "raw file"). It measures one copy on one node and three copies on three nodes. It only
+//! reports numbers and never fails because they are too low.
 //!
-//! Machines are noisy: each row stands between rounds on the raw file, and is compared with their median. It starts
-//! clusters of its own, uses the command line as anybody would, and leaves nothing behind.
+//! To reduce noise, the baseline is measured before, between and after the NBD and iSCSI runs of each
+//! workload. The median of these three rounds is used. The benchmark starts its own clusters through the
+//! normal command line and cleans up afterwards.
 
 mod cluster;
 mod command;
@@ -32,26 +34,26 @@ const EXAMPLES: &str = "Examples:
 
 Rows: write-1, write-32, read-1, read-32 (4 KiB, random), seq-write-8, seq-read-8 (128 KiB).";
 
-/// Measures Holdfast against the raw file on the same disk.
+/// Benchmark Holdfast against direct I/O to a plain file on the same disk.
 #[derive(Debug, Parser)]
 #[command(name = "bench", after_help = EXAMPLES)]
 struct Arguments {
-    /// Seconds for each row
+    /// Duration of each row (workload) in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Only this row; may be given more than once
+    /// Run only this row (workload); may be repeated
     #[arg(long, value_name = "ROW", value_parser = parse_row)]
     only: Vec<Row>,
-    /// The folder, on the disk to be measured, in which a temporary one is made [default: the build's]
+    /// Parent directory for temporary files, on the disk to measure [default: the build directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Nodes of the replicated setup
+    /// Number of nodes in the replicated setup
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=7))]
     nodes: u8,
-    /// Two seconds for each row, over a quarter of the data
+    /// Run each workload for two seconds on 256 MiB instead of 1 GiB
     #[arg(long, conflicts_with = "seconds")]
     quick: bool,
-    /// JSON in place of the table
+    /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
 }
@@ -83,7 +85,7 @@ fn binary() -> Result<PathBuf, BenchError> {
     if path.is_file() { Ok(path) } else { Err(BenchError::NoBinary { path }) }
 }
 
-/// What every row needs.
+/// State shared by all workloads of a benchmark run.
 struct Run {
     rows: Vec<Row>,
     scale: Scale,
@@ -104,7 +106,8 @@ fn measure(arguments: &Arguments) -> Result<Vec<Section>, BenchError> {
     };
     let rows = if arguments.only.is_empty() { Row::ALL.to_vec() } else { arguments.only.clone() };
     let raw = folder.path().join("raw").to_string_lossy().into_owned();
-    // Four sections, and the fill before each pair of them.
+    // Each workload takes four progress steps: two clusters times two protocols. Three more steps fill the
+    // baseline file and the two volumes.
     let progress = ProgressBar::new(rows.len() as u64 * 4 + 3);
     let style = ProgressStyle::with_template("{elapsed_precise} {bar:30} {pos}/{len} {wide_msg}");
     progress.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
@@ -116,7 +119,7 @@ fn measure(arguments: &Arguments) -> Result<Vec<Section>, BenchError> {
         let place = folder.path().join(format!("cluster-of-{nodes}"));
         std::fs::create_dir(&place).map_err(|source| BenchError::Io { path: place.clone(), source })?;
         sections.extend(run.measure_cluster(&binary, &place, nodes)?);
-        // The next cluster needs the room.
+        // Free the disk space for the next cluster.
         std::fs::remove_dir_all(&place).map_err(|source| BenchError::Io { path: place.clone(), source })?;
     }
     run.progress.finish_and_clear();
@@ -129,7 +132,7 @@ impl Run {
         self.progress.set_message(what.to_owned());
     }
 
-    /// Every row over NBD and over iSCSI on one cluster.
+    /// Starts a cluster and runs every workload over NBD and iSCSI.
     fn measure_cluster(&self, binary: &Path, place: &Path, nodes: usize) -> Result<[Section; 2], BenchError> {
         let name = match nodes {
             1 => "one copy, one node".to_owned(),
@@ -152,7 +155,8 @@ impl Run {
         Ok([nbd, iscsi])
     }
 
-    /// raw, NBD, raw, iSCSI, raw.
+    /// Runs a workload over NBD and then iSCSI, and adds the results to the two sections. Measures the
+    /// baseline (the raw file) before, between and after these runs.
     fn measure_row(
         &self,
         row: Row,
@@ -179,7 +183,7 @@ impl Run {
         Ok(())
     }
 
-    /// One row over one protocol, with what the daemons used for it.
+    /// Runs a workload over one protocol and records the daemons' resource usage.
     fn measure_protocol(
         &self,
         row: Row,

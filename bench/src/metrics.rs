@@ -1,4 +1,4 @@
-//! Where the time of a write goes, from the daemons' own metrics pages.
+//! Breakdown of write latency, computed from the daemons' metrics.
 
 use crate::cluster::Cluster;
 use std::collections::BTreeMap;
@@ -8,40 +8,42 @@ use std::time::Duration;
 
 const PORT: u16 = 7403;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest page that is read.
+/// Maximum size of a metrics response.
 const PAGE_BYTES: u64 = 4 << 20;
 
 /// Counters, summed over all daemons.
 pub type Counters = BTreeMap<String, f64>;
 
-/// The averages of the writes between two readings, in microseconds.
+/// Mean duration of each stage of a write, in microseconds. Covers the writes between two readings of the
+/// daemons' metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Stages {
-    /// Records that owners committed.
+    /// Number of records that owners committed.
     pub writes: f64,
-    /// Waiting at the owner, before sending and journalling.
+    /// Time queued at the owner, before sending and journalling.
     pub queue: f64,
-    /// From there until the own copy was stable.
+    /// Time from leaving the owner's queue until the record is durable on the owner's copy.
     pub own_journal: f64,
-    /// From there until a write quorum was stable.
+    /// Time from leaving the owner's queue until the record is durable on a write quorum.
     pub quorum: f64,
-    /// One batch of a journal at the disk, over all copies.
+    /// Disk time per journal batch, averaged over all copies.
     pub flush: f64,
-    /// The other copies; None when there are none.
+    /// Timings of the remote copies. `None` if there is only one copy.
     pub others: Option<RemoteStages>,
 }
 
-/// How the other copies got a record, on average, in microseconds.
+/// Mean time to replicate a record to a remote copy, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RemoteStages {
-    /// There and back.
+    /// Network round trip.
     pub network: f64,
-    /// From the record's arrival until it was stable there.
+    /// Time from the record's arrival until it is durable on the remote copy.
     pub journal: f64,
 }
 
 impl Stages {
-    /// What passed between two readings; None when nothing was written.
+    /// Computes the mean durations from the growth of the counters. Returns `None` if nothing was written
+    /// between `before` and `after`.
     pub fn between(before: &Counters, after: &Counters) -> Option<Stages> {
         let grown = |name: &str| after.get(name).unwrap_or(&0.0) - before.get(name).unwrap_or(&0.0);
         let writes = grown("holdfast_writes_total");
@@ -58,7 +60,9 @@ impl Stages {
 }
 
 impl RemoteStages {
-    /// A copy's journal tells of all records, those of its own node's writes included: these are taken off.
+    /// Computes the timings of the remote copies, or `None` if there are none. `grown` returns the increase
+    /// of a counter. The journal counters cover all copies, so the owner's share (`writes`, `own_journal_us`)
+    /// is subtracted.
     fn between(writes: f64, own_journal_us: f64, grown: impl Fn(&str) -> f64) -> Option<RemoteStages> {
         let acknowledged = grown("holdfast_write_acknowledgements_total");
         let (records, journal_us) =
@@ -72,11 +76,11 @@ impl RemoteStages {
     }
 }
 
-/// Reads every daemon's page.
+/// Fetches the metrics of every daemon and sums them.
 pub fn read(cluster: &Cluster) -> Counters {
     let mut sums = Counters::new();
     for n in 1..=cluster.size() {
-        // A page that does not come leaves its row without stages, and nothing else.
+        // Ignore fetch errors. They only affect the latency breakdown, not the measured results.
         add(&mut sums, &page(&cluster.address(n)).unwrap_or_default());
     }
     sums
@@ -107,7 +111,7 @@ mod tests {
         add(&mut before, "# HELP x\nholdfast_writes_total 10\nholdfast_write_queue_seconds_total 1.0\n");
         let later = "holdfast_writes_total 15\nholdfast_write_queue_seconds_total 1.001\n\
                      holdfast_write_own_journal_seconds_total 0.002\nholdfast_write_quorum_seconds_total 0.003\n";
-        // Two daemons: one wrote, the other did not.
+        // Add the metrics of two daemons. Their counters must be summed.
         add(&mut after, later);
         add(&mut after, "holdfast_writes_total 5\n");
         let s = Stages::between(&before, &after).expect("something was written");

@@ -1,4 +1,5 @@
-//! What the benchmark prints: a table with ratios to the raw file, or the same as JSON.
+//! Benchmark output, as a table or as JSON. Results are compared with a baseline: the same workload on a file
+//! on the same disk, without Holdfast (the "raw file").
 
 use crate::metrics::{RemoteStages, Stages};
 use crate::row::{Measurement, Row};
@@ -6,50 +7,53 @@ use comfy_table::{CellAlignment, Table, presets};
 use serde_json::{Value, json};
 use std::fmt::Write;
 
-/// One row of one setup.
+/// The result of one workload for one cluster size and protocol.
 #[derive(Clone, Debug)]
 pub struct RowResult {
-    /// Which row.
     pub row: Row,
-    /// What came of it.
+    /// The measurement of Holdfast.
     pub measured: Measurement,
-    /// The raw file around it.
+    /// The baseline: the same workload on a file on the same disk, without Holdfast. This is the median of
+    /// three rounds.
     pub raw: Measurement,
-    /// How many times faster the fastest raw round was than the slowest.
+    /// IOPS ratio of the fastest to the slowest baseline round. A high value means that the host was noisy.
     pub raw_spread: f64,
-    /// The raw file with a flush after each write, where the row's own raw rounds have none.
+    /// A second baseline, with a flush after each write. Only set for writes at a queue depth above 1, where
+    /// `raw` does not flush.
     pub raw_flushed: Option<Measurement>,
-    /// Processor time of all daemons for each request, in microseconds.
+    /// CPU time of all daemons per request, in microseconds.
     pub cpu_us: f64,
-    /// Where the time of a write went.
+    /// Breakdown of the write latency.
     pub stages: Option<Stages>,
 }
 
 impl RowResult {
-    /// Requests a second as a part of the raw file's.
+    /// Returns Holdfast's IOPS as a fraction of the baseline (`raw`), which is measured without Holdfast.
     fn ratio_to_raw(&self) -> f64 {
         self.measured.iops / self.raw.iops.max(1.0)
     }
-    /// What the disk writes and flushes for all copies, as a part of what it flushes of the raw file.
+    /// Returns Holdfast's write IOPS as a fraction of `raw_flushed`, the baseline that flushes after every
+    /// write. Holdfast's IOPS are multiplied by `copies`, because all copies are written to the same physical
+    /// disk.
     fn ratio_to_flushed(&self, copies: usize) -> Option<f64> {
         self.raw_flushed.map(|raw| self.measured.iops * copies as f64 / raw.iops.max(1.0))
     }
 }
 
-/// One setup over one protocol.
+/// The results of all workloads for one cluster size and protocol.
 #[derive(Clone, Debug)]
 pub struct Section {
-    /// What was measured.
+    /// Heading, such as `3 copies, 3 nodes, NBD`.
     pub name: String,
-    /// How often each write is kept, all on the one disk.
+    /// Number of copies. All are on the same physical disk.
     pub copies: usize,
-    /// Its rows.
     pub lines: Vec<RowResult>,
-    /// The most resident bytes that each daemon had at the end of any row.
+    /// Peak resident memory of each daemon in bytes, sampled after each workload.
     pub resident: Vec<u64>,
 }
 
-/// Raw rounds that differ by more than this make a ratio to them doubtful.
+/// Maximum IOPS ratio of the fastest to the slowest baseline round. Above it, the result is flagged as
+/// unreliable.
 const MAX_SPREAD: f64 = 1.5;
 
 const NOTE: &str = "of raw: against the median of three rounds on the raw file (O_DIRECT) before and after the row; \
@@ -58,7 +62,7 @@ write quorum.
 of flushed: all copies lie on this one disk, so that it writes and flushes as often for each write; against as many writers \
 on the raw file as the row is deep, each of which flushes after each write.";
 
-/// The table.
+/// Formats the results as one table per section.
 pub fn table(sections: &[Section]) -> String {
     let mut text = String::new();
     for section in sections {
@@ -84,7 +88,7 @@ pub fn table(sections: &[Section]) -> String {
         }
         let resident: Vec<String> =
             section.resident.iter().map(|r| format!("{:.0}", *r as f64 / 1e6)).collect();
-        // Writing to a String has nothing that can fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}\n{table}", section.name);
         let _ = writeln!(text, " resident, each daemon: {} MB", resident.join(", "));
         for line in section.lines.iter().filter(|l| l.raw_spread > MAX_SPREAD) {
@@ -121,7 +125,8 @@ fn cells(line: &RowResult, copies: usize) -> [String; 10] {
     ]
 }
 
-/// The rest is the client, its sockets, and the way from the gateway to the owner and back.
+/// Formats the mean write latency, split into stages. Time that the owner's metrics do not cover is shown as
+/// "client and gateway". It includes the client's sockets and the round trip between gateway and owner.
 fn latency_breakdown(line: &RowResult, s: Stages) -> String {
     let mean = line.measured.mean_us;
     let rest = mean - s.queue - s.quorum;
@@ -130,7 +135,7 @@ fn latency_breakdown(line: &RowResult, s: Stages) -> String {
          own copy {:.0}",
         line.row.name, s.queue, s.quorum, s.own_journal
     );
-    // Writing to a String has nothing that can fail.
+    // Writing to a `String` cannot fail.
     if let Some(RemoteStages { network, journal }) = s.others {
         let _ =
             write!(text, ", another {:.0} (network {network:.0}, journal {journal:.0})", network + journal);
@@ -139,7 +144,7 @@ fn latency_breakdown(line: &RowResult, s: Stages) -> String {
     text
 }
 
-/// The same as JSON.
+/// Formats the results as JSON.
 pub fn json(sections: &[Section]) -> String {
     let round = |m: &Measurement| {
         json!({

@@ -1,17 +1,17 @@
-//! The rows of the benchmark, and what one round of a row came to.
+//! The benchmark workloads (rows of the result table) and their measurements.
 
-/// One row.
+/// A workload, shown as one row of the result table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// As `--only` takes it.
+    /// Identifier accepted by `--only`.
     pub key: &'static str,
-    /// As the table shows it.
+    /// Label in the table.
     pub name: &'static str,
-    /// Write, or read.
+    /// True for writes, false for reads.
     pub write: bool,
-    /// At random places, or one after the other.
+    /// True for random access, false for sequential access.
     pub random: bool,
-    /// KiB of each request.
+    /// Request size in KiB.
     pub kib: u32,
     /// Requests in flight.
     pub depth: usize,
@@ -29,7 +29,7 @@ const fn row(
 }
 
 impl Row {
-    /// Every row, in the order of the table.
+    /// All workloads, in table order.
     pub const ALL: [Row; 6] = [
         row("write-1", "4 KiB random write, depth 1", true, true, 4, 1),
         row("write-32", "4 KiB random write, depth 32", true, true, 4, 32),
@@ -39,12 +39,12 @@ impl Row {
         row("seq-read-8", "128 KiB seq. read, depth 8", false, false, 128, 8),
     ];
 
-    /// The row of a key.
+    /// Looks up a workload by its key.
     pub fn find(key: &str) -> Option<Row> {
         Row::ALL.into_iter().find(|r| r.key == key)
     }
 
-    /// fio's name for its pattern.
+    /// Returns the fio option for the access pattern.
     pub fn pattern(&self) -> &'static str {
         match (self.random, self.write) {
             (true, true) => "--rw=randwrite",
@@ -55,41 +55,40 @@ impl Row {
     }
 }
 
-/// How much is done.
+/// The duration and data size of a benchmark run.
 #[derive(Clone, Copy, Debug)]
 pub struct Scale {
-    /// Seconds for each row.
+    /// Duration of each workload on Holdfast.
     pub seconds: u64,
-    /// Seconds for each of the raw rounds around it.
+    /// Duration of each baseline round, which runs on a plain file without Holdfast.
     pub raw_seconds: u64,
-    /// MiB that are written before anything is measured, and used by every row.
+    /// Size of the range that every workload accesses. The range is written once before any measurement.
     pub span_mib: u64,
 }
 
-/// What one round came to.
+/// The throughput and latency of one round, which is a single run of a workload.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Measurement {
-    /// Requests a second.
+    /// Requests per second.
     pub iops: f64,
-    /// Bytes a second.
     pub bytes_per_second: f64,
-    /// The average time of a request, in microseconds.
+    /// Mean request latency, in microseconds.
     pub mean_us: f64,
-    /// Half of the requests took at most so long.
+    /// Median request latency.
     pub p50_us: f64,
-    /// Ninety-nine of a hundred.
+    /// 99th percentile of the request latency.
     pub p99_us: f64,
-    /// Requests in all.
+    /// Total number of requests.
     pub count: u64,
 }
 
-/// The round in the middle by requests a second.
+/// Returns the round with the median IOPS.
 pub fn median(mut rounds: Vec<Measurement>) -> Measurement {
     rounds.sort_by(|a, b| a.iops.total_cmp(&b.iops));
     rounds.get(rounds.len() / 2).copied().unwrap_or_default()
 }
 
-/// How many times faster the fastest round was than the slowest: how noisy the machine is.
+/// Returns the IOPS ratio of the fastest to the slowest round, as a measure of noise on the host.
 pub fn spread(rounds: &[Measurement]) -> f64 {
     let iops = || rounds.iter().map(|r| r.iops);
     iops().fold(0.0, f64::max) / iops().fold(f64::INFINITY, f64::min).max(1.0)

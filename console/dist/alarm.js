@@ -1,5 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// One alarm: what is wrong, what that means, what to do about it.
+// Displays an alarm with its impact and advice.
 import { Buttons } from "./actions.js";
 import { impact, isMuted, pageOf } from "./alarms.js";
 import { time } from "./format.js";

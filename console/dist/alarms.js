@@ -1,11 +1,11 @@
-// What is wrong, the gravest first. The cluster says it; nothing is judged here.
+// Active alarms, most severe first. The cluster detects them; the console only displays them.
 import { computed, signal } from "@preact/signals";
 import { now } from "./format.js";
 import { all, cluster, one } from "./store.js";
 const ORDER = ["critical", "warning", "info"];
 const same = (a, b) => a.code === b.code && a.subject.noun === b.subject.noun && a.subject.id === b.subject.id;
 export const isMuted = (alarm) => (alarm.muted_until_ms ?? 0) > now.peek();
-/** Alarms that go on, and problems that have not become alarms yet. */
+/** Active alarms, and problems that have not become alarms yet. */
 export const alarms = computed(() => {
     const known = all("alarm").filter((alarm) => !alarm.ended_ms);
     const problems = (cluster.value?.problems ?? []);
@@ -13,10 +13,10 @@ export const alarms = computed(() => {
     const place = (alarm) => ORDER.indexOf(alarm.severity) + (isMuted(alarm) ? ORDER.length : 0);
     return [...known, ...news].sort((a, b) => place(a) - place(b) || (b.since_ms ?? 0) - (a.since_ms ?? 0));
 });
-/** Those that somebody has to hear of. */
-export const loud = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info"));
+/** Alarms that need attention: neither muted nor informational. */
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info"));
 const impacts = signal({});
-/** What an alarm means for machines and data. Where it does not say so itself, the node's page about its code does. */
+/** Returns an alarm's impact on VMs and data. Falls back to the node's help page for the alarm code. */
 export function impact(alarm) {
     if (alarm.impact !== undefined)
         return alarm.impact;
@@ -32,7 +32,7 @@ export function impact(alarm) {
     }
     return impacts.value[code] ?? "";
 }
-/** The page of what something is about. */
+/** Returns the path of the page that shows the subject. */
 export function pageOf({ noun, id }) {
     switch (noun) {
         case "node":

@@ -1,12 +1,12 @@
-// Questions to the API of the node that served this page.
+// Client for the API of the node that served this page.
 import { signal } from "@preact/signals";
-/** What the API refused, in its own words. */
+/** An error response from the API. */
 export class Refused extends Error {
     status;
     hint;
     field;
     constructor(status, message, hint = "", 
-    /** The field of the request that is wrong. */
+    /** The invalid field of the request, if any. */
     field = "") {
         super(message);
         this.status = status;
@@ -14,16 +14,16 @@ export class Refused extends Error {
         this.field = field;
     }
 }
-/** By how much the node's clock is ahead of this computer's: ages are told by the node's. */
-export let ahead = 0;
+/** Milliseconds by which the node's clock is ahead of the browser's. Ages use the node's clock. */
+export let clockOffsetMs = 0;
 function compareClocks(date) {
     const ms = date ? Date.parse(date) - Date.now() : 0;
-    // The header has whole seconds, and the answer took a while.
-    ahead = Math.abs(ms) > 3000 ? ms : 0;
+    // Ignore small differences: the header has whole seconds, and the response took some time.
+    clockOffsetMs = Math.abs(ms) > 3000 ? ms : 0;
 }
-/** Rises with everything that was changed from here: what is not in the stream is asked for again then. */
+/** Counts the changes made from this page. Each one reloads the data that the watch stream does not contain. */
 export const changed = signal(0);
-export async function ask(method, path, body) {
+export async function callApi(method, path, body) {
     let response;
     try {
         response = await fetch(`/v1${path}`, { method, cache: "no-store", ...(body && { body: JSON.stringify(body) }) });
@@ -42,7 +42,7 @@ export async function ask(method, path, body) {
     return answer;
 }
 const DRY_RUN = "dry_run=true";
-/** The same, which only says what would be done. */
-export const tryOut = (method, path, body) => ask(method, `${path}?${DRY_RUN}`, body);
-/** A part of a path, whatever is in it. */
-export const part = encodeURIComponent;
+/** Sends a request as a dry run. */
+export const dryRun = (method, path, body) => callApi(method, `${path}?${DRY_RUN}`, body);
+/** Escapes a URL path segment. */
+export const pathSegment = encodeURIComponent;

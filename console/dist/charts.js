@@ -1,12 +1,12 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// What the cluster or one thing of it had to do of late, as its hosts have it on record.
+// Charts of the recent load on the cluster or on one object, from the hosts' flight recorders.
 import { computed, signal } from "@preact/signals";
 import { useAnswer } from "./answer.js";
 import { bytes, now } from "./format.js";
-import { Part } from "./parts.js";
+import { Section } from "./parts.js";
 import { param, setParam } from "./place.js";
 import { nodeName } from "./store.js";
-/** The space that a chart is drawn in; it is stretched to what there is. As SVG it takes the colours of the page, and its few lines need no library. */
+/** Size of a chart's SVG view box, which is stretched to fit. Plain SVG uses the page's colours and needs no library. */
 const [WIDTH, HEIGHT] = [600, 100];
 const SHOWN = {
     "per-second": (value) => `${short(value)}/s`,
@@ -16,11 +16,11 @@ const SHOWN = {
     percent: (value) => `${short(value)} %`,
 };
 const short = (value) => value.toFixed(value >= 100 || Number.isInteger(value) ? 0 : value >= 1 ? 1 : 2);
-/** The step that somebody points at, in all charts: what happened at the same time stands side by side. */
-const pointed = signal(undefined);
-/** Charts are asked for anew when there is another point: some seconds after the minute, when all hosts have it on record. */
+/** The time step under the pointer. All charts share it, so that simultaneous values can be compared. */
+const hoveredStep = signal(undefined);
+/** Triggers a reload of the charts a few seconds after each minute, when all hosts have recorded the new point. */
 const minute = computed(() => Math.floor((now.value - 6000) / 60_000));
-/** Up to a round number: as people count, or in powers of two. */
+/** Rounds the axis maximum up: in powers of two for bytes, otherwise to a round decimal number. */
 function top(most, unit) {
     if (most <= 0)
         return 1;
@@ -28,7 +28,7 @@ function top(most, unit) {
     const power = base ** Math.floor(Math.log(most) / Math.log(base));
     return [1, 2, 5, 10].map((n) => n * power).find((n) => n >= most) ?? most;
 }
-/** Without a line where nothing is known. A step alone is one, too. */
+/** Returns the SVG path of a line. Missing points leave a gap, and an isolated point is still drawn. */
 function path(points, top) {
     const step = WIDTH / points.length;
     const part = (point, at) => {
@@ -41,28 +41,28 @@ function path(points, top) {
     return points.map(part).join("");
 }
 const clock = (ms) => new Date(ms).toTimeString().slice(0, 5);
-function Drawn({ of: { title, unit, lines }, stats }) {
+function ChartView({ of: { title, unit, lines }, stats }) {
     const known = lines.flatMap((line) => line.points).filter((point) => point !== null);
     const most = unit === "percent" ? Math.max(100, ...known) : top(Math.max(0, ...known), unit);
     const steps = lines[0]?.points.length ?? 0;
-    const at = pointed.value;
+    const at = hoveredStep.value;
     const value = (points) => {
         const point = at === undefined ? points.findLast((point) => point !== null) : points[at];
         return point == null ? "–" : SHOWN[unit](point);
     };
-    const point = ({ offsetX, currentTarget }) => (pointed.value = Math.min(steps - 1, Math.max(0, Math.floor((offsetX / currentTarget.clientWidth) * steps))));
+    const point = ({ offsetX, currentTarget }) => (hoveredStep.value = Math.min(steps - 1, Math.max(0, Math.floor((offsetX / currentTarget.clientWidth) * steps))));
     const step = ({ key }) => {
         const by = { ArrowLeft: -1, ArrowRight: 1 }[key];
         if (by)
-            pointed.value = Math.min(steps - 1, Math.max(0, (at ?? steps) + by));
+            hoveredStep.value = Math.min(steps - 1, Math.max(0, (at ?? steps) + by));
     };
     const begins = (step) => clock(stats.from_ms + step * stats.step_ms);
-    return (_jsxs("figure", { class: "chart", children: [_jsxs("figcaption", { children: [_jsx("b", { children: title }), lines.map((line, nth) => (_jsxs("span", { class: `line${nth}`, children: [line.name, " ", _jsx("output", { children: value(line.points) })] }, line.name)))] }), _jsxs("div", { tabIndex: 0, role: "group", "aria-label": `${title}: arrow keys go through time`, onKeyDown: step, onPointerDown: point, onPointerMove: point, onPointerLeave: () => (pointed.value = undefined), onBlur: () => (pointed.value = undefined), children: [_jsx("small", { children: known.length ? SHOWN[unit](most) : "nothing on record" }), _jsxs("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": `${title}, ${lines.map((line) => `${line.name}: ${value(line.points)}`).join(", ")}`, children: [_jsx("path", { class: "grid", d: `M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}` }), at !== undefined && _jsx("path", { class: "grid", d: `M${((at + 0.5) * WIDTH) / steps} 0V${HEIGHT}` }), lines.map((line, nth) => _jsx("path", { class: `line${nth}`, d: path(line.points, most) }, line.name))] })] }), _jsxs("footer", { children: [_jsx("small", { children: begins(0) }), _jsx("small", { children: at === undefined ? begins(Math.floor(steps / 2)) : _jsx("b", { children: begins(at) }) }), _jsx("small", { children: begins(steps) })] })] }));
+    return (_jsxs("figure", { class: "chart", children: [_jsxs("figcaption", { children: [_jsx("b", { children: title }), lines.map((line, nth) => (_jsxs("span", { class: `line${nth}`, children: [line.name, " ", _jsx("output", { children: value(line.points) })] }, line.name)))] }), _jsxs("div", { tabIndex: 0, role: "group", "aria-label": `${title}: arrow keys go through time`, onKeyDown: step, onPointerDown: point, onPointerMove: point, onPointerLeave: () => (hoveredStep.value = undefined), onBlur: () => (hoveredStep.value = undefined), children: [_jsx("small", { children: known.length ? SHOWN[unit](most) : "nothing on record" }), _jsxs("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": `${title}, ${lines.map((line) => `${line.name}: ${value(line.points)}`).join(", ")}`, children: [_jsx("path", { class: "grid", d: `M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}` }), at !== undefined && _jsx("path", { class: "grid", d: `M${((at + 0.5) * WIDTH) / steps} 0V${HEIGHT}` }), lines.map((line, nth) => _jsx("path", { class: `line${nth}`, d: path(line.points, most) }, line.name))] })] }), _jsxs("footer", { children: [_jsx("small", { children: begins(0) }), _jsx("small", { children: at === undefined ? begins(Math.floor(steps / 2)) : _jsx("b", { children: begins(at) }) }), _jsx("small", { children: begins(steps) })] })] }));
 }
-/** `of`: a machine, a host or a volume, as in `volume:web`; none: the cluster. */
+/** Charts for `of`: a VM, a host or a volume, such as `volume:web`. Empty means the whole cluster. */
 export function Charts({ of = "" }) {
     const hours = param("hours") || "1";
     const { is: stats, wrong } = useAnswer(`/stats${of && `/${encodeURIComponent(of)}`}?hours=${hours}`, minute.value);
     const picker = (_jsx("span", { class: "picker", children: [["1", "hour"], ["4", "4 hours"], ["24", "24 hours"]].map(([value = "", name]) => (_jsx("button", { "aria-pressed": hours === value, onClick: () => setParam("hours", value === "1" ? "" : value), children: name }, value))) }));
-    return (_jsxs(Part, { title: "The last", tools: picker, children: [_jsx("div", { class: "charts", children: stats?.charts.map((chart) => _jsx(Drawn, { of: chart, stats: stats }, chart.title)) }), wrong && _jsx("p", { class: "dim", children: wrong.message }), !!stats?.silent.length && _jsxs("p", { class: "dim", children: ["Without what ", stats.silent.map(nodeName).join(", "), " had on record: they told nothing."] })] }));
+    return (_jsxs(Section, { title: "The last", tools: picker, children: [_jsx("div", { class: "charts", children: stats?.charts.map((chart) => _jsx(ChartView, { of: chart, stats: stats }, chart.title)) }), wrong && _jsx("p", { class: "dim", children: wrong.message }), !!stats?.silent.length && _jsxs("p", { class: "dim", children: ["Without what ", stats.silent.map(nodeName).join(", "), " had on record: they told nothing."] })] }));
 }

@@ -1,5 +1,5 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// Questions before something is done, and short notes of what became of it.
+// Dialogs that precede an action, and notifications that report its result.
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { Refused } from "./api.js";
@@ -7,8 +7,8 @@ import { parseBytes } from "./format.js";
 import { Icon } from "./icons.js";
 import { Text } from "./parts.js";
 const question = signal(undefined);
-export const pose = (asked) => (question.value = asked);
-/** The fields as the API takes them: those left empty are left out. */
+export const openDialog = (asked) => (question.value = asked);
+/** Reads the form's values in the API's format. Omits empty fields. */
 function read(form, fields) {
     const data = new FormData(form);
     const values = {};
@@ -37,9 +37,9 @@ function read(form, fields) {
 }
 export function Dialog() {
     const asked = question.value;
-    return asked ? _jsx(Asked, { ...asked }, asked.title) : null;
+    return asked ? _jsx(DialogForm, { ...asked }, asked.title) : null;
 }
-function Asked({ title, about, fields = [], typed, verb, isDangerous, plan, act }) {
+function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan, act }) {
     const box = useRef(null);
     const form = useRef(null);
     const [wrong, setWrong] = useState();
@@ -68,7 +68,7 @@ function Asked({ title, about, fields = [], typed, verb, isDangerous, plan, act 
         try {
             const isOpen = () => question.value?.title === title;
             const said = await act(read(form.current, fields), isOpen);
-            // What was done may have led to another question.
+            // The action may have opened another dialog, which must stay open.
             if (isOpen())
                 question.value = undefined;
             if (said)
@@ -103,7 +103,7 @@ function Input({ field, wrong }) {
 }
 const notes = signal([]);
 let lastNote = 0;
-/** What went well is read at a glance; what did not stays until it is closed. */
+/** Display time of a success notification. Errors stay until the user closes them. */
 const NOTE_MS = 6000;
 export function note(text, isWrong = false) {
     const id = ++lastNote;
@@ -112,8 +112,8 @@ export function note(text, isWrong = false) {
         setTimeout(() => drop(id), NOTE_MS);
 }
 const drop = (id) => (notes.value = notes.value.filter((one) => one.id !== id));
-/** Says why something was refused. */
-export function complain(error) {
+/** Shows an API error as a notification. */
+export function showError(error) {
     const { message, hint } = error;
     note(_jsxs(_Fragment, { children: [_jsx(Text, { of: message }), hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: hint })] })] }), true);
 }

@@ -1,9 +1,9 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// What is around every page: where to go, how the cluster does, what is under way.
+// The frame around every page: navigation, cluster health and running tasks.
 import { effect } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { Buttons, tellEnded } from "./actions.js";
-import { loud } from "./alarms.js";
+import { Buttons, notifyFinishedTasks } from "./actions.js";
+import { urgentAlarms } from "./alarms.js";
 import { Dialog, Notes } from "./dialog.js";
 import { count, now, span } from "./format.js";
 import { Icon } from "./icons.js";
@@ -11,13 +11,13 @@ import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, cluster, frozen, heard, link, me, nodeName } from "./store.js";
+import { all, cluster, readOnlyReason, lastMessageAt, link, me, nodeName } from "./store.js";
 export function Frame({ children }) {
     useEffect(() => {
         addEventListener("keydown", shortcut);
         return () => removeEventListener("keydown", shortcut);
     }, []);
-    return (_jsxs("div", { class: link.value === "live" ? "frame" : "frame stale", children: [_jsxs("nav", { "aria-label": "Pages", children: [_jsxs("a", { class: "brand", href: "/", children: [_jsx("b", { children: "Holdfast" }), " ", _jsx("span", { children: cluster.value?.name })] }), PLACES.map(({ path, name, icon }) => (_jsxs("a", { href: path, "aria-current": isHere(path) ? "page" : undefined, children: [_jsx(Icon, { of: icon }), _jsx("span", { children: name }), _jsx(Count, { of: path })] }, path))), _jsxs("button", { class: "bare search", onClick: () => (palette.value = "all"), children: [_jsx(Icon, { of: "search" }), _jsx("span", { children: "Go to\u2026" }), _jsx("kbd", { children: "Ctrl K" })] }), _jsx(Visitor, {})] }), _jsxs("main", { children: [_jsx(Banner, {}), children] }), _jsx(Running, {}), _jsx(Notes, {}), _jsx(Palette, {}), _jsx(Dialog, {})] }));
+    return (_jsxs("div", { class: link.value === "live" ? "frame" : "frame stale", children: [_jsxs("nav", { "aria-label": "Pages", children: [_jsxs("a", { class: "brand", href: "/", children: [_jsx("b", { children: "Holdfast" }), " ", _jsx("span", { children: cluster.value?.name })] }), PLACES.map(({ path, name, icon }) => (_jsxs("a", { href: path, "aria-current": isHere(path) ? "page" : undefined, children: [_jsx(Icon, { of: icon }), _jsx("span", { children: name }), _jsx(Count, { of: path })] }, path))), _jsxs("button", { class: "bare search", onClick: () => (palette.value = "all"), children: [_jsx(Icon, { of: "search" }), _jsx("span", { children: "Go to\u2026" }), _jsx("kbd", { children: "Ctrl K" })] }), _jsx(CurrentUser, {})] }), _jsxs("main", { children: [_jsx(Banner, {}), children] }), _jsx(Running, {}), _jsx(Notes, {}), _jsx(Palette, {}), _jsx(Dialog, {})] }));
 }
 const isHere = (path) => {
     const first = (path) => path.split("/")[1];
@@ -44,22 +44,22 @@ function Count({ of }) {
     const running = () => all("task").filter((task) => task.state === "running").length;
     const counts = {
         "/hosts": () => all("node").length, "/vms": () => all("vm").length, "/volumes": () => all("volume").length,
-        "/alarms": () => loud.value.length, "/tasks": running,
+        "/alarms": () => urgentAlarms.value.length, "/tasks": running,
     };
     const number = counts[of]?.();
-    const gravest = of === "/alarms" ? loud.value[0]?.severity : "";
+    const gravest = of === "/alarms" ? urgentAlarms.value[0]?.severity : "";
     return number ? _jsx("small", { class: `count ${gravest}`, children: number }) : null;
 }
-function Visitor() {
+function CurrentUser() {
     const { who = "", role = "", until_ms } = me.value ?? {};
     const leave = () => void fetch("/logout", { method: "POST" }).finally(() => location.assign("/"));
     const left = until_ms ? until_ms - now.value : Infinity;
     return (_jsxs("p", { class: "visitor", children: [_jsx("span", { title: who, children: who.replace(/^console \((.*)\)$/, "$1") }), " ", _jsx("small", { children: role }), _jsx("button", { class: "bare", onClick: leave, children: "Log out" }), left < 600_000 && _jsxs("small", { class: "soon", children: ["in ", span(left), " you have to log in again"] })] }));
 }
-/** What makes all else on the page uncertain. */
+/** Warns that the data on the page may be out of date. */
 function Banner() {
     if (link.value === "lost") {
-        const age = heard.value ? ` for ${span(now.value - heard.value)}` : "";
+        const age = lastMessageAt.value ? ` for ${span(now.value - lastMessageAt.value)}` : "";
         return (_jsxs("p", { class: "banner", role: "alert", children: [_jsx(Icon, { of: "unknown" }), _jsxs("span", { children: [_jsxs("b", { children: [nodeName(cluster.value?.answered_by), " is not heard", age, "."] }), " What is shown is as it was then. Every host has this console: ", _jsx("code", { children: "holdfast console" }), " on another one opens it there."] })] }));
     }
     const { control_quorum = true, map_age_ms } = cluster.value ?? {};
@@ -71,7 +71,7 @@ export const Progress = ({ of }) => {
     const left = share && share > 0.02 ? ((now.value - of.began_ms) * (1 - share)) / share : 0;
     return (_jsxs("span", { class: "progress", children: [_jsx("progress", { max: 1, value: share, "aria-label": of.what }), share !== undefined && `${Math.floor(share * 100)} %`, " ", left > 5000 && _jsxs("small", { children: [span(left), " left"] })] }));
 };
-/** What is under way, on every page. */
+/** Lists the running tasks, on every page. */
 function Running() {
     const running = all("task").filter((task) => task.state === "running");
     if (!running.length)
@@ -81,12 +81,12 @@ function Running() {
 }
 let before = new Map();
 effect(() => {
-    tellEnded(before, me.value?.who ?? "");
+    notifyFinishedTasks(before, me.value?.who ?? "");
     before = new Map(all("task").map((task) => [task.id, task]));
 });
 effect(() => {
     const { name = "" } = cluster.value ?? {};
     const here = PLACES.find(({ path }) => isHere(path))?.name ?? "";
-    const news = frozen.value ? "? " : loud.value.length ? `(${loud.value.length}) ` : "";
+    const news = readOnlyReason.value ? "? " : urgentAlarms.value.length ? `(${urgentAlarms.value.length}) ` : "";
     document.title = `${news}${here} – ${name || "Holdfast"}`;
 });

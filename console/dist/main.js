@@ -1,5 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// Where the console begins: a machine's own window, or the pages.
+// Entry point: renders either a VM's window or the normal pages.
 import { render } from "preact";
 import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";

@@ -1,15 +1,15 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// The palette: every page, every thing and everything that can be done with it, by a few letters. A thing's menu is the same, for it alone.
+// The command palette, which finds any page, object or action by a few letters. An object's menu is the palette limited to that object.
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { actions, begin, creations, offered } from "./actions.js";
+import { actions, startAction, creations, offered } from "./actions.js";
 import { Icon } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, frozen, may, nodeName } from "./store.js";
-/** Open for everything, or for one thing. */
+import { all, readOnlyReason, may, nodeName } from "./store.js";
+/** The palette's scope: everything or one object. Undefined while it is closed. */
 export const palette = signal(undefined);
-/** Where each kind of thing has its page, and what it is called. */
+/** The icon, display name and page for each kind of object. */
 const THINGS = [
     { noun: "node", icon: "hosts", named: (it) => [it.name, `/hosts/${it.id}`] },
     { noun: "vm", icon: "vms", named: (it) => [it.name, `/vms/${it.name}`] },
@@ -19,12 +19,12 @@ const THINGS = [
     { noun: "network", icon: "settings", named: (it) => [`network ${it.name}`, "/settings?tab=networks"] },
     { noun: "image", icon: "settings", named: (it) => [`image ${it.name}`, "/settings?tab=images"] },
 ];
-const doable = (noun, it, name) => frozen.value ? [] : offered(noun, it).map((action) => ({ icon: "more", text: name + action.label, run: () => begin(action, it) }));
+const doable = (noun, it, name) => readOnlyReason.value ? [] : offered(noun, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
 function everything() {
     const items = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
-    for (const action of frozen.value ? [] : creations) {
+    for (const action of readOnlyReason.value ? [] : creations) {
         if (may(action.role))
-            items.push({ icon: "more", text: action.label, run: () => begin(action, undefined) });
+            items.push({ icon: "more", text: action.label, run: () => startAction(action, undefined) });
     }
     const deeds = [];
     for (const { noun, icon, named } of THINGS) {
@@ -37,7 +37,7 @@ function everything() {
     }
     return [...items, ...deeds];
 }
-/** So many are shown; a letter more leaves out the rest. */
+/** Maximum number of results shown. */
 const SHOWN = 12;
 export function Palette() {
     const open = palette.value;

@@ -1,4 +1,4 @@
-// Which page is shown: its path and query are all there is to know, so that a link, a reload and the back button show the same.
+// Routing. The URL holds all page state, so links, reloads and the back button show the same view.
 import { signal } from "@preact/signals";
 const read = () => ({ path: decodeURI(location.pathname), query: new URLSearchParams(location.search) });
 export const place = signal(read());
@@ -9,7 +9,7 @@ export function go(to) {
     scrollTo(0, 0);
 }
 export const param = (name) => place.value.query.get(name) ?? "";
-/** Typing and sorting make no steps to go back by. */
+/** Sets a query parameter without adding a history entry. */
 export function setParam(name, value) {
     const query = new URLSearchParams(location.search);
     if (value)
@@ -20,7 +20,7 @@ export function setParam(name, value) {
     history.replaceState(null, "", location.pathname + (text && `?${text}`));
     place.value = read();
 }
-// Every link is a plain one, which can also be opened in another tab.
+// Intercept only plain clicks, so that links still open in another tab.
 document.addEventListener("click", (event) => {
     const link = event.target.closest?.("a");
     const isPlain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;

@@ -1,33 +1,33 @@
-// Everything that the cluster says of itself, kept up to date by one stream: no page asks for what is here.
+// The cluster's state, kept current by the watch stream. Pages read it here instead of calling the API.
 import { batch, computed, signal } from "@preact/signals";
-import { Refused, ask } from "./api.js";
+import { Refused, callApi } from "./api.js";
 import { now } from "./format.js";
 const names = ["cluster", "node", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
 const tables = Object.fromEntries(names.map((noun) => [noun, signal(new Map())]));
 export const all = (noun) => [...tables[noun].value.values()];
 export const one = (noun, id) => tables[noun].value.get(String(id));
 export const cluster = computed(() => one("cluster", ""));
-/** `live`: what is shown is so now. `lost`: it was so, and nobody says what is. */
+/** State of the watch stream. The displayed data is current only while it is `live`. */
 export const link = signal("connecting");
-/** When the node was last heard, by its clock. */
-export const heard = signal(0);
+/** Time of the node's last message, by the node's clock. */
+export const lastMessageAt = signal(0);
 export const me = signal(undefined);
-/** Why nothing can be changed now; empty: it can. */
-export const frozen = computed(() => {
+/** The reason why changes are impossible now. Empty if they are possible. */
+export const readOnlyReason = computed(() => {
     if (link.value !== "live")
         return "the node is not heard: what is shown may be old";
     return cluster.value?.control_quorum === false ? "the control plane has no majority" : "";
 });
-/** Takes over what was said together, so that no page ever shows half of it. */
-function take(said, isFirst) {
-    // What belongs to which noun, the node has seen to.
+/** Applies a batch of changes atomically, so that no page shows half of it. */
+function applyChanges(said, isFirst) {
+    // The cast is safe: the node sends each object under its own noun.
     const known = tables;
     const fresh = new Map();
     if (isFirst)
         names.forEach((noun) => fresh.set(noun, new Map()));
     for (const { set, gone } of said) {
         const noun = (set ?? gone).noun;
-        // A later version may tell of what this page does not know.
+        // A newer daemon may send kinds of objects that this page does not know.
         if (!(noun in known))
             continue;
         const table = fresh.get(noun) ?? new Map(known[noun].value);
@@ -39,29 +39,29 @@ function take(said, isFirst) {
     }
     batch(() => fresh.forEach((table, noun) => (known[noun].value = table)));
 }
-/** The node says at least each 15 s that it lives. */
-const SILENT_MS = 20_000;
-const AGAIN_MS = 2000;
-/** Takes the pages of the daemon that runs now: it may be of a later version than the one that served these. */
-async function keepUp() {
+/** Timeout of the watch stream. The node sends a keepalive at least every 15 s. */
+const STREAM_TIMEOUT_MS = 20_000;
+const RECONNECT_MS = 2000;
+/** Reloads the page if the daemon now serves another version of the console. */
+async function reloadIfUpgraded() {
     const [ours] = /\/ui\/[^/]+\//.exec(import.meta.url) ?? [];
     const page = await (await fetch("/", { cache: "no-store" })).text();
-    // Nobody loses what he is typing.
+    // Do not reload while a dialog is open: the user would lose input.
     if (ours && !page.includes(ours) && !document.querySelector("dialog"))
         location.reload();
 }
-/** Listens for as long as the page is open. */
+/** Follows the watch stream for as long as the page is open. */
 export async function listen() {
     try {
-        me.value = await ask("GET", "/me");
+        me.value = await callApi("GET", "/me");
         if (cluster.value)
-            await keepUp();
+            await reloadIfUpgraded();
     }
     catch (error) {
         const isStranger = error.status === 401;
         link.value = isStranger ? "logged-out" : cluster.value ? "lost" : "connecting";
         if (!isStranger)
-            setTimeout(listen, AGAIN_MS);
+            setTimeout(listen, RECONNECT_MS);
         return;
     }
     const stream = new EventSource("/v1/watch");
@@ -70,18 +70,18 @@ export async function listen() {
         clearInterval(watch);
         stream.close();
         link.value = "lost";
-        setTimeout(listen, AGAIN_MS);
+        setTimeout(listen, RECONNECT_MS);
     };
-    const watch = setInterval(() => Date.now() - last > SILENT_MS && again(), 1000);
+    const watch = setInterval(() => Date.now() - last > STREAM_TIMEOUT_MS && again(), 1000);
     stream.onerror = again;
     stream.onmessage = ({ data }) => {
         last = Date.now();
         const change = JSON.parse(data);
         if (!change.current)
             return said.push(change);
-        take(said, isFirst);
+        applyChanges(said, isFirst);
         [said, isFirst] = [[], false];
-        heard.value = now.peek();
+        lastMessageAt.value = now.peek();
         link.value = "live";
     };
 }

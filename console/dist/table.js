@@ -15,7 +15,7 @@ export function Table(props) {
     const [words, picked] = title ? [param("q").toLowerCase().split(/\s+/).filter(Boolean), param("is")] : [[], ""];
     const facet = columns.find((column) => column.pick);
     const has = (it) => {
-        // Figures are left out: in bytes and milliseconds there is every number.
+        // Do not search numbers: byte counts and timestamps would match almost any digits.
         const texts = words.length ? columns.map((column) => column.by(it)).filter((value) => typeof value === "string") : [];
         const text = texts.join("\n").toLowerCase();
         return words.every((word) => text.includes(word));
@@ -34,7 +34,7 @@ function Head({ column, by, canSort }) {
     return (_jsx("th", { class: kind(column), "aria-sort": sorted, scope: "col", children: canSort ? (_jsx("button", { onClick: () => setParam("sort", by === name ? `-${name}` : name), children: column.title })) : (column.title) }));
 }
 const kind = ({ right, wide, grow }) => [right && "right", wide && "wide", grow && "grow"].filter(Boolean).join(" ");
-/** What values there are of a column, how many of each, and which one is wanted. */
+/** A filter that lists a column's values with their row counts. */
 function Picker({ rows, facet, picked }) {
     const counts = new Map();
     for (const it of rows)
@@ -46,14 +46,14 @@ function Picker({ rows, facet, picked }) {
     const all = [["", rows.length], ...counts];
     return (_jsx("span", { class: "picker", role: "group", "aria-label": facet.title, children: all.map(([value, count]) => (_jsxs("button", { "aria-pressed": picked === value, onClick: () => setParam("is", value), children: [value ? value.replaceAll("-", " ") : "all", " ", _jsx("small", { children: count })] }, value))) }));
 }
-/** From so many rows on, those that cannot be seen are left out. */
-const MANY = 80;
-/** Rows that are made above and below what can be seen. */
-const SPARE = 15;
+/** Row count from which only visible rows are rendered. */
+const VIRTUAL_FROM_ROWS = 80;
+/** Number of extra rows rendered above and below the visible ones. */
+const OVERSCAN_ROWS = 15;
 function Rows({ rows, columns, id, act, texts }) {
     const body = useRef(null);
     const [[first, last], setRange] = useState([0, 80]);
-    const isLong = rows.length > MANY && !texts;
+    const isLong = rows.length > VIRTUAL_FROM_ROWS && !texts;
     const height = useRef(28);
     useEffect(() => {
         if (!isLong)
@@ -62,8 +62,8 @@ function Rows({ rows, columns, id, act, texts }) {
             const row = body.current?.querySelector("tr:not(.gap)");
             height.current = row?.offsetHeight || height.current;
             const above = Math.floor(-(body.current?.getBoundingClientRect().top ?? 0) / height.current);
-            const from = Math.max(0, above - SPARE);
-            const to = from + Math.ceil(innerHeight / height.current) + 2 * SPARE;
+            const from = Math.max(0, above - OVERSCAN_ROWS);
+            const to = from + Math.ceil(innerHeight / height.current) + 2 * OVERSCAN_ROWS;
             setRange((old) => (old[0] === from && old[1] === to ? old : [from, to]));
         };
         look();

@@ -1,4 +1,4 @@
-// One alarm: what is wrong, what that means, what to do about it.
+// Displays an alarm with its impact and advice.
 import { Buttons } from "./actions.js";
 import { impact, isMuted, pageOf } from "./alarms.js";
 import { time } from "./format.js";

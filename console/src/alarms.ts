@@ -1,4 +1,4 @@
-// What is wrong, the gravest first. The cluster says it; nothing is judged here.
+// Active alarms, most severe first. The cluster detects them; the console only displays them.
 import { computed, signal } from "@preact/signals";
 import type { Severity, Subject } from "./types.js";
 import { now } from "./format.js";
@@ -9,7 +9,7 @@ const same = (a: Alarm, b: Alarm) => a.code === b.code && a.subject.noun === b.s
 
 export const isMuted = (alarm: Alarm) => (alarm.muted_until_ms ?? 0) > now.peek();
 
-/** Alarms that go on, and problems that have not become alarms yet. */
+/** Active alarms, and problems that have not become alarms yet. */
 export const alarms = computed<Alarm[]>(() => {
   const known = all("alarm").filter((alarm) => !alarm.ended_ms);
   const problems = (cluster.value?.problems ?? []) as Alarm[];
@@ -18,12 +18,12 @@ export const alarms = computed<Alarm[]>(() => {
   return [...known, ...news].sort((a, b) => place(a) - place(b) || (b.since_ms ?? 0) - (a.since_ms ?? 0));
 });
 
-/** Those that somebody has to hear of. */
-export const loud = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info"));
+/** Alarms that need attention: neither muted nor informational. */
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info"));
 
 const impacts = signal<Record<string, string>>({});
 
-/** What an alarm means for machines and data. Where it does not say so itself, the node's page about its code does. */
+/** Returns an alarm's impact on VMs and data. Falls back to the node's help page for the alarm code. */
 export function impact(alarm: Alarm): string {
   if (alarm.impact !== undefined) return alarm.impact;
   const { code } = alarm;
@@ -39,7 +39,7 @@ export function impact(alarm: Alarm): string {
   return impacts.value[code] ?? "";
 }
 
-/** The page of what something is about. */
+/** Returns the path of the page that shows the subject. */
 export function pageOf({ noun, id }: Subject): string {
   switch (noun) {
     case "node":

@@ -1,34 +1,34 @@
-// Questions to the API of the node that served this page.
+// Client for the API of the node that served this page.
 import { signal } from "@preact/signals";
 
 export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
 
-/** What the API refused, in its own words. */
+/** An error response from the API. */
 export class Refused extends Error {
   constructor(
     readonly status: number,
     message: string,
     readonly hint = "",
-    /** The field of the request that is wrong. */
+    /** The invalid field of the request, if any. */
     readonly field = "",
   ) {
     super(message);
   }
 }
 
-/** By how much the node's clock is ahead of this computer's: ages are told by the node's. */
-export let ahead = 0;
+/** Milliseconds by which the node's clock is ahead of the browser's. Ages use the node's clock. */
+export let clockOffsetMs = 0;
 
 function compareClocks(date: string | null) {
   const ms = date ? Date.parse(date) - Date.now() : 0;
-  // The header has whole seconds, and the answer took a while.
-  ahead = Math.abs(ms) > 3000 ? ms : 0;
+  // Ignore small differences: the header has whole seconds, and the response took some time.
+  clockOffsetMs = Math.abs(ms) > 3000 ? ms : 0;
 }
 
-/** Rises with everything that was changed from here: what is not in the stream is asked for again then. */
+/** Counts the changes made from this page. Each one reloads the data that the watch stream does not contain. */
 export const changed = signal(0);
 
-export async function ask<T>(method: Method, path: string, body?: object): Promise<T> {
+export async function callApi<T>(method: Method, path: string, body?: object): Promise<T> {
   let response: Response;
   try {
     response = await fetch(`/v1${path}`, { method, cache: "no-store", ...(body && { body: JSON.stringify(body) }) });
@@ -47,8 +47,8 @@ export async function ask<T>(method: Method, path: string, body?: object): Promi
 
 const DRY_RUN = "dry_run=true";
 
-/** The same, which only says what would be done. */
-export const tryOut = <T,>(method: Method, path: string, body?: object) => ask<T>(method, `${path}?${DRY_RUN}`, body);
+/** Sends a request as a dry run. */
+export const dryRun = <T,>(method: Method, path: string, body?: object) => callApi<T>(method, `${path}?${DRY_RUN}`, body);
 
-/** A part of a path, whatever is in it. */
-export const part = encodeURIComponent;
+/** Escapes a URL path segment. */
+export const pathSegment = encodeURIComponent;

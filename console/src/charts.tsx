@@ -1,13 +1,13 @@
-// What the cluster or one thing of it had to do of late, as its hosts have it on record.
+// Charts of the recent load on the cluster or on one object, from the hosts' flight recorders.
 import { computed, signal } from "@preact/signals";
 import { useAnswer } from "./answer.js";
 import { bytes, now } from "./format.js";
-import { Part } from "./parts.js";
+import { Section } from "./parts.js";
 import { param, setParam } from "./place.js";
 import { nodeName } from "./store.js";
 import type { Chart, Stats, Unit } from "./types.js";
 
-/** The space that a chart is drawn in; it is stretched to what there is. As SVG it takes the colours of the page, and its few lines need no library. */
+/** Size of a chart's SVG view box, which is stretched to fit. Plain SVG uses the page's colours and needs no library. */
 const [WIDTH, HEIGHT] = [600, 100];
 
 const SHOWN: Record<Unit, (value: number) => string> = {
@@ -20,13 +20,13 @@ const SHOWN: Record<Unit, (value: number) => string> = {
 
 const short = (value: number) => value.toFixed(value >= 100 || Number.isInteger(value) ? 0 : value >= 1 ? 1 : 2);
 
-/** The step that somebody points at, in all charts: what happened at the same time stands side by side. */
-const pointed = signal<number | undefined>(undefined);
+/** The time step under the pointer. All charts share it, so that simultaneous values can be compared. */
+const hoveredStep = signal<number | undefined>(undefined);
 
-/** Charts are asked for anew when there is another point: some seconds after the minute, when all hosts have it on record. */
+/** Triggers a reload of the charts a few seconds after each minute, when all hosts have recorded the new point. */
 const minute = computed(() => Math.floor((now.value - 6000) / 60_000));
 
-/** Up to a round number: as people count, or in powers of two. */
+/** Rounds the axis maximum up: in powers of two for bytes, otherwise to a round decimal number. */
 function top(most: number, unit: Unit): number {
   if (most <= 0) return 1;
   const base = unit.startsWith("bytes") ? 2 : 10;
@@ -34,7 +34,7 @@ function top(most: number, unit: Unit): number {
   return [1, 2, 5, 10].map((n) => n * power).find((n) => n >= most) ?? most;
 }
 
-/** Without a line where nothing is known. A step alone is one, too. */
+/** Returns the SVG path of a line. Missing points leave a gap, and an isolated point is still drawn. */
 function path(points: (number | null)[], top: number): string {
   const step = WIDTH / points.length;
   const part = (point: number | null, at: number) => {
@@ -48,20 +48,20 @@ function path(points: (number | null)[], top: number): string {
 
 const clock = (ms: number) => new Date(ms).toTimeString().slice(0, 5);
 
-function Drawn({ of: { title, unit, lines }, stats }: { of: Chart; stats: Stats }) {
+function ChartView({ of: { title, unit, lines }, stats }: { of: Chart; stats: Stats }) {
   const known = lines.flatMap((line) => line.points).filter((point) => point !== null);
   const most = unit === "percent" ? Math.max(100, ...known) : top(Math.max(0, ...known), unit);
   const steps = lines[0]?.points.length ?? 0;
-  const at = pointed.value;
+  const at = hoveredStep.value;
   const value = (points: (number | null)[]) => {
     const point = at === undefined ? points.findLast((point) => point !== null) : points[at];
     return point == null ? "–" : SHOWN[unit](point);
   };
   const point = ({ offsetX, currentTarget }: { offsetX: number; currentTarget: Element }) =>
-    (pointed.value = Math.min(steps - 1, Math.max(0, Math.floor((offsetX / currentTarget.clientWidth) * steps))));
+    (hoveredStep.value = Math.min(steps - 1, Math.max(0, Math.floor((offsetX / currentTarget.clientWidth) * steps))));
   const step = ({ key }: KeyboardEvent) => {
     const by = { ArrowLeft: -1, ArrowRight: 1 }[key];
-    if (by) pointed.value = Math.min(steps - 1, Math.max(0, (at ?? steps) + by));
+    if (by) hoveredStep.value = Math.min(steps - 1, Math.max(0, (at ?? steps) + by));
   };
   const begins = (step: number) => clock(stats.from_ms + step * stats.step_ms);
   return (
@@ -73,7 +73,7 @@ function Drawn({ of: { title, unit, lines }, stats }: { of: Chart; stats: Stats 
         ))}
       </figcaption>
       <div tabIndex={0} role="group" aria-label={`${title}: arrow keys go through time`} onKeyDown={step}
-        onPointerDown={point} onPointerMove={point} onPointerLeave={() => (pointed.value = undefined)} onBlur={() => (pointed.value = undefined)}>
+        onPointerDown={point} onPointerMove={point} onPointerLeave={() => (hoveredStep.value = undefined)} onBlur={() => (hoveredStep.value = undefined)}>
         <small>{known.length ? SHOWN[unit](most) : "nothing on record"}</small>
         <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label={`${title}, ${lines.map((line) => `${line.name}: ${value(line.points)}`).join(", ")}`}>
           <path class="grid" d={`M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}`} />
@@ -90,7 +90,7 @@ function Drawn({ of: { title, unit, lines }, stats }: { of: Chart; stats: Stats 
   );
 }
 
-/** `of`: a machine, a host or a volume, as in `volume:web`; none: the cluster. */
+/** Charts for `of`: a VM, a host or a volume, such as `volume:web`. Empty means the whole cluster. */
 export function Charts({ of = "" }: { of?: string }) {
   const hours = param("hours") || "1";
   const { is: stats, wrong } = useAnswer<Stats>(`/stats${of && `/${encodeURIComponent(of)}`}?hours=${hours}`, minute.value);
@@ -102,10 +102,10 @@ export function Charts({ of = "" }: { of?: string }) {
     </span>
   );
   return (
-    <Part title="The last" tools={picker}>
-      <div class="charts">{stats?.charts.map((chart) => <Drawn key={chart.title} of={chart} stats={stats} />)}</div>
+    <Section title="The last" tools={picker}>
+      <div class="charts">{stats?.charts.map((chart) => <ChartView key={chart.title} of={chart} stats={stats} />)}</div>
       {wrong && <p class="dim">{wrong.message}</p>}
       {!!stats?.silent.length && <p class="dim">Without what {stats.silent.map(nodeName).join(", ")} had on record: they told nothing.</p>}
-    </Part>
+    </Section>
   );
 }

@@ -1,4 +1,4 @@
-// Questions before something is done, and short notes of what became of it.
+// Dialogs that precede an action, and notifications that report its result.
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -8,16 +8,16 @@ import { Icon } from "./icons.js";
 import { Text } from "./parts.js";
 
 export interface Field {
-  /** As the API calls it. */
+  /** The field's name in the API. */
   name: string;
   label: string;
-  /** `size`: bytes, which one writes as 40G. `several`: any number of the options. */
+  /** The input type. `size` takes bytes, such as 40G. `several` is a multiple choice. */
   kind?: "text" | "number" | "size" | "check" | "choice" | "several" | "lines" | "secret";
   options?: (string | [value: string, label: string])[];
   value?: string | number | boolean | string[];
   hint?: ComponentChildren;
   required?: boolean;
-  /** Out of sight until somebody wants more. */
+  /** True for an advanced field, which is hidden at first. */
   isRare?: boolean;
 }
 
@@ -27,20 +27,20 @@ export interface Question {
   title: string;
   about?: ComponentChildren;
   fields?: Field[];
-  /** What has to be typed first: for what cannot be undone. */
+  /** Text that the user must type to confirm an irreversible action. */
   typed?: string;
   verb: string;
   isDangerous?: boolean;
-  /** What would be done, as the cluster says. */
+  /** Returns a preview of the action, from a dry run. */
   plan?: (values: Values) => Promise<ComponentChildren>;
-  /** Does it. A text is shown afterwards. What takes long ends when the question is closed. */
+  /** Performs the action and returns a notification text. Long actions stop when the dialog closes. */
   act: (values: Values, isOpen: () => boolean) => Promise<ComponentChildren | void>;
 }
 
 const question = signal<Question | undefined>(undefined);
-export const pose = (asked: Question) => (question.value = asked);
+export const openDialog = (asked: Question) => (question.value = asked);
 
-/** The fields as the API takes them: those left empty are left out. */
+/** Reads the form's values in the API's format. Omits empty fields. */
 function read(form: HTMLFormElement, fields: Field[]): Values {
   const data = new FormData(form);
   const values: Values = {};
@@ -62,10 +62,10 @@ function read(form: HTMLFormElement, fields: Field[]): Values {
 
 export function Dialog() {
   const asked = question.value;
-  return asked ? <Asked key={asked.title} {...asked} /> : null;
+  return asked ? <DialogForm key={asked.title} {...asked} /> : null;
 }
 
-function Asked({ title, about, fields = [], typed, verb, isDangerous, plan, act }: Question) {
+function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan, act }: Question) {
   const box = useRef<HTMLDialogElement>(null);
   const form = useRef<HTMLFormElement>(null);
   const [wrong, setWrong] = useState<Refused>();
@@ -94,7 +94,7 @@ function Asked({ title, about, fields = [], typed, verb, isDangerous, plan, act 
     try {
       const isOpen = () => question.value?.title === title;
       const said = await act(read(form.current!, fields), isOpen);
-      // What was done may have led to another question.
+      // The action may have opened another dialog, which must stay open.
       if (isOpen()) question.value = undefined;
       if (said) note(said);
     } catch (error) {
@@ -204,7 +204,7 @@ interface Note {
 }
 const notes = signal<Note[]>([]);
 let lastNote = 0;
-/** What went well is read at a glance; what did not stays until it is closed. */
+/** Display time of a success notification. Errors stay until the user closes them. */
 const NOTE_MS = 6000;
 
 export function note(text: ComponentChildren, isWrong = false) {
@@ -214,8 +214,8 @@ export function note(text: ComponentChildren, isWrong = false) {
 }
 const drop = (id: number) => (notes.value = notes.value.filter((one) => one.id !== id));
 
-/** Says why something was refused. */
-export function complain(error: unknown) {
+/** Shows an API error as a notification. */
+export function showError(error: unknown) {
   const { message, hint } = error as Refused;
   note(<><Text of={message} />{hint && <> – <Text of={hint} /></>}</>, true);
 }

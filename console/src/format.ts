@@ -1,6 +1,6 @@
-// Figures and times, as people read them.
+// Formats numbers and times for display.
 import { signal } from "@preact/signals";
-import { ahead } from "./api.js";
+import { clockOffsetMs } from "./api.js";
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
@@ -11,23 +11,23 @@ export function bytes(count: number): string {
   return `${count.toFixed(digits)} ${UNITS[unit]}`;
 }
 
-/** `40G`, `512 MiB` or `4096` in bytes, as the command line takes them. */
+/** Parses `40G`, `512 MiB` or `4096` into bytes, as the command line does. */
 export function parseBytes(text: string): number | undefined {
   const [, number, unit = ""] = /^([\d.]+)\s*([KMGTP]?)(?:i?B)?$/i.exec(text.trim()) ?? [];
   const count = Number(number) * 1024 ** " KMGTP".indexOf(unit.toUpperCase() || " ");
   return Number.isFinite(count) ? Math.round(count) : undefined;
 }
 
-/** The same for a field that one changes: not rounded. */
-export function exactly(count: number): string {
+/** Formats a byte count without rounding, for an editable field. */
+export function exactBytes(count: number): string {
   const unit = [4, 3, 2, 1].find((unit) => count % 1024 ** unit === 0) ?? 0;
   return `${count / 1024 ** unit}${["", "K", "M", "G", "T"][unit]}`;
 }
 
-/** The node's time, which goes on while somebody looks. */
+/** The node's current time, updated while the tab is visible. */
 export const now = signal(Date.now());
 setInterval(() => {
-  if (!document.hidden) now.value = Date.now() + ahead;
+  if (!document.hidden) now.value = Date.now() + clockOffsetMs;
 }, 1000);
 
 export function span(ms: number): string {
@@ -38,14 +38,14 @@ export function span(ms: number): string {
   return days < 1 ? `${hours} h ${minutes % 60} min` : `${days} d ${hours % 24} h`;
 }
 
-const two = (n: number) => String(n).padStart(2, "0");
+const twoDigits = (n: number) => String(n).padStart(2, "0");
 
-/** By the clock of whoever looks: the date only where it is not today's. */
+/** Formats a time in the browser's time zone. Omits the date if it is today. */
 export function time(ms: number): string {
   const at = new Date(ms);
-  const clock = `${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`;
+  const clock = `${twoDigits(at.getHours())}:${twoDigits(at.getMinutes())}:${twoDigits(at.getSeconds())}`;
   if (at.toDateString() === new Date().toDateString()) return clock;
-  return `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())} ${clock}`;
+  return `${at.getFullYear()}-${twoDigits(at.getMonth() + 1)}-${twoDigits(at.getDate())} ${clock}`;
 }
 
 export const count = (n: number, one: string, many = `${one}s`) => `${n} ${n === 1 ? one : many}`;

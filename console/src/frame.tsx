@@ -1,9 +1,9 @@
-// What is around every page: where to go, how the cluster does, what is under way.
+// The frame around every page: navigation, cluster health and running tasks.
 import { effect } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
-import { Buttons, tellEnded } from "./actions.js";
-import { loud } from "./alarms.js";
+import { Buttons, notifyFinishedTasks } from "./actions.js";
+import { urgentAlarms } from "./alarms.js";
 import { Dialog, Notes } from "./dialog.js";
 import { count, now, span } from "./format.js";
 import { Icon } from "./icons.js";
@@ -11,7 +11,7 @@ import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, cluster, frozen, heard, link, me, nodeName } from "./store.js";
+import { all, cluster, readOnlyReason, lastMessageAt, link, me, nodeName } from "./store.js";
 import type { Task } from "./types.js";
 
 export function Frame({ children }: { children: ComponentChildren }) {
@@ -37,7 +37,7 @@ export function Frame({ children }: { children: ComponentChildren }) {
           <span>Go to…</span>
           <kbd>Ctrl K</kbd>
         </button>
-        <Visitor />
+        <CurrentUser />
       </nav>
       <main>
         <Banner />
@@ -73,14 +73,14 @@ function Count({ of }: { of: string }) {
   const running = () => all("task").filter((task) => task.state === "running").length;
   const counts: Record<string, () => number> = {
     "/hosts": () => all("node").length, "/vms": () => all("vm").length, "/volumes": () => all("volume").length,
-    "/alarms": () => loud.value.length, "/tasks": running,
+    "/alarms": () => urgentAlarms.value.length, "/tasks": running,
   };
   const number = counts[of]?.();
-  const gravest = of === "/alarms" ? loud.value[0]?.severity : "";
+  const gravest = of === "/alarms" ? urgentAlarms.value[0]?.severity : "";
   return number ? <small class={`count ${gravest}`}>{number}</small> : null;
 }
 
-function Visitor() {
+function CurrentUser() {
   const { who = "", role = "", until_ms } = me.value ?? {};
   const leave = () => void fetch("/logout", { method: "POST" }).finally(() => location.assign("/"));
   const left = until_ms ? until_ms - now.value : Infinity;
@@ -93,10 +93,10 @@ function Visitor() {
   );
 }
 
-/** What makes all else on the page uncertain. */
+/** Warns that the data on the page may be out of date. */
 function Banner() {
   if (link.value === "lost") {
-    const age = heard.value ? ` for ${span(now.value - heard.value)}` : "";
+    const age = lastMessageAt.value ? ` for ${span(now.value - lastMessageAt.value)}` : "";
     return (
       <p class="banner" role="alert">
         <Icon of="unknown" />
@@ -129,7 +129,7 @@ export const Progress = ({ of }: { of: Task }) => {
   );
 };
 
-/** What is under way, on every page. */
+/** Lists the running tasks, on every page. */
 function Running() {
   const running = all("task").filter((task) => task.state === "running");
   if (!running.length) return null;
@@ -157,13 +157,13 @@ function Running() {
 
 let before = new Map<number, Task>();
 effect(() => {
-  tellEnded(before, me.value?.who ?? "");
+  notifyFinishedTasks(before, me.value?.who ?? "");
   before = new Map(all("task").map((task) => [task.id, task]));
 });
 
 effect(() => {
   const { name = "" } = cluster.value ?? {};
   const here = PLACES.find(({ path }) => isHere(path))?.name ?? "";
-  const news = frozen.value ? "? " : loud.value.length ? `(${loud.value.length}) ` : "";
+  const news = readOnlyReason.value ? "? " : urgentAlarms.value.length ? `(${urgentAlarms.value.length}) ` : "";
   document.title = `${news}${here} – ${name || "Holdfast"}`;
 });

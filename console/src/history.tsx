@@ -1,20 +1,20 @@
-// What happened to one thing: the cluster's own account of it, and its events.
+// The history of an object: the explanation from `holdfast why`, and its events.
 import { useAnswer } from "./answer.js";
 import { time } from "./format.js";
-import { Part, State, Text } from "./parts.js";
+import { Section, State, Text } from "./parts.js";
 import type { Account, Events } from "./types.js";
 
-/** So many events are looked through, and so many shown. */
+/** Number of events to search, and number of matches to show. */
 const [LOOKED, SHOWN] = [2000, 12];
 
 export function History({ noun, id, named, again }: { noun: "vm" | "volume" | "node"; id: string; named?: string; again?: unknown }) {
   const why = useAnswer<Account>(`/why/${noun === "volume" ? "volume:" : ""}${encodeURIComponent(id)}`, again);
   const events = useAnswer<Events>(`/events?last=${LOOKED}`, again);
   const about = (events.is?.items ?? []).filter((event) => event.about?.[noun] === id || event.what.split(/[\s,:]+/).includes(named ?? id));
-  // Several hosts may have seen the same.
+  // Drop duplicates: several hosts may report the same event.
   const told = about.filter((event, at) => !about.slice(at + 1, at + 4).some((other) => other.what === event.what && other.node !== event.node));
   return (
-    <Part title="What happened" tools={<a href={`/events?q=${encodeURIComponent(named ?? id)}`}>all events</a>}>
+    <Section title="What happened" tools={<a href={`/events?q=${encodeURIComponent(named ?? id)}`}>all events</a>}>
       {why.is?.headline && <p><Text of={why.is.headline} /></p>}
       <ol class="events">
         {told.slice(-SHOWN).reverse().map(({ node, seq, time_ms, level, what, why }) => (
@@ -25,6 +25,6 @@ export function History({ noun, id, named, again }: { noun: "vm" | "volume" | "n
         ))}
         {events.is && about.length === 0 && <li class="dim">No event of late.</li>}
       </ol>
-    </Part>
+    </Section>
   );
 }

@@ -1,4 +1,4 @@
-// Icons, drawn here: a few lines each, in the colour of the text beside them.
+// Inline SVG icons, in the colour of the surrounding text.
 import type { ComponentChildren } from "preact";
 
 const SHAPES: Record<string, ComponentChildren> = {

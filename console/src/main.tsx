@@ -1,4 +1,4 @@
-// Where the console begins: a machine's own window, or the pages.
+// Entry point: renders either a VM's window or the normal pages.
 import { render } from "preact";
 import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";

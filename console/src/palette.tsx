@@ -1,18 +1,18 @@
-// The palette: every page, every thing and everything that can be done with it, by a few letters. A thing's menu is the same, for it alone.
+// The command palette, which finds any page, object or action by a few letters. An object's menu is the palette limited to that object.
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { actions, begin, creations, offered } from "./actions.js";
+import { actions, startAction, creations, offered } from "./actions.js";
 import { Icon, type Shape } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
-import { type Noun, type Nouns, all, frozen, may, nodeName } from "./store.js";
+import { type Noun, type Nouns, all, readOnlyReason, may, nodeName } from "./store.js";
 
 interface Menu<N extends Noun = Noun> {
   of: N;
   it: Nouns[N];
   name: string;
 }
-/** Open for everything, or for one thing. */
+/** The palette's scope: everything or one object. Undefined while it is closed. */
 export const palette = signal<"all" | Menu | undefined>(undefined);
 
 interface Item {
@@ -21,7 +21,7 @@ interface Item {
   run: () => void;
 }
 
-/** Where each kind of thing has its page, and what it is called. */
+/** The icon, display name and page for each kind of object. */
 const THINGS: { noun: Noun; icon: Shape; named: (it: never) => [name: string, page: string] }[] = [
   { noun: "node", icon: "hosts", named: (it: Nouns["node"]) => [it.name, `/hosts/${it.id}`] },
   { noun: "vm", icon: "vms", named: (it: Nouns["vm"]) => [it.name, `/vms/${it.name}`] },
@@ -33,12 +33,12 @@ const THINGS: { noun: Noun; icon: Shape; named: (it: never) => [name: string, pa
 ];
 
 const doable = <N extends Noun>(noun: N, it: Nouns[N], name: string): Item[] =>
-  frozen.value ? [] : offered(noun, it).map((action) => ({ icon: "more", text: name + action.label, run: () => begin(action, it) }));
+  readOnlyReason.value ? [] : offered(noun, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
 
 function everything(): Item[] {
   const items: Item[] = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
-  for (const action of frozen.value ? [] : creations) {
-    if (may(action.role)) items.push({ icon: "more", text: action.label, run: () => begin(action, undefined) });
+  for (const action of readOnlyReason.value ? [] : creations) {
+    if (may(action.role)) items.push({ icon: "more", text: action.label, run: () => startAction(action, undefined) });
   }
   const deeds: Item[] = [];
   for (const { noun, icon, named } of THINGS) {
@@ -51,7 +51,7 @@ function everything(): Item[] {
   return [...items, ...deeds];
 }
 
-/** So many are shown; a letter more leaves out the rest. */
+/** Maximum number of results shown. */
 const SHOWN = 12;
 
 export function Palette() {

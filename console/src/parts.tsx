@@ -1,4 +1,4 @@
-// Small things that many pages show.
+// Small components that many pages use.
 import type { ComponentChildren } from "preact";
 import type { Severity, Task } from "./types.js";
 import { bytes, count, now, span, time } from "./format.js";
@@ -13,12 +13,12 @@ const TONES: Record<string, Tone> = {
   preparing: "busy",
   // volumes and their copies
   healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", away: "warning", resyncing: "busy", behind: "warning",
-  // machines and tasks
+  // VMs and tasks
   running: "ok", creating: "busy", starting: "busy", "shutting-down": "busy", paused: "warning", waiting: "warning",
   stopped: "off", unknown: "unknown", done: "ok", info: "info", warning: "warning", critical: "critical", error: "critical",
 };
 
-/** A state: a shape, a colour and a word, so that no one of them is needed alone. */
+/** Shows a state as shape, colour and word, so that nobody depends on colour alone. */
 export function State({ of, tone = TONES[of] ?? "unknown", children }: { of: string; tone?: Tone; children?: ComponentChildren }) {
   return (
     <span class={`state ${tone}`}>
@@ -30,17 +30,17 @@ export function State({ of, tone = TONES[of] ?? "unknown", children }: { of: str
 
 export const SeverityMark = ({ of }: { of: Severity }) => <State of={of} />;
 
-/** How long ago, and when exactly for whoever points at it. */
+/** Shows an age, with the exact time as a tooltip. */
 export const Age = ({ at }: { at?: number | null }) =>
   at ? <time title={time(at)}>{span(now.value - at)}</time> : <span class="dim">–</span>;
 
-/** A text of the API: what it has in backticks is for a shell. */
+/** Renders a text from the API, with the parts in backticks as code. */
 export const Text = ({ of }: { of: string }) => (
   <>{of.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</>
 );
 
-/** How much of something is used. */
-export function Used({ free, size }: { free: number; size: number }) {
+/** A usage bar. */
+export function UsageBar({ free, size }: { free: number; size: number }) {
   const share = size ? 1 - free / size : 0;
   return (
     <span class="used" title={`${bytes(size - free)} of ${bytes(size)} used`}>
@@ -64,9 +64,9 @@ export function Facts({ of }: { of: [string, ComponentChildren][] }) {
   );
 }
 
-/** What came of a task, if there is more to say than that it is done. */
+/** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task: Task): string {
-  // Of a check there is a report.
+  // The result of a volume check is a report.
   const report = task.result as { findings?: object[]; unlisted?: number; skipped?: object[] } | null | undefined;
   if (!report?.findings) return "";
   const wrong = report.findings.length + (report.unlisted ?? 0);
@@ -74,8 +74,8 @@ export function outcome(task: Task): string {
   return (wrong ? `${count(wrong, "place", "places")} where copies are wrong` : "all copies are equal") + skipped;
 }
 
-/** A part of a page with a heading. */
-export const Part = ({ title, tools, children }: { title: string; tools?: ComponentChildren; children: ComponentChildren }) => (
+/** A section of a page, with a heading. */
+export const Section = ({ title, tools, children }: { title: string; tools?: ComponentChildren; children: ComponentChildren }) => (
   <section>
     <header>
       <h2>{title}</h2>
@@ -85,8 +85,8 @@ export const Part = ({ title, tools, children }: { title: string; tools?: Compon
   </section>
 );
 
-/** The page of something that there is not, or not any more. */
-export const Gone = ({ what, name, list }: { what: string; name: string; list: string }) => (
+/** The page for an object that does not exist. */
+export const NotFound = ({ what, name, list }: { what: string; name: string; list: string }) => (
   <div class="gone">
     <h1>There is no {what} {name}</h1>
     <p>

@@ -1,4 +1,4 @@
-// Which page is shown: its path and query are all there is to know, so that a link, a reload and the back button show the same.
+// Routing. The URL holds all page state, so links, reloads and the back button show the same view.
 import { signal } from "@preact/signals";
 
 const read = () => ({ path: decodeURI(location.pathname), query: new URLSearchParams(location.search) });
@@ -14,7 +14,7 @@ export function go(to: string) {
 
 export const param = (name: string) => place.value.query.get(name) ?? "";
 
-/** Typing and sorting make no steps to go back by. */
+/** Sets a query parameter without adding a history entry. */
 export function setParam(name: string, value: string) {
   const query = new URLSearchParams(location.search);
   if (value) query.set(name, value);
@@ -24,7 +24,7 @@ export function setParam(name: string, value: string) {
   place.value = read();
 }
 
-// Every link is a plain one, which can also be opened in another tab.
+// Intercept only plain clicks, so that links still open in another tab.
 document.addEventListener("click", (event) => {
   const link = (event.target as Element).closest?.("a");
   const isPlain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;

@@ -1,4 +1,4 @@
-// The pages that the console has, in their order.
+// The console's pages, in navigation order.
 import type { Shape } from "./icons.js";
 
 export const PLACES: { path: string; name: string; icon: Shape }[] = [

@@ -1,7 +1,7 @@
-// Everything that the cluster says of itself, kept up to date by one stream: no page asks for what is here.
+// The cluster's state, kept current by the watch stream. Pages read it here instead of calling the API.
 import { batch, computed, signal, type Signal } from "@preact/signals";
 import type * as api from "./types.js";
-import { Refused, ask } from "./api.js";
+import { Refused, callApi } from "./api.js";
 import { now } from "./format.js";
 
 /** An alarm, or a problem that has not become one yet. */
@@ -30,14 +30,14 @@ export const one = <N extends Noun>(noun: N, id: string | number): Nouns[N] | un
   tables[noun].value.get(String(id));
 export const cluster = computed(() => one("cluster", ""));
 
-/** `live`: what is shown is so now. `lost`: it was so, and nobody says what is. */
+/** State of the watch stream. The displayed data is current only while it is `live`. */
 export const link = signal<"connecting" | "live" | "lost" | "logged-out">("connecting");
-/** When the node was last heard, by its clock. */
-export const heard = signal(0);
+/** Time of the node's last message, by the node's clock. */
+export const lastMessageAt = signal(0);
 export const me = signal<api.Me | undefined>(undefined);
 
-/** Why nothing can be changed now; empty: it can. */
-export const frozen = computed(() => {
+/** The reason why changes are impossible now. Empty if they are possible. */
+export const readOnlyReason = computed(() => {
   if (link.value !== "live") return "the node is not heard: what is shown may be old";
   return cluster.value?.control_quorum === false ? "the control plane has no majority" : "";
 });
@@ -48,15 +48,15 @@ interface WatchEvent {
   current?: object;
 }
 
-/** Takes over what was said together, so that no page ever shows half of it. */
-function take(said: WatchEvent[], isFirst: boolean) {
-  // What belongs to which noun, the node has seen to.
+/** Applies a batch of changes atomically, so that no page shows half of it. */
+function applyChanges(said: WatchEvent[], isFirst: boolean) {
+  // The cast is safe: the node sends each object under its own noun.
   const known = tables as unknown as Record<Noun, Signal<Map<string, object>>>;
   const fresh = new Map<Noun, Map<string, object>>();
   if (isFirst) names.forEach((noun) => fresh.set(noun, new Map()));
   for (const { set, gone } of said) {
     const noun = (set ?? gone)!.noun;
-    // A later version may tell of what this page does not know.
+    // A newer daemon may send kinds of objects that this page does not know.
     if (!(noun in known)) continue;
     const table = fresh.get(noun) ?? new Map(known[noun].value);
     fresh.set(noun, table);
@@ -66,27 +66,27 @@ function take(said: WatchEvent[], isFirst: boolean) {
   batch(() => fresh.forEach((table, noun) => (known[noun].value = table)));
 }
 
-/** The node says at least each 15 s that it lives. */
-const SILENT_MS = 20_000;
-const AGAIN_MS = 2000;
+/** Timeout of the watch stream. The node sends a keepalive at least every 15 s. */
+const STREAM_TIMEOUT_MS = 20_000;
+const RECONNECT_MS = 2000;
 
-/** Takes the pages of the daemon that runs now: it may be of a later version than the one that served these. */
-async function keepUp() {
+/** Reloads the page if the daemon now serves another version of the console. */
+async function reloadIfUpgraded() {
   const [ours] = /\/ui\/[^/]+\//.exec(import.meta.url) ?? [];
   const page = await (await fetch("/", { cache: "no-store" })).text();
-  // Nobody loses what he is typing.
+  // Do not reload while a dialog is open: the user would lose input.
   if (ours && !page.includes(ours) && !document.querySelector("dialog")) location.reload();
 }
 
-/** Listens for as long as the page is open. */
+/** Follows the watch stream for as long as the page is open. */
 export async function listen(): Promise<void> {
   try {
-    me.value = await ask<api.Me>("GET", "/me");
-    if (cluster.value) await keepUp();
+    me.value = await callApi<api.Me>("GET", "/me");
+    if (cluster.value) await reloadIfUpgraded();
   } catch (error) {
     const isStranger = (error as Refused).status === 401;
     link.value = isStranger ? "logged-out" : cluster.value ? "lost" : "connecting";
-    if (!isStranger) setTimeout(listen, AGAIN_MS);
+    if (!isStranger) setTimeout(listen, RECONNECT_MS);
     return;
   }
   const stream = new EventSource("/v1/watch");
@@ -95,17 +95,17 @@ export async function listen(): Promise<void> {
     clearInterval(watch);
     stream.close();
     link.value = "lost";
-    setTimeout(listen, AGAIN_MS);
+    setTimeout(listen, RECONNECT_MS);
   };
-  const watch = setInterval(() => Date.now() - last > SILENT_MS && again(), 1000);
+  const watch = setInterval(() => Date.now() - last > STREAM_TIMEOUT_MS && again(), 1000);
   stream.onerror = again;
   stream.onmessage = ({ data }) => {
     last = Date.now();
     const change: WatchEvent = JSON.parse(data);
     if (!change.current) return said.push(change);
-    take(said, isFirst);
+    applyChanges(said, isFirst);
     [said, isFirst] = [[], false];
-    heard.value = now.peek();
+    lastMessageAt.value = now.peek();
     link.value = "live";
   };
 }

@@ -1,4 +1,4 @@
-// Tables: searched, filtered and sorted as the address of the page says. Of long ones only the rows are made that can be seen.
+// Tables that take their search, filter and sort order from the URL. Long tables render only the visible rows.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { Icon } from "./icons.js";
@@ -6,18 +6,18 @@ import { param, setParam } from "./place.js";
 
 export interface Column<T> {
   title: string;
-  /** What it is sorted and searched by. */
+  /** Returns the value used for sorting and searching. */
   by: (it: T) => string | number;
   show?: (it: T) => ComponentChildren;
-  /** A figure: aligned where its digits are. */
+  /** Aligns the column to the right, for numbers. */
   right?: boolean;
-  /** Left out where there is little room. */
+  /** Hides the column on narrow screens. */
   wide?: boolean;
-  /** It takes what room the others leave. */
+  /** Gives the column all remaining width. */
   grow?: boolean;
-  /** Left out where no row has it. */
+  /** Hides the column if no row has a value. */
   rare?: boolean;
-  /** One can pick those with one value of it. */
+  /** Offers a filter on the column's values. */
   pick?: boolean;
 }
 
@@ -25,16 +25,16 @@ interface Props<T> {
   rows: T[];
   columns: Column<T>[];
   id: (it: T) => string | number;
-  /** What is said when there is none. */
+  /** Content shown when there are no rows. */
   empty: ComponentChildren;
-  /** The heading of a page that is this table: with it comes what searches it. */
+  /** The page heading, if the table is the whole page. A title also enables the search field. */
   title?: string;
   tools?: ComponentChildren;
-  /** What can be done to all that was found. */
+  /** Renders the bulk actions for the search results. */
   many?: (found: T[]) => ComponentChildren;
-  /** The column that sorts at first; `-size` is the largest first. */
+  /** The initial sort column. `-size` sorts by size, largest first. */
   sort?: string;
-  /** Texts may take several lines; then no more than some hundred rows are shown. */
+  /** Lets cells span several lines. This limits the table to a few hundred rows. */
   texts?: boolean;
   act?: (it: T) => ComponentChildren;
 }
@@ -53,7 +53,7 @@ export function Table<T>(props: Props<T>) {
   const [words, picked] = title ? [param("q").toLowerCase().split(/\s+/).filter(Boolean), param("is")] : [[], ""];
   const facet = columns.find((column) => column.pick);
   const has = (it: T) => {
-    // Figures are left out: in bytes and milliseconds there is every number.
+    // Do not search numbers: byte counts and timestamps would match almost any digits.
     const texts = words.length ? columns.map((column) => column.by(it)).filter((value) => typeof value === "string") : [];
     const text = texts.join("\n").toLowerCase();
     return words.every((word) => text.includes(word));
@@ -112,7 +112,7 @@ function Head<T>({ column, by, canSort }: { column: Column<T>; by: string; canSo
 
 const kind = <T,>({ right, wide, grow }: Column<T>) => [right && "right", wide && "wide", grow && "grow"].filter(Boolean).join(" ");
 
-/** What values there are of a column, how many of each, and which one is wanted. */
+/** A filter that lists a column's values with their row counts. */
 function Picker<T>({ rows, facet, picked }: { rows: T[]; facet: Column<T>; picked: string }) {
   const counts = new Map<string, number>();
   for (const it of rows) counts.set(String(facet.by(it)), (counts.get(String(facet.by(it))) ?? 0) + 1);
@@ -130,15 +130,15 @@ function Picker<T>({ rows, facet, picked }: { rows: T[]; facet: Column<T>; picke
   );
 }
 
-/** From so many rows on, those that cannot be seen are left out. */
-const MANY = 80;
-/** Rows that are made above and below what can be seen. */
-const SPARE = 15;
+/** Row count from which only visible rows are rendered. */
+const VIRTUAL_FROM_ROWS = 80;
+/** Number of extra rows rendered above and below the visible ones. */
+const OVERSCAN_ROWS = 15;
 
 function Rows<T>({ rows, columns, id, act, texts }: Props<T>) {
   const body = useRef<HTMLTableSectionElement>(null);
   const [[first, last], setRange] = useState<[number, number]>([0, 80]);
-  const isLong = rows.length > MANY && !texts;
+  const isLong = rows.length > VIRTUAL_FROM_ROWS && !texts;
   const height = useRef(28);
   useEffect(() => {
     if (!isLong) return;
@@ -146,8 +146,8 @@ function Rows<T>({ rows, columns, id, act, texts }: Props<T>) {
       const row = body.current?.querySelector<HTMLElement>("tr:not(.gap)");
       height.current = row?.offsetHeight || height.current;
       const above = Math.floor(-(body.current?.getBoundingClientRect().top ?? 0) / height.current);
-      const from = Math.max(0, above - SPARE);
-      const to = from + Math.ceil(innerHeight / height.current) + 2 * SPARE;
+      const from = Math.max(0, above - OVERSCAN_ROWS);
+      const to = from + Math.ceil(innerHeight / height.current) + 2 * OVERSCAN_ROWS;
       setRange((old) => (old[0] === from && old[1] === to ? old : [from, to]));
     };
     look();

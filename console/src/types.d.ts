@@ -1,75 +1,75 @@
 // Made by types.mjs of docs/openapi.json.
 
-/** See the module's text. The names are those that the report of `holdfast diagnose` has. */
+/** An explanation of what happened to a virtual machine, volume or node, and why. The field names match the report of `holdfast diagnose`. */
 export type Account = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (Missing)[]; timeline: (Claim)[]; verdict: Verdict; };
 
-/** That somebody has taken an alarm up. */
+/** The acknowledgement of an alarm. */
 export type Acknowledged = { at_ms: number; who: string; };
 
-/** The order to take a disk into use. */
+/** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
 
-/** A request for an image. */
+/** A request to import an image. */
 export type AddImage = { checksum?: string | null; checksums?: string | null; name: string; pool?: string | null; source?: string | null; };
 
-/** A request for a network: with a bridge or with an uplink. */
+/** A request to add a network. Specify either `bridge` or `uplink`. */
 export type AddNetwork = { bridge?: string | null; name: string; uplink?: string | null; vlan?: number | null; };
 
-/** A request for another disk of a virtual machine. */
+/** A request to add a disk to a virtual machine. */
 export type AddVmDisk = { copies?: number | null; pool?: string | null; size?: number | null; volume?: string | null; };
 
-/** An alarm. */
+/** An alarm: a problem that has persisted. */
 export type Alarm = { acknowledged?: Acknowledged | null; advice: string; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; told_ms?: number | null; };
 
-/** Somebody, or something, that is told of alarms. */
+/** A recipient of alarm notifications. */
 export type AlarmTarget = { kind: string; least: Severity; name: string; to: string; };
 
-/** An error of the API. */
+/** An API error. */
 export type ApiError = { detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
 
-/** A token of the API, without its secret. */
+/** An API token, without its secret. */
 export type ApiToken = { created_ms: number; expires_ms?: number | null; name: string; role: Role; used_ms?: number | null; };
 
-/** Something that a virtual machine can boot from. */
+/** A type of boot device. */
 export type BootDevice = "disk" | "cdrom" | "network";
 
-/** A change of a virtual machine. What is not given stays. */
+/** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; };
 
 /** A chart. */
 export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
 
-/** A sentence, and what carries it. */
+/** A statement with its supporting evidence. */
 export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 
-/** What a guest with cloud-init is told when it boots first. It has the machine's name in any case. */
+/** First-boot configuration for a guest with cloud-init. The guest always receives the virtual machine's name as its host name. */
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
-/** What kind a problem is of. Codes are what scripts, mutes and rules name: one is added, none gets another meaning. */
+/** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
 export type Code = "no-quorum" | "control-slow" | "node-cast-out" | "control-forgotten" | "writes-wait" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-homeless" | "copies-missing" | "packets-lost" | "path-broken" | "control-unwritten" | "control-writes-slow" | "vm-crashes" | "vm-waits" | "ha-no-room" | "ha-disarmed" | "clock-off" | "certificate-ends" | "disk-fills-up" | "alarms-untold";
 
 /** State of a segment's copy. */
 export type CopyState = "in-sync" | "away" | "resyncing" | "behind";
 
-/** A request for a token. */
+/** A request to create an API token. */
 export type CreateApiToken = { days?: number | null; name: string; role?: Role; };
 
-/** A disk of a virtual machine that is made. */
+/** A disk of a new virtual machine. */
 export type CreateDisk = { bus?: DiskBus; size?: number | null; source?: string | null; };
 
-/** An interface of a virtual machine. */
+/** A new network interface for a virtual machine. */
 export type CreateInterface = { mac?: string | null; model?: InterfaceModel; network: string; };
 
-/** A request for a link to the web console. */
+/** A request for a login link to the web console. */
 export type CreateLoginLink = { role?: Role | null; };
 
-/** A request to tell nobody of some alarms for a while. */
+/** A request to suppress notifications for matching alarms temporarily. */
 export type CreateMute = { code?: Code | null; reason: string; seconds: number; subject?: Subject | null; };
 
-/** A request for a virtual machine. */
+/** A request to create a virtual machine. */
 export type CreateVm = { boot?: (BootDevice)[]; cdroms?: (string)[]; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_size?: number | null; disks?: (CreateDisk)[]; image?: string; interfaces?: (CreateInterface)[]; memory?: number | null; name: string; networks?: (string)[]; no_ha?: boolean; overcommit?: boolean; pool?: string | null; priority?: number; stopped?: boolean; uefi?: boolean; uuid?: string | null; };
 
-/** The order to make a volume. */
+/** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
 
 /** A request to disarm high availability, or to arm it again. */
@@ -78,55 +78,55 @@ export type Disarm = { seconds: number; };
 /** A disk. */
 export type Disk = { copies: number; free: number; id: string; incarnation: number; node: number; path: string; pool: string; size: number; state: DiskState; };
 
-/** What a guest sees a disk as. */
+/** The bus through which a guest sees a disk. */
 export type DiskBus = "virtio" | "sata";
 
 /** State of a disk. */
 export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing";
 
-/** Nothing: there is no query, no body, or no more to say than "done". */
+/** An empty query, request body or success response. */
 export type Empty = Record<string, unknown>;
 
-/** The kinds of errors. */
+/** The category of an API error. */
 export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unknown" | "unreachable" | "internal";
 
-/** What happened: who, what, when, why. */
+/** An entry in a node's event log. */
 export type Event = { about?: Record<string, string>; kind: string; level: EventLevel; node: number; seq: number; time_ms: number; what: string; who: string; why?: string; };
 
-/** How much an event matters. */
+/** The severity level of an event. */
 export type EventLevel = "info" | "warning" | "error";
 
-/** Events of several nodes, the oldest first. */
+/** Events from several nodes, oldest first. */
 export type Events = { items: (Event)[]; next: string; silent: (number)[]; };
 
-/** What a host has on record. */
+/** A record from one host. */
 export type Evidence = { at_ms: number; node: number; source: Source; text: string; };
 
-/** A request to have the file systems of a guest stand still. */
+/** A request to freeze the file systems of a guest. */
 export type FreezeVm = { seconds: number; };
 
-/** File systems that stand still, or stood. */
+/** The result of freezing or thawing the file systems of a guest. */
 export type Frozen = { file_systems: number; };
 
-/** What high availability could do now. */
+/** The current state of high availability. */
 export type HaStatus = { disarmed_until_ms?: number | null; without_a_place: (HostLoss)[]; };
 
-/** How well something does, in one word. */
+/** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
 
-/** What the death of a host would mean. */
+/** The predicted effect of a host failure. */
 export type HostLoss = { node: number; vms: (VmRelocation)[]; };
 
-/** An image. */
+/** A disk image from which virtual machines can be created. */
 export type Image = { checksum?: string | null; created_ms: number; name: string; size: number; source: string; task?: number | null; volume: string; };
 
-/** What a guest sees a network interface as. */
+/** The network adapter model that a guest sees. */
 export type InterfaceModel = "virtio" | "e1000e";
 
-/** What an admitted node gets. */
+/** The identity and credentials issued to a newly admitted node. */
 export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format?: number; node: number; peers: Record<string, unknown>; };
 
-/** What a joining node says. The secret is the proof that it may. */
+/** A node's request to join the cluster, authorised by the secret of a join token. */
 export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; node_port: number; public_key: string; secret: string; };
 
 /** A line of a chart. */
@@ -168,40 +168,40 @@ export type List8 = { items: (Task)[]; next?: string | null; revision: number; t
 /** A page of a list. */
 export type List9 = { items: (Alarm)[]; next?: string | null; revision: number; total: number; };
 
-/** A link to the web console. */
+/** A single-use login link to the web console. */
 export type LoginLink = { expires_ms: number; role: Role; url: string; };
 
-/** The order to give a node or disk up. */
+/** A request to declare a node or disk permanently lost. */
 export type Lose = { accept_loss?: boolean; };
 
-/** A request to put a node into maintenance, or to end that. */
+/** A request to enter or leave maintenance mode. */
 export type Maintain = { on: boolean; };
 
-/** A node's maintenance: as it is, or as it would be. */
+/** The maintenance state of a node. For a dry run, this is a prediction. */
 export type Maintenance = { is_needed: boolean; node: number; since_ms?: number | null; vms: (VmRelocation)[]; };
 
-/** Who asks. */
+/** The identity of the caller. */
 export type Me = { role: Role; until_ms?: number | null; who: string; };
 
-/** A request to have a virtual machine go on on another node while it runs. */
+/** A request to live-migrate a virtual machine. */
 export type MigrateVm = { node?: string | null; };
 
-/** Evidence that there is not. */
+/** Evidence that is not available. */
 export type Missing = { decides: string; what: string; };
 
 /** A host that lacks the bridge of a network. */
 export type MissingBridge = { node: number; reason: string; };
 
-/** Alarms that nobody is told of for a while. */
+/** A rule that temporarily suppresses notifications for matching alarms. */
 export type Mute = { code?: Code | null; id: number; reason: string; subject?: Subject | null; until_ms: number; who: string; };
 
-/** A network. */
+/** A network for virtual machines. */
 export type Network = { bridge: string; created_ms: number; missing: (MissingBridge)[]; name: string; nodes: (number)[]; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
 
-/** A token as it was made. Its secret is told this once. */
+/** A newly created API token. The secret is returned only once. */
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; name: string; role: Role; token: string; used_ms?: number | null; };
 
-/** A node. */
+/** A member of the cluster. */
 export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance?: boolean; name: string; owned_segments: number; state: NodeState; };
 
 /** A node with its disks. */
@@ -210,79 +210,79 @@ export type NodeDetail = { address: string; api?: string | null; attached: (Disk
 /** State of a node. */
 export type NodeState = "up" | "down" | "stopping" | "stopped";
 
-/** What there is in a cluster. */
+/** The type of an object in the cluster. */
 export type Noun = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm";
 
-/** How a node is reached and known by its peers. */
+/** The address and identity of a node. */
 export type Peer = { address: string; key: string; };
 
-/** A pool. */
+/** A group of disks on which volumes are placed. */
 export type Pool = { disks: number; free: number; name: string; promised: number; size: number; volumes: number; };
 
-/** Something that is wrong. */
+/** A current problem in the cluster. */
 export type Problem = { advice: string; code: Code; severity: Severity; since_ms?: number | null; subject: Subject; summary: string; };
 
-/** How far a task is. */
+/** The progress of a task. */
 export type Progress = { done_bytes: number; total_bytes: number; };
 
-/** The order to resize a volume. */
+/** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
 
-/** How far a resync is. */
+/** The progress of a resync. */
 export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: number; };
 
-/** What the holder of a token may do. Each may do what those before it may. */
+/** The permissions of a token. Each role includes the permissions of the roles listed before it. */
 export type Role = "viewer" | "operator" | "admin";
 
-/** A segment. */
+/** A segment: a 1 GiB part of a volume, replicated as a unit. */
 export type Segment = { active_epoch: number; copies: (SegmentCopy)[]; granted_epoch: number; index: number; owner: number; };
 
-/** A segment's copy. */
+/** A copy of a segment. */
 export type SegmentCopy = { disk: string; node: number; resync?: ResyncProgress | null; state: CopyState; };
 
-/** How many segments are in which state. */
+/** Number of segments in each state. */
 export type SegmentCounts = { degraded: number; healthy: number; resyncing: number; stalled: number; total: number; };
 
 /** An initiator's session. */
 export type Session = { initiator: string; node: number; protocol: string; volume?: string | null; };
 
-/** The order that an iSCSI login must pass CHAP; the secret goes in and never out. */
+/** A request to require CHAP for iSCSI logins. The API never returns the secret. */
 export type SetChap = { secret: string; user: string; };
 
-/** A request to tell somebody, or in another way. */
+/** A request to create or replace a notification target. */
 export type SetTarget = { least?: Severity | null; via: Via; };
 
-/** How grave a problem is, by what follows from it. */
+/** The severity of a problem, based on its impact. */
 export type Severity = "info" | "warning" | "critical";
 
-/** Where evidence stands. */
+/** The source of a piece of evidence. */
 export type Source = "event" | "recorder" | "kernel" | "map";
 
-/** Charts of one thing. All have the same time axis. */
+/** Load charts for the cluster, a node, a virtual machine or a volume. All charts share a time axis. */
 export type Stats = { charts: (Chart)[]; from_ms: number; silent: (number)[]; step_ms: number; };
 
-/** The state of the cluster, with everything that storage is made of. */
+/** The state of the cluster, including its nodes, pools and volumes. */
 export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; nodes: (Node)[]; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; silent: (number)[]; version: string; volumes: (Volume)[]; };
 
-/** What a problem is about. */
+/** The object that a problem affects. */
 export type Subject = { id: string; noun: Noun; };
 
-/** A task. */
+/** A long-running operation. */
 export type Task = { began_ms: number; ended_ms?: number | null; error?: string | null; id: number; node: number; progress?: Progress | null; result?: unknown; state: TaskState; what: string; who?: string | null; };
 
-/** What became of a task. */
+/** The state of a task. */
 export type TaskState = "running" | "done" | "failed";
 
-/** A join token as it was made. */
+/** A newly created join token. */
 export type Token = { command: string; expires_ms: number; token: string; };
 
-/** What a point counts. */
+/** The unit of a chart's data points. */
 export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" | "percent";
 
 /** Whether a cause is known. */
 export type Verdict = "cause-found" | "nothing-conclusive";
 
-/** How somebody is told. */
+/** Delivery method for alarm notifications. */
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
 
 /** A virtual machine. */
@@ -291,29 +291,29 @@ export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; creat
 /** A disk of a virtual machine. */
 export type VmDisk = { bus: DiskBus; leaves: boolean; size: number; volume: string; };
 
-/** How a virtual machine ended. */
+/** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; how: string; node: number; why: string; };
 
 /** A network interface of a virtual machine. */
 export type VmInterface = { addresses: (string)[]; leaves: boolean; mac: string; model: InterfaceModel; network: string; };
 
-/** What a virtual machine has from its next start on. */
+/** Settings that take effect at the next start of a virtual machine. */
 export type VmNext = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; };
 
-/** A virtual machine on such a node. */
+/** The planned destination of a virtual machine that has to leave its node. */
 export type VmRelocation = { task?: number | null; to?: number | null; vm: string; why?: string | null; };
 
-/** What a virtual machine does now. */
+/** The current state of a virtual machine. */
 export type VmState = "creating" | "stopped" | "waiting" | "starting" | "running" | "paused" | "shutting-down" | "unknown";
 
 /** A volume. */
 export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; pool: string; revision?: string; size: number; };
 
-/** A volume with everything about its segments. */
+/** A volume with details of its segments and sessions. */
 export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; pool: string; revision?: string; segments: (Segment)[]; sessions: (Session)[]; size: number; urls: (VolumeUrls)[]; };
 
-/** Where a node serves a volume. */
+/** The URLs at which a node serves a volume. */
 export type VolumeUrls = { iscsi: string; nbd: string; node: number; };
 
-/** A line of the stream. */
+/** A message in the watch stream. */
 export type WatchEvent = { set: { id: string; noun: Noun; object: unknown; }; } | { gone: { id: string; noun: Noun; }; } | { current: { revision: number; }; };

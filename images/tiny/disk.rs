@@ -1,14 +1,17 @@
-//! The disk witness: writes to a machine's disk without end, and tells when the disk does not hold what was written.
+//! The disk witness: writes to a VM's disk continuously and reports when the disk does not hold the written
+//! data.
 //!
-//! The last block of the disk is text: `NAME GENERATION COUNT`, `wrong N` (blocks found wrong since this boot), and
-//! `boot verified` once the slots were checked. Ten times a second COUNT rises by one; it goes on from what the disk
-//! holds. Before count n is written there, block n is written to slot n modulo `SLOTS`, of slots that are spread over
-//! the disk behind the image's file system. Each write is on stable storage before the next, so that COUNT says what
-//! every slot has to hold, also after a crash and on another host.
+//! The last block of the disk is a text status: `NAME GENERATION COUNT`, `wrong N` (wrong blocks found since
+//! boot), and `boot verified` once the slots have been checked. COUNT increases ten times per second and
+//! resumes from the value on the disk. Before count n is written to the status, block n is written to slot n
+//! modulo `SLOTS`. The slots are spread over the space after the image's file system. Each write is durable
+//! before the next starts. COUNT therefore determines the content of every slot, even after a crash or on
+//! another host.
 //!
-//! It stops for nothing: not for a wrong block, and not for an error, which it tells before it tries again.
+//! The witness never stops. It continues after a wrong block, and reports and retries after an I/O error.
 //!
-//! `make.sh` compiles it; its tests are run by `rustc --edition 2024 --test disk.rs -o disk.tmp && ./disk.tmp`.
+//! `make.sh` compiles this file. Run its tests with
+//! `rustc --edition 2024 --test disk.rs -o disk.tmp && ./disk.tmp`.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -19,16 +22,17 @@ use std::time::{Duration, Instant};
 
 const BLOCK: usize = 4096;
 const SLOTS: u64 = 64;
-/// Less free room than this has no slots.
+/// Minimum space after the image's file system for writing test blocks (slots). With less space, only the
+/// status block is written.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 const TICK: Duration = Duration::from_millis(100);
-/// A tick that took longer is told: the machine or its disk stood still.
+/// Tick duration above which a stall of the VM or its disk is reported.
 const STILL: Duration = Duration::from_millis(500);
 const MAGIC: &str = "holdfast-disk";
 const O_DIRECT: i32 = 0o40000;
 const O_DSYNC: i32 = 0o10000;
 
-/// What a slot holds: which count, and who wrote it.
+/// The content of a slot: a count and the identity of its writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Record {
     count: u64,
@@ -42,11 +46,11 @@ impl std::fmt::Display for Record {
     }
 }
 
-/// Where the slots and the status are on a disk.
+/// The positions of the slots and the status block on a disk.
 #[derive(Clone, Copy, Debug)]
 struct Layout {
     disk_bytes: u64,
-    /// The first slot's place and the distance between two, if there is room for slots.
+    /// Offset of the first slot and the distance between slots, or `None` if there is no space for slots.
     slots: Option<(u64, u64)>,
 }
 
@@ -66,17 +70,18 @@ impl Layout {
         self.disk_bytes.saturating_sub(BLOCK as u64)
     }
 
-    /// Where a slot is, if there are any.
+    /// Returns the offset of a slot, or `None` if the disk has no slots.
     fn place(&self, slot: u64) -> Option<u64> {
         self.slots.map(|(start, distance)| start + slot * distance)
     }
 
-    /// The block of a slot: a line of text, and a fill made of the line's checksum, so that no part of a block goes
-    /// with another's. The disk's size is in it: a disk that grew has its slots elsewhere, and begins anew.
+    /// Encodes a slot's block: a line of text, then a pattern derived from the line's hash, so that torn
+    /// blocks are detected. The line includes the disk size, so that blocks from before a resize are not
+    /// accepted. A disk that has grown has different slot positions, and counting starts over.
     fn encode(&self, slot: u64, record: &Record) -> Vec<u8> {
         let (disk_bytes, Record { count, generation, name }) = (self.disk_bytes, record);
         let mut block = format!("{MAGIC} {disk_bytes} {slot} {count} {generation} {name}\n").into_bytes();
-        // FNV-1a, then xorshift, which must not begin with 0.
+        // Hash with FNV-1a to seed xorshift. The seed must not be 0.
         let hash = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         let mut fill = block.iter().fold(0xcbf2_9ce4_8422_2325, hash) | 1;
         while block.len() < BLOCK {
@@ -89,7 +94,7 @@ impl Layout {
         block
     }
 
-    /// The record in a slot's block, or what the block is instead.
+    /// Decodes the record in a slot's block. The error describes what the block contains instead.
     fn decode(&self, slot: u64, block: &[u8]) -> Result<Record, String> {
         if block.iter().all(|byte| *byte == 0) {
             return Err("zeros".into());
@@ -114,8 +119,9 @@ impl Layout {
         Ok(record)
     }
 
-    /// What a slot holds when the disk's count is `count`, or how it is wrong. The next count's block may be there
-    /// already. A slot that was never written may hold anything but a later count.
+    /// Verifies a slot against `count` from the status block. Returns the slot's record, or a description of
+    /// the mismatch. The slot may already hold `count + 1`, because slots are written before the status. A
+    /// slot that was never written may hold anything except a later count.
     fn judge(&self, slot: u64, count: u64, block: &[u8]) -> Result<Option<Record>, String> {
         let expected = expected(slot, count);
         match (expected, self.decode(slot, block)) {
@@ -132,13 +138,13 @@ impl Layout {
     }
 }
 
-/// The greatest number that was written to a slot when all up to `count` were. Counts begin at 1.
+/// Returns the highest count up to `count` that was written to `slot`. Counts start at 1.
 fn expected(slot: u64, count: u64) -> Option<u64> {
     let behind = (count % SLOTS + SLOTS - slot) % SLOTS;
     count.checked_sub(behind).filter(|number| *number > 0)
 }
 
-/// The size of the file system that a disk begins with: FAT, as `make.sh` makes it.
+/// Returns the size of the FAT file system that `make.sh` puts at the start of the disk.
 fn image_bytes(first_block: &[u8]) -> Option<u64> {
     let number = |at: usize, length: usize| {
         first_block[at..at + length].iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
@@ -148,7 +154,7 @@ fn image_bytes(first_block: &[u8]) -> Option<u64> {
     is_fat.then(|| sectors * number(11, 2))
 }
 
-/// The count in a status, or none where nothing was written yet.
+/// Parses the count from a status block. Returns 0 if the block was never written.
 fn count_of(status: &[u8]) -> Result<u64, String> {
     let line = first_line(status);
     if line.is_empty() {
@@ -164,15 +170,16 @@ fn first_line(status: &[u8]) -> String {
     String::from_utf8_lossy(&status[..end.min(100)]).into_owned()
 }
 
-/// A line on the consoles. It begins with a new one, as a prompt may stand there; who does not listen is no reason to end.
+/// Prints a line to the consoles. Starts with a newline, because a prompt may be showing. Write errors are
+/// ignored.
 fn log(text: &str) {
     let _ = io::stdout().write_all(format!("\n{text}\n").as_bytes());
 }
 
-/// A disk whose every write is stable when it returns, and whose reads come from it and from no cache.
+/// A disk with synchronous writes and uncached reads.
 struct Disk {
     file: File,
-    /// Longer than a block, which begins in it where memory is aligned as direct I/O wants it.
+    /// A buffer large enough to contain one block with the alignment that direct I/O requires.
     buffer: Vec<u8>,
 }
 
@@ -201,7 +208,7 @@ impl Disk {
     }
 }
 
-/// Tries until it succeeds; the first of a row of errors is told.
+/// Retries `operation` until it succeeds. Reports only the first error.
 fn insist<T>(what: &str, mut operation: impl FnMut() -> io::Result<T>) -> T {
     let mut is_told = false;
     loop {
@@ -222,15 +229,15 @@ struct Witness {
     name: String,
     count: u64,
     wrong: u64,
-    /// What each slot is known to hold. One that was wrong is known again when it is written again.
+    /// The known content of each slot. A slot that was wrong is `None` until it is rewritten.
     held: Vec<Option<Record>>,
-    /// The status as it was written last, and whether it was found otherwise at the last look.
+    /// The status block as last written. `is_status_wrong` is true if the last check found different content.
     status: Vec<u8>,
     is_status_wrong: bool,
 }
 
 impl Witness {
-    /// Takes a disk over: goes on with its count, after a look at every slot.
+    /// Verifies every slot of a disk and resumes from its count.
     fn start(mut disk: Disk, name: String, generation: String) -> Witness {
         let disk_bytes = disk.bytes();
         let layout = Layout::new(image_bytes(disk.read(0)), disk_bytes);
@@ -257,7 +264,8 @@ impl Witness {
         self.count += 1;
         let slot = self.count % SLOTS;
         if let Some(at) = self.layout.place(slot) {
-            // The oldest block is looked at before it is written over: none that is wrong goes unseen.
+            // Verify the slot's previous content before overwriting it, so that no wrong block goes
+            // unnoticed.
             self.check_slot(slot, at);
             let record =
                 Record { count: self.count, generation: self.generation.clone(), name: self.name.clone() };
@@ -277,7 +285,8 @@ impl Witness {
         }
     }
 
-    /// Another writer's status is there again with each tick: each counts, and the first of a row is told.
+    /// Verifies the status block. A competing writer causes a mismatch at every tick, so all mismatches are
+    /// counted but only the first in a series is printed.
     fn check_status(&mut self) {
         let found = self.disk.read(self.layout.status_at());
         if found == self.status {
@@ -306,7 +315,7 @@ impl Witness {
     }
 }
 
-/// The machine's first disk, once there is one.
+/// Waits for the VM's first disk to appear and returns its path.
 fn first_disk() -> PathBuf {
     loop {
         let disks = ["/dev/vda", "/dev/sda"].map(PathBuf::from);

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Makes tiny.img: a disk that boots a small Linux, for demonstrations and tests. The kernel is the distribution's.
-# It needs the packages busybox-static cpio dosfstools kmod mtools syslinux syslinux-common syslinux-efi, and the tree's Rust.
-# Packages of the guest are unpacked and not installed, and nothing needs root.
+# Builds tiny.img, a disk that boots a small Linux with the distribution's kernel, for demonstrations and tests.
+# Needs the project's Rust toolchain and these packages: busybox-static cpio dosfstools kmod mtools syslinux
+# syslinux-common syslinux-efi.
+# The guest's packages are only unpacked, so the script does not need root.
 set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 out=$(readlink -m "${1:?the folder to make it in}")
@@ -14,7 +15,7 @@ mkdir -p "$work"/{unpacked,guest/{bin,lib/modules,proc,sys,dev,run,tmp,mnt}}
 cd "$work"
 export PATH=$PATH:/usr/sbin:/sbin
 
-# Prints those packages that a package depends on whose names begin so, and go on with a version.
+# Prints the dependencies of package $1 whose names are $2 followed by a version.
 find_dependency() { apt-cache depends "$1" 2>/dev/null | sed -n "s/^ *Depends: \($2[0-9].*\)/\1/p"; }
 image=$(find_dependency linux-image-cloud-amd64 linux-image-)
 [ -n "$image" ] || image=$(find_dependency linux-image-virtual linux-image-) # Ubuntu
@@ -40,7 +41,7 @@ cp all/lib/modules/"$release"/modules.{order,builtin*} "guest/lib/modules/$relea
 depmod -b guest "$release"
 find guest -name 'modules.*' ! -name modules.dep ! -name modules.alias -delete
 
-# The tree's toolchain is the one that is found from within the tree.
+# Run rustc inside the source tree, so that rustup picks the project's toolchain.
 (cd "$here" && rustc --edition 2024 -O -C target-feature=+crt-static -C panic=abort -C strip=symbols disk.rs \
     -o "$work/guest/bin/disk")
 cp "$(command -v busybox)" guest/bin/
@@ -50,8 +51,8 @@ echo 'root:x:0:0::/:/bin/sh' >guest/etc/passwd
 cp "$here/init" guest/init
 (cd guest && find . | cpio -o -H newc -R 0:0 --quiet) | gzip -9 >initramfs
 
-# What the kernel does at boot for others only, and what takes long where a processor is emulated: tests of its
-# ciphers, tracing, keys for modules, and guards between users.
+# Skip boot steps that this guest does not need and that are slow on an emulated CPU: cipher self-tests, tracing,
+# module signing keys and CPU mitigations.
 skipped="mitigations=off nokaslr cryptomgr.notests"
 skipped+=" initcall_blacklist=init_blk_tracer,load_system_certificate_list,crypto_kdf108_init"
 cat >syslinux.cfg <<END
@@ -62,7 +63,8 @@ LABEL linux
     APPEND console=tty0 console=ttyS0,115200 quiet panic=5 $skipped
 END
 cp unpacked/boot/vmlinuz-* vmlinuz
-# The file system fills the image but for the last block, which is the witness's, and tells it where the image ends.
+# The file system fills the image except for the last block. The disk checker (disk.rs) uses that block, and finds it
+# from the file system's size.
 size=$(($(cat vmlinuz initramfs | wc -c) / 1048576 + 2))
 truncate -s $((size * 1048576 - 4096)) tiny.img
 mkfs.fat -n TINY tiny.img >/dev/null

@@ -1,5 +1,5 @@
-# Prometheus rules for Holdfast. The cluster itself decides what is wrong; the first two rules only pass that on, with the same codes as
-# `holdfast alarm ls`, the console and the mails. The others are for what a cluster cannot say of itself.
+# Prometheus rules for Holdfast. The first two forward the cluster's own alarms, with the same codes as
+# `holdfast alarm ls`, the console and the mails. The others cover failures that a cluster cannot report itself.
 groups:
   - name: holdfast
     rules:

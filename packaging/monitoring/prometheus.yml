@@ -1,4 +1,4 @@
-# What Prometheus needs to know of a cluster: each node's metrics, and the rules beside this file.
+# Example Prometheus configuration: scrapes each node and loads the rules next to this file.
 rule_files:
   - alerts.yml
 scrape_configs:

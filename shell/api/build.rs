@@ -1,4 +1,5 @@
-//! Packs the files of the web console (`console/`) for `src/web.rs`. They are there as browsers take them: this needs no Node.
+//! Packs the files of the web console (`console/`) for `src/web.rs`. The files are checked in ready for
+//! browsers, so the build does not need Node.js.
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -8,7 +9,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// Only the windows of machines load what lies there.
+/// Directory of the scripts that are needed only to show a VM's screen or serial console. The HTML page does
+/// not preload these scripts.
 const LAZY_LOADED_DIR: &str = "dist/machine/";
 
 fn main() -> io::Result<()> {
@@ -47,7 +49,7 @@ fn main() -> io::Result<()> {
     fs::write(out.join("console.rs"), code)
 }
 
-/// None: nothing for browsers, as licences.
+/// Returns the content type, or `None` for files that are not served, such as licences.
 fn content_type(path: &str) -> Option<&'static str> {
     Some(match path.rsplit_once('.')?.1 {
         "js" | "mjs" => "text/javascript; charset=utf-8",
@@ -57,7 +59,7 @@ fn content_type(path: &str) -> Option<&'static str> {
     })
 }
 
-/// The files at `path`, relative to `root`.
+/// Collects the files at or below `path`. All paths are relative to `root`.
 fn collect(root: &Path, path: String, into: &mut Vec<String>) -> io::Result<()> {
     if root.join(&path).is_file() {
         into.push(path);

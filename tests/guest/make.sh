@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes what the tests' guests boot: the distribution's kernel, and a first file system with an iSCSI initiator and OCFS2.
-# Packages are unpacked in the folder given and not installed: no service of theirs starts on this machine.
+# Builds the test guests' boot files: the distribution's kernel, and an initramfs with an iSCSI initiator and OCFS2.
+# Packages are only unpacked in the given directory, so none of their services start on this host.
 set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 out=${1:?the folder to make it in}
@@ -13,7 +13,7 @@ kernel=linux-image-amd64
 [ -n "$(apt-cache madison $kernel)" ] || kernel=linux-image-generic # Ubuntu
 as_root=()
 [ "$(id -u)" = 0 ] || as_root=(sudo)
-# What depends on what is known to apt only; what is installed already is taken from where it is.
+# Let apt resolve the dependencies. Files of packages that are already installed are copied from this host.
 "${as_root[@]}" apt-get install -q -y --no-install-recommends --download-only \
     -o Dir::Cache::archives="$out/packages" "$kernel" open-iscsi ocfs2-tools udev >/dev/null
 for package in packages/*.deb; do dpkg -x "$package" unpacked; done

@@ -1,6 +1,7 @@
-/* Loaded into a daemon with LD_PRELOAD: every write is answered as durable that the disk was never told to make
- * durable. The tests start such a daemon to see that their power cut catches it. It reaches the calls of the C
- * library only, thus HOLDFAST_IO=threads. */
+/*
+ * LD_PRELOAD library that reports writes as durable without flushing them. The tests use it to prove that a simulated
+ * power cut catches such a daemon. It intercepts only C library calls, so it needs HOLDFAST_IO=threads.
+ */
 #define _GNU_SOURCE
 #include <sys/syscall.h>
 #include <sys/uio.h>

@@ -1,7 +1,8 @@
-/* Loaded into a daemon with LD_PRELOAD: while there is a file whose name is $HOLDFAST_HANG, a dot and the number of the
- * process, no flush of the C library's comes back, as on a disk that does not answer; or, if the file has a number in it, each
- * takes so many milliseconds longer. It reaches what the daemon keeps in its data folder. The data disks are flushed by
- * other calls. */
+/*
+ * LD_PRELOAD library that simulates a hung disk under the daemon's data directory. While the file $HOLDFAST_HANG.PID
+ * exists, the C library's flush calls do not return. If the file contains a number, each flush is instead delayed by
+ * that many milliseconds. Data disks are flushed by other calls and are not affected.
+ */
 #define _GNU_SOURCE
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
-//! A real browser, Chromium, driven over its DevTools protocol (JSON over a WebSocket): one page, what it shows, what it asked for, what it
-//! complained of. `HOLDFAST_BROWSER` names the program.
+//! Drives one page of a real Chromium browser over the DevTools protocol (JSON over a WebSocket). Tests can
+//! inspect the page content, its requests and its errors. `HOLDFAST_BROWSER` names the executable.
 
 use crate::command;
 use crate::wait::{LIMIT, wait_for};
@@ -11,25 +11,25 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 use tungstenite::{Message, WebSocket, client};
 
-/// What tells of requests and complaints.
+/// DevTools domains to enable in order to receive request and error events.
 const DOMAINS: [&str; 4] = ["Page", "Runtime", "Network", "Log"];
 
-/// A browser with one page. It ends with the value.
+/// A browser with one page. The process is killed on drop.
 pub struct Browser {
     process: Child,
     socket: WebSocket<TcpStream>,
     page: String,
     last: u64,
-    /// What it asked for.
+    /// URLs that the page has requested.
     requested_urls: Vec<String>,
-    /// What it complained of.
+    /// Uncaught exceptions and browser log entries.
     errors: Vec<String>,
     received: u64,
     _profile: TempDir,
 }
 
 impl Browser {
-    /// Starts one. It takes every certificate: that of a cluster is its own.
+    /// Starts a browser. Certificate errors are ignored, because a cluster issues its own certificates.
     pub fn start() -> Self {
         let program = std::env::var("HOLDFAST_BROWSER").expect("HOLDFAST_BROWSER names a Chromium");
         let profile = tempfile::tempdir().expect("a folder for its profile");
@@ -45,7 +45,7 @@ impl Browser {
             .map_while(Result::ok)
             .find_map(|line| Some(line.split_once("DevTools listening on ")?.1.trim().to_owned()));
         let url = url.expect("it says where it listens");
-        // A pipe that nobody reads would hold it up.
+        // Drain stderr, because a full pipe would block the browser.
         std::thread::spawn(move || said.for_each(drop));
         let host = url.trim_start_matches("ws://").split('/').next().expect("the URL has a host");
         let stream = TcpStream::connect(host).expect("it listens there");
@@ -70,7 +70,7 @@ impl Browser {
         browser
     }
 
-    /// Has it do something, and returns what came of it. What it tells meanwhile is kept.
+    /// Calls a DevTools method and returns its result. Events that arrive in the meantime are recorded.
     fn call(&mut self, method: &str, params: Value) -> Value {
         self.last += 1;
         let mut request = json!({"id": self.last, "method": method, "params": params});
@@ -108,12 +108,11 @@ impl Browser {
         }
     }
 
-    /// Opens a page.
     pub fn open(&mut self, url: &str) {
         self.call("Page.navigate", json!({ "url": url }));
     }
 
-    /// What an expression comes to on the page; a promise is waited for.
+    /// Evaluates a JavaScript expression on the page. If the result is a promise, awaits it.
     pub fn evaluate(&mut self, expression: &str) -> Value {
         let asked = json!({"expression": expression, "awaitPromise": true, "returnByValue": true});
         let mut result = self.call("Runtime.evaluate", asked);
@@ -121,12 +120,12 @@ impl Browser {
         result["result"]["value"].take()
     }
 
-    /// What can be read on the page.
+    /// Returns the visible text of the page.
     pub fn text(&mut self) -> String {
         self.evaluate("document.body?.innerText ?? ''").as_str().unwrap_or_default().to_owned()
     }
 
-    /// Waits until all of this can be read on the page.
+    /// Waits until the page text contains all of `words`.
     pub fn wait_text(&mut self, words: &[&str]) {
         wait_for(&format!("{words:?} on the page"), LIMIT, || {
             let text = self.text();
@@ -151,12 +150,12 @@ impl Browser {
         }
     }
 
-    /// Types a text where the cursor is.
+    /// Types text at the cursor.
     pub fn write(&mut self, text: &str) {
         self.call("Input.insertText", json!({ "text": text }));
     }
 
-    /// Gives it a screen of that size, of a system that is dark or not.
+    /// Emulates a screen of the given size with a dark or light colour scheme.
     pub fn emulate_screen(&mut self, width: u32, height: u32, is_dark: bool) {
         let screen = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", screen);
@@ -165,26 +164,25 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", media);
     }
 
-    /// Bytes that it received so far, as they were sent.
+    /// Returns the number of bytes received so far, before decompression.
     pub fn received(&mut self) -> u64 {
-        // What has come by now is read before the answer.
+        // Evaluate a dummy expression, so that all pending network events are received and counted first.
         self.evaluate("0");
         self.received
     }
 
-    /// The value of a cookie of this page, also of one that no script sees.
+    /// Returns the value of one of the page's cookies, even if it is `HttpOnly`.
     pub fn cookie(&mut self, name: &str) -> Option<String> {
         let all = self.call("Network.getCookies", json!({}));
         let found = all["cookies"].as_array()?.iter().find(|cookie| cookie["name"] == name)?;
         found["value"].as_str().map(str::to_owned)
     }
 
-    /// Everything that it asked for so far.
     pub fn requested_urls(&self) -> &[String] {
         &self.requested_urls
     }
 
-    /// Everything that it complained of so far.
+    /// Returns all uncaught exceptions and browser log entries so far.
     pub fn errors(&self) -> &[String] {
         &self.errors
     }
@@ -192,7 +190,8 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // With all that it has started: what is called is a script. One that has ended already is as wanted.
+        // Kill the whole process group, because the executable is a wrapper script. Ignore errors: the
+        // browser may have exited already.
         let _ = command::run("kill", &["-s", "KILL", "--", &format!("-{}", self.process.id())]);
         let _ = self.process.wait();
     }

@@ -1,4 +1,5 @@
-//! A cluster of real daemons, one loopback address each, in a temporary folder. Clusters live side by side.
+//! A cluster of real daemons in a temporary directory, each with its own loopback address. Several clusters
+//! can run concurrently.
 
 use crate::hosts::{self, Hosts};
 use crate::nbd::Client;
@@ -13,38 +14,38 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The size of a segment, of which each has an owner.
+/// Segment size in bytes. Each segment has its own owner.
 const SEGMENT: u64 = 1 << 30;
-/// The volume that every cluster has.
+/// Name of the volume that every test cluster has.
 pub const VOLUME: &str = "demo";
 /// Lines of each daemon's log that a failed test prints.
 const LOG_LINES: usize = 25;
 
-/// How a cluster is made.
+/// Configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How many nodes.
     pub nodes: usize,
-    /// The size of each node's disk, as the command line takes it.
+    /// Size of each node's disk, in command-line syntax.
     pub disk: String,
-    /// The size of the volume.
+    /// Size of the volume, in command-line syntax.
     pub volume: String,
-    /// How many copies it has; min(3, nodes) when not given.
+    /// Number of copies of the volume. Defaults to `min(3, nodes)`.
     pub copies: Option<usize>,
-    /// Where the disks lie: one folder for each node, or the node's own when there is none.
+    /// Directory for each node's disk file. A node without an entry uses its data directory.
     pub disk_dirs: Vec<PathBuf>,
-    /// The program of the daemons.
+    /// Path of the daemon executable.
     pub program: PathBuf,
-    /// Environment of the daemons.
+    /// Environment variables for the daemons.
     pub environment: Vec<(String, String)>,
-    /// Whether each node has a host of its own; the test is then to be isolated.
+    /// True if each node gets its own network namespace. The test must then run inside `hosts::isolated`.
     pub hosts: bool,
-    /// Whether each daemon has a clock of its own, which [`Cluster::set_clock`] sets. Other programs have the right one.
+    /// True if each daemon gets a fake clock, set with [`Cluster::set_clock`]. Other programs use the real
+    /// clock.
     pub clocks: bool,
 }
 
 impl Options {
-    /// `nodes` nodes with disks of 1 GiB and a volume of 1 GiB.
+    /// Returns options for `nodes` nodes with 1 GiB disks and a 1 GiB volume.
     pub fn new(nodes: usize) -> Self {
         let text = |s: &str| s.to_owned();
         Options {
@@ -69,14 +70,14 @@ struct Node {
     daemon: Option<Daemon>,
 }
 
-/// A cluster. Nodes are numbered from 1, as the product does.
+/// A running test cluster. Nodes are numbered from 1, as in the product.
 pub struct Cluster {
     nodes: Vec<Node>,
-    /// That of a node which is added.
+    /// Daemon executable for newly added nodes.
     program: PathBuf,
     environment: Vec<(String, String)>,
     net: String,
-    /// Each node's own host.
+    /// The network namespaces of the nodes, if `Options::hosts` is set.
     hosts: Option<Hosts>,
     clocks: bool,
     init_token: Option<String>,
@@ -84,15 +85,16 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster, with its volume, every copy in sync.
+    /// Starts a cluster, creates its volume and waits until every copy is in sync.
     pub fn start(nodes: usize) -> Cluster {
         Cluster::with(Options::new(nodes))
     }
 
-    /// Starts a cluster as the options say.
+    /// Starts a cluster with the given options.
     pub fn with(options: Options) -> Cluster {
         let folder = TempDir::with_prefix_in("c", clusters_dir()).expect("the target folder can be written");
-        // Ports of a cluster that just ended may linger: addresses are not used again soon.
+        // Derive the loopback subnet from the PID, so that addresses are not reused soon. The sockets of a
+        // cluster that has just stopped may still occupy its addresses.
         let pid = std::process::id();
         let net = format!("127.{}.{}", 16 + pid / 250 % 200, 1 + pid % 250);
         let mut cluster = Cluster {
@@ -115,14 +117,16 @@ impl Cluster {
         });
         let copies = options.copies.unwrap_or(options.nodes.min(3)).to_string();
         let create = ["volume", "create", VOLUME, "--size", &options.volume, "--copies", &copies];
-        // Where everything stands still for seconds, control's answer comes too late: it says so, and to look.
+        // If the test host stalls for seconds, the request times out with an unknown outcome. Retry in that
+        // case.
         until("the volume is made", LIMIT, || match cluster.try_cli(1, &create) {
             Err(said) if said.contains("the change may have been made or not") => false,
             Err(said) => said.contains("there is a volume named") || panic!("{said}"),
             Ok(_) => true,
         });
         cluster.wait_healthy();
-        // Two copies of three make a healthy cluster that writes: the third disk may not have been formatted yet.
+        // Also wait until every node has opened its disk. The cluster is already healthy and writable with
+        // two of three copies, so the third disk may not be formatted yet.
         until("every disk is open", LIMIT, || {
             let opened = cluster.events("disk-opened");
             (1..=options.nodes).all(|n| opened.iter().any(|e| e["node"] == n))
@@ -130,7 +134,7 @@ impl Cluster {
         cluster
     }
 
-    /// Adds a node: init for the first, join for the others; then starts it.
+    /// Adds and starts a node, and returns its ID. The first node runs `init`, the others `join`.
     pub fn add_node(&mut self, size: &str, disk_dir: Option<&Path>) -> usize {
         let n = self.nodes.len() + 1;
         let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("node{n}"));
@@ -140,7 +144,7 @@ impl Cluster {
             None => (format!("{}.{n}", self.net), format!("{}.{n}", self.net)),
         };
         let spec = format!("{}:{size}", disk.display());
-        // The second host joins with the token that `init` printed, as an operator's would.
+        // The second node joins with the token that `init` printed, as in a real installation.
         let token = (n > 1).then(|| match self.init_token.take() {
             Some(token) => token,
             None => text(&self.json(self.first_running(), &["token", "create"])["token"]),
@@ -161,7 +165,7 @@ impl Cluster {
         n
     }
 
-    /// How many nodes there are.
+    /// Returns the number of nodes.
     pub fn size(&self) -> usize {
         self.nodes.len()
     }
@@ -170,37 +174,37 @@ impl Cluster {
         &self.nodes[n - 1]
     }
 
-    /// The hosts of the nodes, each its own.
+    /// Returns the simulated hosts. Panics unless `Options::hosts` was set.
     pub fn hosts(&self) -> &Hosts {
         self.hosts.as_ref().expect("the options asked for hosts")
     }
 
-    /// The address at which initiators reach a node.
+    /// Returns the address at which initiators reach a node.
     pub fn address(&self, n: usize) -> &str {
         &self.node(n).address
     }
 
-    /// A node's data folder.
+    /// Returns a node's data directory.
     pub fn dir(&self, n: usize) -> &Path {
         &self.node(n).dir
     }
 
-    /// The file that is a node's disk.
+    /// Returns the path of a node's disk file.
     pub fn disk(&self, n: usize) -> &Path {
         &self.node(n).disk
     }
 
-    /// Where a node serves the volume over NBD.
+    /// Returns the NBD URL of the volume on node `n`.
     pub fn nbd(&self, n: usize) -> String {
         format!("nbd://{}:10809/{VOLUME}", self.address(n))
     }
 
-    /// Where a node serves the volume over iSCSI.
+    /// Returns the iSCSI URL of the volume on node `n`.
     pub fn iscsi(&self, n: usize) -> String {
         format!("iscsi://{}:3260/iqn.2026-11.io.holdfast:{VOLUME}/0", self.address(n))
     }
 
-    /// The folder of this test: for what it wants to keep until it ends.
+    /// Returns the cluster's temporary directory, which the test may use for its own files.
     pub fn folder(&self) -> &Path {
         self.folder.as_ref().expect("taken in drop only").path()
     }
@@ -215,7 +219,8 @@ impl Cluster {
         self.folder().join(format!("node{n}.clock"))
     }
 
-    /// Sets the clock of a node's daemon, whether it runs or not: so far before the right one, as `+1h` or `+0`.
+    /// Sets the offset of a daemon's clock from real time, such as `+1h` or `+0`. The daemon need not be
+    /// running.
     pub fn set_clock(&self, n: usize, off: &str) {
         assert!(self.clocks, "the options asked for no clocks");
         let new = self.clock(n).with_extension("new");
@@ -223,13 +228,13 @@ impl Cluster {
         set.expect("the clock can be set");
     }
 
-    /// Starts a node's daemon and waits until it answers.
+    /// Starts a node's daemon and waits until it responds.
     pub fn start_node(&mut self, n: usize) {
         self.spawn(n);
         self.wait_responsive(n);
     }
 
-    /// Starts a node's daemon.
+    /// Starts a node's daemon without waiting for it to respond.
     pub fn spawn(&mut self, n: usize) {
         let host = self.hosts.as_ref().map(|_| n);
         let mut environment = self.environment.clone();
@@ -240,12 +245,12 @@ impl Cluster {
         self.nodes[n - 1].daemon = Some(daemon);
     }
 
-    /// Installs another program on a node's host: its next run is of that one.
+    /// Replaces a node's executable. Takes effect at the next daemon start.
     pub fn install(&mut self, n: usize, program: &Path) {
         self.nodes[n - 1].program = program.to_owned();
     }
 
-    /// Waits until a node answers.
+    /// Waits until a node responds to `status`. Panics if its daemon exits.
     pub fn wait_responsive(&mut self, n: usize) {
         until(&format!("node {n} answers"), LIMIT, || {
             assert!(self.is_running(n), "node {n}'s daemon ended:\n{}", self.log_tail(n));
@@ -253,25 +258,25 @@ impl Cluster {
         });
     }
 
-    /// Whether a node's daemon runs.
+    /// Returns true if the node's daemon is running.
     pub fn is_running(&mut self, n: usize) -> bool {
         self.nodes[n - 1].daemon.as_mut().is_some_and(Daemon::is_running)
     }
 
-    /// Waits until a node's daemon has ended by itself; how it did.
+    /// Waits for a node's daemon to exit on its own.
     pub fn wait_exit(&mut self, n: usize) -> ExitStatus {
         let daemon = self.nodes[n - 1].daemon.as_mut().expect("the daemon was started");
         wait_for(&format!("node {n}'s daemon ends"), LIMIT, || daemon.exit_status())
     }
 
-    /// SIGKILLs a node's daemon.
+    /// Kills a node's daemon with SIGKILL.
     pub fn kill(&mut self, n: usize) {
         if let Some(mut daemon) = self.nodes[n - 1].daemon.take() {
             daemon.kill();
         }
     }
 
-    /// SIGKILLs every daemon at once.
+    /// Kills all daemons simultaneously with SIGKILL.
     pub fn kill_all(&mut self) {
         let living: Vec<String> =
             self.nodes.iter().flat_map(|n| &n.daemon).map(|d| d.pid().to_string()).collect();
@@ -282,17 +287,16 @@ impl Cluster {
         (1..=self.size()).for_each(|n| self.kill(n));
     }
 
-    /// Sends a signal to a node's daemon, which must run.
+    /// Sends a signal to a node's daemon, which must be running.
     pub fn signal(&mut self, n: usize, signal: Signal) {
         self.nodes[n - 1].daemon.as_mut().expect("the daemon was started").signal(signal);
     }
 
-    /// A daemon's process id.
     pub fn pid(&self, n: usize) -> u32 {
         self.node(n).daemon.as_ref().expect("the daemon was started").pid()
     }
 
-    /// What all daemons used so far, together, and the resident memory of the largest.
+    /// Returns the total resource usage of all daemons, and the largest resident memory size among them.
     pub fn usage(&self) -> (Usage, u64) {
         let each: Vec<Usage> = self.nodes.iter().flat_map(|n| &n.daemon).map(Daemon::usage).collect();
         let sum =
@@ -302,7 +306,7 @@ impl Cluster {
 
     // ---- the command line -----------------------------------------------------------------------------
 
-    /// Runs `holdfast` against a node; its standard output, or what it said.
+    /// Runs `holdfast` against a node. Returns stdout on success and all output on failure.
     pub fn try_cli(&self, n: usize, arguments: &[&str]) -> Result<String, String> {
         let dir = self.dir(n).to_string_lossy();
         let program = binary().to_string_lossy();
@@ -312,12 +316,12 @@ impl Cluster {
         command::run(line[0], &[&line[1..], arguments, &["--dir", &dir]].concat())
     }
 
-    /// Runs `holdfast` against a node; it must succeed.
+    /// Runs `holdfast` against a node. Panics on failure.
     pub fn cli(&self, n: usize, arguments: &[&str]) -> String {
         self.try_cli(n, arguments).unwrap_or_else(|said| panic!("{said}"))
     }
 
-    /// What the command says that is refused.
+    /// Runs a command that must fail and returns its error output.
     pub fn refused(&self, n: usize, arguments: &[&str]) -> String {
         match self.try_cli(n, arguments) {
             Err(said) => said,
@@ -325,7 +329,8 @@ impl Cluster {
         }
     }
 
-    /// Returns what `holdfast --json` prints for a node, if it succeeds. The most frequent queries go to the API directly.
+    /// Returns what `holdfast --json` prints for a node, if it succeeds. The most frequent queries go to the
+    /// API directly.
     pub fn try_json(&self, n: usize, arguments: &[&str]) -> Option<Value> {
         if let Some(path) = socket::path_of(arguments) {
             return socket::get(self.dir(n), &path);
@@ -334,12 +339,12 @@ impl Cluster {
         Some(command::parse_json(arguments, &said))
     }
 
-    /// Runs `holdfast --json` against a node; it must succeed.
+    /// Runs `holdfast --json` against a node. Panics on failure.
     pub fn json(&self, n: usize, arguments: &[&str]) -> Value {
         command::parse_json(arguments, &self.cli(n, &[arguments, &["--json"]].concat()))
     }
 
-    /// The first node that answers a question.
+    /// Returns the JSON response of the first node that answers the query.
     pub fn query_any(&self, arguments: &[&str]) -> Value {
         wait_for(&format!("an answer to {arguments:?}"), LIMIT, || {
             (1..=self.size())
@@ -348,30 +353,32 @@ impl Cluster {
         })
     }
 
-    /// The node that owns a segment of the volume.
+    /// Returns the node that owns the given segment of the volume.
     pub fn owner(&self, segment: usize) -> usize {
         number(&self.query_any(&["volume", "show", VOLUME])["segments"][segment]["owner"])
     }
 
-    /// Has a node own the first segment: ownership follows the I/O, here reads of the volume's last block there.
+    /// Makes `node` the owner of the first segment. Ownership moves to the node that issues a segment's I/O,
+    /// so this repeatedly reads the segment's last block through `node`.
     pub fn make_owner(&self, node: usize) {
         let mut client = Client::connect(self.address(node), VOLUME, LIMIT).expect("the export opens");
         let last = SEGMENT.min(client.size()) - BLOCK as u64;
         until(&format!("node {node} owns"), LIMIT, || {
-            // More requests than it takes to count, and between them time for the owner to count.
+            // Send enough reads to trigger a handover of ownership. The pause between polls gives the current
+            // owner time to evaluate its request counts.
             (0..10).for_each(|_| _ = client.read(last, BLOCK).expect("a read"));
             self.owner(0) == node
         });
     }
 
-    /// Waits until the copy that a node has of the first segment is in its set no more.
+    /// Waits until the node's copy of the first segment has left the in-sync set.
     pub fn wait_behind(&self, node: usize) {
         until(&format!("the copy on node {node} has left its set"), LIMIT, || {
             self.first_copies().iter().any(|c| c["node"] == node && c["state"] == "behind")
         });
     }
 
-    /// The node that leads the control plane.
+    /// Returns the control plane leader, waiting until there is one.
     pub fn leader(&self) -> usize {
         wait_for("a control leader", LIMIT, || match number(&self.query_any(&["status"])["leader"]) {
             0 => None,
@@ -384,19 +391,19 @@ impl Cluster {
         detail["segments"][0]["copies"].as_array().cloned().unwrap_or_default()
     }
 
-    /// The nodes with a copy of the volume's first segment, and whether all of these are in sync.
+    /// Returns the nodes with a copy of the first segment, and whether all these copies are in sync.
     pub fn copies(&self) -> (Vec<usize>, bool) {
         let copies = self.first_copies();
         let in_sync = copies.iter().all(|c| c["state"] == "in-sync");
         (copies.iter().map(|c| number(&c["node"])).collect(), in_sync)
     }
 
-    /// Whether every node is up and every copy in sync, as the answering node sees it.
+    /// Returns true if every node is up and every copy is in sync, according to the first node that responds.
     pub fn is_healthy(&self) -> bool {
         self.has_health("healthy")
     }
 
-    /// Whether it says this of its health, and every copy is in sync.
+    /// Returns true if the cluster reports the given health, has a quorum, and has every copy in sync.
     pub fn has_health(&self, health: &str) -> bool {
         let status = self.query_any(&["status"]);
         if status["health"] != health || status["control_quorum"] != true {
@@ -410,22 +417,20 @@ impl Cluster {
         })
     }
 
-    /// Waits until the cluster is healthy.
     pub fn wait_healthy(&self) {
         self.wait_healthy_for(LIMIT);
     }
 
-    /// Whether every node complains of that.
+    /// Returns true if every node reports a problem that contains the given text.
     pub fn all_report_problem(&self, of: &str) -> bool {
         (1..=self.size()).all(|n| self.json(n, &["status"])["problems"].to_string().contains(of))
     }
 
-    /// Waits until the cluster is healthy, at most so long.
     pub fn wait_healthy_for(&self, limit: Duration) {
         until("the cluster is healthy", limit, || self.is_healthy());
     }
 
-    /// Events of one kind that any node kept.
+    /// Returns the events of the given kind from all running nodes.
     pub fn events(&self, kind: &str) -> Vec<Value> {
         let living = (1..=self.size()).filter(|n| self.node(*n).daemon.is_some());
         let all =
@@ -433,7 +438,7 @@ impl Cluster {
         all.flat_map(|v| v.as_array().cloned().unwrap_or_default()).filter(|e| e["kind"] == kind).collect()
     }
 
-    /// Waits until the event log tells of such an event: these words in what happened, and those in why.
+    /// Waits for an event of the given kind whose `what` and `why` fields contain the given strings.
     pub fn wait_event(&self, kind: &str, what: &str, why: &str) {
         until(&format!("an event {kind}: {what}: {why}"), LIMIT, || {
             self.events(kind).iter().any(|e| {
@@ -444,14 +449,14 @@ impl Cluster {
         });
     }
 
-    /// Events of replication whose text holds these words, as any node kept them.
+    /// Returns the text of all replication events that contain `words`, from all running nodes.
     pub fn replication_events(&self, words: &str) -> Vec<String> {
         let events =
             self.events("replication").into_iter().filter_map(|e| e["what"].as_str().map(str::to_owned));
         events.filter(|what| what.contains(words)).collect()
     }
 
-    /// `volume check`: the report, whatever it found.
+    /// Runs `volume check` and returns its report, even if the check found errors.
     pub fn check(&self) -> Value {
         let dir = self.dir(self.first_running()).to_string_lossy().into_owned();
         let bin = binary().to_string_lossy();
@@ -462,7 +467,8 @@ impl Cluster {
         })
     }
 
-    /// A check that leaves no copy out: one whose node just came back may not answer the first time.
+    /// Retries `volume check` until no copy is skipped. A node that has just restarted may not respond at
+    /// first.
     pub fn full_check(&self) -> Value {
         wait_for("a check that leaves no copy out", LIMIT, || {
             let report = self.check();
@@ -470,7 +476,7 @@ impl Cluster {
         })
     }
 
-    /// Every copy equals the others, every checksum is right, and no copy was left out.
+    /// Asserts that all copies are identical and all checksums are correct, without skipping any copy.
     pub fn assert_copies_equal(&self) {
         let report = self.full_check();
         let findings = report["findings"].as_array().expect("findings are a list");
@@ -483,12 +489,12 @@ impl Cluster {
         (1..=self.size()).find(|n| self.node(*n).daemon.is_some()).expect("a daemon runs")
     }
 
-    /// A number of a daemon's metrics page, summed over labels.
+    /// Returns the value of a daemon's metric, summed over all labels.
     pub fn metric(&self, n: usize, name: &str) -> f64 {
         metric_in(&self.metrics_page(n), name)
     }
 
-    /// A daemon's metrics page.
+    /// Fetches a daemon's `/metrics` page.
     pub fn metrics_page(&self, n: usize) -> String {
         use std::io::{Read, Write};
         let mut stream = std::net::TcpStream::connect((hosts::enter(self.address(n)), 7403))
@@ -501,7 +507,7 @@ impl Cluster {
         page
     }
 
-    /// The end of a daemon's log.
+    /// Returns the last lines of a daemon's log.
     pub fn log_tail(&self, n: usize) -> String {
         let text = std::fs::read_to_string(self.log(n)).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -509,7 +515,7 @@ impl Cluster {
     }
 }
 
-/// A number of a metrics page, summed over labels.
+/// Returns the value of a metric in `page`, summed over all labels.
 pub fn metric_in(page: &str, name: &str) -> f64 {
     let value = |line: &str| {
         let (key, value) = line.rsplit_once(' ')?;
@@ -537,7 +543,7 @@ impl Drop for Cluster {
         self.nodes.iter_mut().for_each(|n| n.daemon = None);
         vms::send(&vms::pids_below(self.folder()), Signal::Kill);
         if let (true, Some(folder)) = (failed, self.folder.take()) {
-            // The disks are large and sparse on information; the logs and the folders stay.
+            // Disk files are large and rarely help with debugging. Keep only the logs and data directories.
             for node in &self.nodes {
                 let _ = std::fs::remove_file(&node.disk);
             }

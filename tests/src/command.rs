@@ -1,12 +1,12 @@
-//! The programs of others, each with a limit of time. A program that is not installed is a failure that names
-//! its package: nothing is skipped in silence.
+//! Runs external programs with a timeout. A missing program fails the test and names the package to install,
+//! so no test is skipped silently.
 
 use crate::process::binary;
 use crate::record::record_if_corrupt;
 use serde_json::Value;
 use std::process::{Command, Output, Stdio};
 
-/// The package of each program that the tests call.
+/// External programs that the tests call, each with the Debian package that provides it.
 const PACKAGES: &[(&str, &str)] = &[
     ("qemu-img", "qemu-utils"),
     ("qemu-io", "qemu-utils"),
@@ -21,14 +21,14 @@ const PACKAGES: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("nft", "nftables"),
 ];
-/// Seconds that one command may take.
+/// Timeout for a single command.
 pub const LIMIT_SECONDS: u32 = 540;
 
-/// Runs a program and returns what it said, whatever that is.
+/// Runs a program and returns its output, regardless of the exit status.
 pub fn output_of(program: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new("timeout");
     command.args(["-k", "2", &LIMIT_SECONDS.to_string(), program]).args(arguments).stdin(Stdio::null());
-    // proof: timeout(1) is in coreutils, without which no test of this tree runs.
+    // proof: timeout(1) is part of coreutils, which all tests require.
     let output = command.output().expect("timeout(1) of coreutils runs");
     if output.status.code() == Some(127) {
         let package = PACKAGES.iter().find(|p| p.0 == program).map_or(program, |p| p.1);
@@ -37,7 +37,7 @@ pub fn output_of(program: &str, arguments: &[&str]) -> Output {
     output
 }
 
-/// Runs a program; its standard output when it exits with 0, what it said otherwise.
+/// Runs a program. Returns stdout on success, and the command line, exit status and output on failure.
 pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = output_of(program, arguments);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -51,17 +51,17 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     Err(said)
 }
 
-/// Runs a program that must exit with 0; its standard output.
+/// Runs a program and returns its stdout. Panics on failure.
 pub fn succeed(program: &str, arguments: &[&str]) -> String {
     run(program, arguments).unwrap_or_else(|said| panic!("{said}"))
 }
 
-/// What was printed with `--json`.
+/// Parses the output of a `--json` command. Panics if it is not valid JSON.
 pub fn parse_json(arguments: &[&str], text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|e| panic!("--json of {arguments:?} is no JSON: {e}\n{text}"))
 }
 
-/// What the command under test prints with `--json`; it must succeed.
+/// Runs `holdfast --json` and parses its output. Panics on failure.
 pub fn json(arguments: &[&str]) -> Value {
     parse_json(arguments, &succeed(&binary().to_string_lossy(), &[arguments, &["--json"]].concat()))
 }

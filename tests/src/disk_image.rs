@@ -1,5 +1,6 @@
-//! A node's disk, for damage on purpose. It knows of the format only that data and metadata lie behind the superblocks and
-//! the journal, and what an extent's page begins with; it finds blocks by their content.
+//! Deliberately corrupts a node's disk file. Blocks are found by their content, so the module needs little
+//! knowledge of the disk format. It knows only where the journal ends, and the header layout of an extent's
+//! metadata page.
 
 use crate::pattern::BLOCK;
 use rustix::fs::{Advice, SeekFrom, fadvise, seek};
@@ -9,27 +10,29 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The superblocks with their room, and the bounds of the journal's size, a sixteenth of the disk; docs/formats.md.
+/// Size of the superblock area. The journal takes a sixteenth of the disk, within the bounds below. See
+/// docs/formats.md.
 const HEADER: u64 = 64 << 10;
 const JOURNAL_MIN: u64 = 64 << 20;
 const JOURNAL_MAX: u64 = 4 << 30;
 const STEP: u64 = 1 << 20;
 
-/// The file of a disk.
+/// An open disk file of a node.
 pub struct DiskImage {
     file: File,
     size: u64,
 }
 
-/// Every block behind the journal that is not zero.
+/// All non-zero blocks located after the journal, keyed by byte offset.
 pub struct Snapshot(BTreeMap<u64, Vec<u8>>);
 
 impl DiskImage {
-    /// Opens a disk file; its daemon must not run, unless a method says that it may.
+    /// Opens a disk file. The daemon must be stopped, unless a method states otherwise.
     pub fn open(path: &Path) -> DiskImage {
         let file = File::options().read(true).write(true).open(path).expect("the disk file can be opened");
         let size = file.metadata().expect("a file has a size").len();
-        // Without this, read-ahead caches unwritten ranges, and `SEEK_DATA` then reports them as data.
+        // Disable read-ahead. Otherwise the kernel caches unwritten ranges, and `SEEK_DATA` then reports
+        // those holes as data.
         fadvise(&file, 0, None, Advice::Random).expect("the disk is a regular file");
         DiskImage { file, size }
     }
@@ -38,12 +41,14 @@ impl DiskImage {
         HEADER + (self.size / 16).clamp(JOURNAL_MIN, JOURNAL_MAX)
     }
 
-    /// Whether a block of this content is in its place, behind the journal. The daemon may run.
+    /// Returns true if the data area after the journal contains this block. The daemon may be running.
     pub fn holds(&self, content: &[u8]) -> bool {
         !self.find_offsets(self.journal_end(), content).is_empty()
     }
 
-    /// Flips a bit in the last place that holds this content: the block itself, behind its journal record.
+    /// Flips a bit in the last block on the disk that equals `content`. This damages the block in the data
+    /// area and leaves its journal record intact. Panics if the block has not been written back from the
+    /// journal yet.
     pub fn flip_bit_of(&self, content: &[u8]) {
         let places = self.find_offsets(0, content);
         let offset = *places.last().expect("the disk holds the block");
@@ -51,20 +56,21 @@ impl DiskImage {
         self.flip_bit_at(offset, content);
     }
 
-    /// Where this content is in the journal, where alone it is.
+    /// Returns the byte offset of this content in the journal. Panics unless it is the only occurrence on the
+    /// disk.
     pub fn offset_in_journal(&self, content: &[u8]) -> u64 {
         let places = self.find_offsets(0, content);
         assert!(matches!(places[..], [at] if at < self.journal_end()), "it is at {places:?}");
         places[0]
     }
 
-    /// Flips a bit of this content in the journal, where alone it is.
+    /// Flips a bit of this content in the journal. Panics unless it is the only occurrence on the disk.
     pub fn flip_bit_in_journal(&self, content: &[u8]) {
         self.flip_bit_at(self.offset_in_journal(content), content);
     }
 
-    /// Flips a bit in the newest page of an extent of the first segment, wherever it is. The daemon may run, as long as it has no
-    /// use for the page.
+    /// Flips a bit in the newest metadata page of `extent` in the first segment, wherever that page is
+    /// stored. The daemon may be running if it is not using the page.
     pub fn flip_bit_in_page(&self, extent: u32) {
         let newest = self.newest_page(extent);
         assert!(!newest.is_empty(), "the extent has a page");
@@ -75,8 +81,8 @@ impl DiskImage {
         }
     }
 
-    /// Where the newest page is of an extent of the first segment: in both of its slots if it was never written again. The
-    /// daemon may run.
+    /// Returns the byte offsets of the newest metadata page of `extent` in the first segment. Each page has
+    /// two slots on disk, and a page that was never rewritten occupies both. The daemon may be running.
     pub fn newest_page(&self, extent: u32) -> Vec<u64> {
         let (mut newest, mut places) = (0, Vec::new());
         self.each_block(self.journal_end(), |offset, block| {
@@ -94,7 +100,7 @@ impl DiskImage {
         places
     }
 
-    /// Where blocks of this content are, from byte `from` on.
+    /// Returns the byte offsets of all blocks with this content, starting at `from`.
     fn find_offsets(&self, from: u64, content: &[u8]) -> Vec<u64> {
         let mut places = Vec::new();
         self.each_block(from, |offset, block| {
@@ -109,7 +115,7 @@ impl DiskImage {
         self.write(offset + 100, &[content[100] ^ 1]);
     }
 
-    /// Everything behind the journal.
+    /// Takes a snapshot of the area after the journal.
     pub fn snapshot(&self) -> Snapshot {
         let mut blocks = BTreeMap::new();
         self.each_block(self.journal_end(), |offset, block| {
@@ -118,7 +124,7 @@ impl DiskImage {
         Snapshot(blocks)
     }
 
-    /// Puts every block behind the journal back that differs from the snapshot.
+    /// Restores the blocks after the journal that differ from the snapshot.
     pub fn restore_data_area(&self, snapshot: &Snapshot) {
         let mut changed = Vec::new();
         self.each_block(self.journal_end(), |offset, block| {
@@ -132,7 +138,7 @@ impl DiskImage {
         changed.iter().for_each(|(offset, block)| self.write(*offset, block));
     }
 
-    /// Overwrites bytes.
+    /// Overwrites bytes and syncs the file.
     pub fn write(&self, offset: u64, bytes: &[u8]) {
         self.file
             .write_all_at(bytes, offset)
@@ -140,7 +146,6 @@ impl DiskImage {
             .expect("the disk file can be written");
     }
 
-    /// Cuts the file.
     pub fn truncate(&self, size: u64) {
         self.file.set_len(size).expect("the disk file can be cut");
     }
@@ -148,7 +153,7 @@ impl DiskImage {
     fn each_block(&self, from: u64, mut see: impl FnMut(u64, &[u8])) {
         let (mut buffer, zeros) = (vec![0; STEP as usize], [0; BLOCK]);
         for start in (from..self.size).step_by(STEP as usize) {
-            // Most of a disk was never written.
+            // Skip holes: most of the disk was never written.
             match seek(&self.file, SeekFrom::Data(start)) {
                 Ok(data) if data >= start + STEP => continue,
                 Err(Errno::NXIO) => return,
@@ -157,7 +162,8 @@ impl DiskImage {
             let len = (self.size - start).min(STEP) as usize;
             self.file.read_exact_at(&mut buffer[..len], start).expect("the disk file can be read");
             for (i, block) in buffer[..len].chunks(BLOCK).enumerate() {
-                // Compared as a whole: most of gigabytes are zeros, and the tests are not optimised.
+                // Compare whole slices for speed. There are gigabytes of zeros, and tests are built without
+                // optimisation.
                 if block != &zeros[..block.len()] {
                     see(start + (i * BLOCK) as u64, block);
                 }

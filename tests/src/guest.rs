@@ -1,7 +1,8 @@
-//! A Linux kernel of its own on a host of the cluster, in an emulated machine: a kernel's initiator, its patience and its
-//! file systems, as on a host whose storage is its own daemon. `tests/guest/make.sh` makes what it boots.
+//! Runs a Linux kernel in an emulated VM on a cluster host. This exercises the kernel's initiator, timeouts
+//! and file systems, as on a host that uses its local daemon for storage. `tests/guest/make.sh` builds the
+//! boot image.
 //!
-//! The host's loopback is 10.0.2.2 to it. Two guests have a network of their own between them, 10.78.0.0/24.
+//! The guest reaches the host's loopback at 10.0.2.2. The two guests share a private network, 10.78.0.0/24.
 
 use crate::hosts;
 use crate::process::{ChildGuard, target_dir};
@@ -12,11 +13,12 @@ use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-/// How long a guest may take for one thing. Its processor is emulated, and on a busy machine both guests share what is left of one.
+/// Timeout for one guest operation. The CPU is emulated, and on a busy host both guests share a fraction of
+/// one core.
 const GUEST_TIMEOUT: Duration = Duration::from_secs(400);
 const MARK: &str = "-- ended with ";
 
-/// A machine, and the shell on its first serial port. What its kernel says goes to `kernelN.log`. Gone when dropped.
+/// A VM with a shell on its first serial port. Kernel messages go to `kernelN.log`. The VM is killed on drop.
 pub struct Guest {
     qemu: ChildGuard,
     input: ChildStdin,
@@ -24,7 +26,8 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Starts a machine on a host, 1 or 2. In `folder` are its kernel's log, and the link between both, where the first listens.
+    /// Starts a VM on host 1 or 2. `folder` holds the kernel log and the socket that links both guests. The
+    /// first guest listens on that socket.
     pub fn start(host: usize, folder: &Path) -> Guest {
         let made = target_dir().join("guest");
         assert!(made.join("initramfs").exists(), "run `tests/guest/make.sh {}` first", made.display());
@@ -62,7 +65,9 @@ impl Guest {
             BufReader::new(output).lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)))
         });
         if host == 1 {
-            // Who connects too early is never connected. The flags are those of a socket that accepts.
+            // Wait until this QEMU listens on the socket that links the two guests, because the second guest
+            // tries to connect only once. In `/proc/PID/net/unix`, the flags `00010000` mark a listening
+            // socket.
             let sockets = format!("/proc/{}/net/unix", qemu.id());
             let accepts = |line: &str| line.contains(" 00010000 ") && line.ends_with("/link");
             until("the first guest listens for the second", GUEST_TIMEOUT, || {
@@ -72,7 +77,7 @@ impl Guest {
         Guest { qemu: ChildGuard(qemu), input, lines }
     }
 
-    /// Waits until its shell answers, and gives it its addresses.
+    /// Waits until the guest's shell is ready, then configures its IP addresses.
     pub fn wait_booted(&mut self, host: usize) {
         let ready = std::iter::from_fn(|| self.lines.recv_timeout(GUEST_TIMEOUT).ok())
             .any(|line| line.trim_end() == "ready");
@@ -83,7 +88,7 @@ impl Guest {
         ));
     }
 
-    /// Runs a script, which must succeed; what it said.
+    /// Runs a script in the guest and returns its output. Panics on failure.
     pub fn run(&mut self, script: &str) -> String {
         let line = format!("({script}) 2>&1; echo \"{MARK}\"$?\n");
         self.input
@@ -103,7 +108,7 @@ impl Guest {
         }
     }
 
-    /// Whether it runs: a kernel that reboots ends it.
+    /// Returns true if QEMU is running. QEMU exits when the guest kernel reboots.
     pub fn is_running(&mut self) -> bool {
         self.qemu.0.try_wait().expect("it is our child").is_none()
     }

@@ -1,12 +1,12 @@
-//! Hosts of their own: each node of a cluster in a network namespace with one interface, all of them on one bridge, so
-//! that what a switch, a cable or a firewall does can be done to them.
+//! Simulated hosts for injecting switch, cable and firewall faults. Each node runs in its own network
+//! namespace with one interface, and all interfaces share a bridge.
 //!
-//! A test that has them runs once more as a process of its own in new namespaces of network and mounts, which the
-//! kernel takes away with it, however it ends: the machine's own network is not touched. That needs root, or a kernel
-//! that lets users have namespaces.
+//! A test that uses these hosts re-executes itself in new network and mount namespaces. The kernel removes
+//! the namespaces when the process exits, so the real network is never modified. This requires root or
+//! unprivileged user namespaces.
 //!
-//! Where a host is to be reached only from itself, its address names the namespace: `127.0.0.1%host2`. Who connects
-//! there enters it first, the calling thread for good.
+//! A host-local address includes its namespace: `127.0.0.1%host2`. Connecting to it permanently moves the
+//! calling thread into that namespace.
 
 use crate::command::succeed;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -15,30 +15,33 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Command;
 
-/// Set in the process that runs the test itself.
+/// Environment variable that tells a test process that [`isolated`] has already re-executed it in private
+/// namespaces.
 const ISOLATED: &str = "HOLDFAST_TEST_ISOLATED";
 const NETWORK: &str = "10.77.0";
 const SWITCH: &str = "switch";
 
-/// What is wrong between two hosts.
+/// A network fault between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing passes.
+    /// All packets are dropped.
     All,
-    /// Small packets pass: something on the way has another idea of how large they may be.
+    /// Large packets are dropped, as with an MTU mismatch.
     Large,
-    /// All passes but what is for the port of data.
+    /// Packets for the data port are dropped.
     DataPort,
     /// Incoming packets for the control port are dropped. The host's own connections to others work.
     IncomingControl,
-    /// One packet in ten that comes in is lost, as on a bad cable. What goes out is not: the kernel would know.
+    /// 10% of incoming packets are dropped, as on a bad cable. Outgoing packets are not, because the sending
+    /// kernel would notice the drop.
     Loss,
 }
 
-/// Runs `test`, of that name, with a network of its own. All addresses of the loopback interface are its own, too.
+/// Runs `test` in a private network namespace with its own loopback interface. `name` must be the exact name
+/// of the calling test.
 pub fn isolated(name: &str, test: impl FnOnce()) {
     if std::env::var_os(ISOLATED).is_some() {
-        // `ip netns` keeps its names there.
+        // Mount a private `/run`, because `ip netns` stores the names of namespaces there.
         succeed("mount", &["-t", "tmpfs", "tmpfs", "/run"]);
         succeed("ip", &["link", "set", "lo", "up"]);
         return test();
@@ -58,7 +61,8 @@ pub fn isolated(name: &str, test: impl FnOnce()) {
     );
 }
 
-/// From here on whoever looks finds that the host has booted anew. Within [`isolated`]: others see nothing of it.
+/// Simulates a host reboot by replacing the boot ID. Call this inside [`isolated`], so that other processes
+/// are unaffected.
 pub fn simulate_reboot(folder: &Path) {
     let id = folder.join("boot_id");
     std::fs::write(&id, "0f0f0f0f-0000-4000-8000-000000000000\n").expect("the folder can be written");
@@ -72,7 +76,7 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// One more host, on the switch with the others.
+    /// Adds a host to the switch and returns its number.
     pub fn add(&mut self) -> usize {
         if self.count == 0 {
             succeed("ip", &["netns", "add", SWITCH]);
@@ -93,7 +97,8 @@ impl Hosts {
         self.count
     }
 
-    /// One more device of each of these hosts, without an address, and a switch that has these only.
+    /// Adds an interface without an address to each of `hosts`, and connects these interfaces to a separate
+    /// switch.
     pub fn plug(&self, hosts: &[usize], device: &str) {
         succeed("ip", &["-n", SWITCH, "link", "add", device, "type", "bridge"]);
         succeed("ip", &["-n", SWITCH, "link", "set", device, "up"]);
@@ -110,7 +115,7 @@ impl Hosts {
         succeed("ip", &[&["-n", &name(host)], arguments].concat())
     }
 
-    /// Does that between a host and the others given.
+    /// Injects the fault `cut` between `host` and each host in `from`.
     pub fn cut(&self, host: usize, from: &[usize], cut: Cut) {
         let which = match cut {
             Cut::All => "",
@@ -132,28 +137,28 @@ impl Hosts {
         succeed("ip", &["netns", "exec", &name(host), "nft", &(rules + " }")]);
     }
 
-    /// Ends whatever was done at a host.
+    /// Removes all network faults injected at a host.
     pub fn heal(&self, host: usize) {
         succeed("ip", &["netns", "exec", &name(host), "nft", "flush ruleset"]);
     }
 }
 
-/// A host's namespace.
+/// Returns the name of a host's network namespace.
 pub fn name(host: usize) -> String {
     format!("host{host}")
 }
 
-/// Where the other hosts reach it.
+/// Returns the address at which other hosts reach this host.
 pub fn address(host: usize) -> String {
     format!("{NETWORK}.{host}")
 }
 
-/// Where it reaches itself.
+/// Returns the host's loopback address, qualified with its namespace.
 pub fn loopback(host: usize) -> String {
     format!("127.0.0.1%{}", name(host))
 }
 
-/// The address to connect to, the calling thread in the namespace that it names.
+/// Moves the calling thread into the namespace named in `address`, if any, and returns the plain IP address.
 pub fn enter(address: &str) -> &str {
     let Some((address, name)) = address.split_once('%') else { return address };
     let namespace = File::open(format!("/run/netns/{name}")).expect("the host was made");

@@ -1,5 +1,5 @@
-//! One connection to the volume over either protocol: what a test wants to do over both, it does over this. Over
-//! iSCSI it is libiscsi without its own reconnect, so that a lost connection is seen as it is over NBD.
+//! A common interface to NBD and iSCSI connections, for tests that cover both protocols. Automatic
+//! reconnection in libiscsi is disabled, so a lost connection is visible just as with NBD.
 
 use crate::cluster::VOLUME;
 use crate::hosts;
@@ -9,28 +9,28 @@ use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// How to speak to the volume.
+/// The protocol used to access the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// NBD, by a client of this tree.
+    /// Uses the harness's own NBD client.
     Nbd,
-    /// iSCSI, by libiscsi.
+    /// Uses libiscsi.
     Iscsi,
 }
 
-/// A connection.
+/// A connection to the test volume.
 pub enum Initiator {
-    /// Over NBD.
     Nbd(Client),
-    /// Over iSCSI, with how long an answer may take.
+    /// An iSCSI session and its response timeout.
     Iscsi(Session, Duration),
 }
 
-/// Sessions of one initiator differ by their ISID. Tests that choose their own take small ones.
+/// The next iSCSI initiator session ID (ISID), which distinguishes the sessions of one initiator. Small
+/// values are left for tests that choose their own.
 static NEXT_ISID: AtomicU32 = AtomicU32::new(0x1000);
 
 impl Initiator {
-    /// Connects to the volume. An answer that takes longer than `limit` is an error.
+    /// Connects to the volume. `limit` is the response timeout.
     pub fn connect(protocol: Protocol, address: &str, limit: Duration) -> io::Result<Initiator> {
         match protocol {
             Protocol::Nbd => Client::connect(address, VOLUME, limit).map(Initiator::Nbd),
@@ -43,7 +43,6 @@ impl Initiator {
         }
     }
 
-    /// Reads.
     pub fn read(&mut self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         match self {
             Initiator::Nbd(client) => client.read(offset, len),
@@ -51,7 +50,6 @@ impl Initiator {
         }
     }
 
-    /// Writes.
     pub fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         match self {
             Initiator::Nbd(client) => client.write(offset, data),

@@ -1,8 +1,8 @@
-//! What the cluster tests and the benchmark share: clusters of real daemons on loopback addresses, the
-//! initiators of others as commands, and a writer that remembers every acknowledgement and verifies it.
+//! Shared harness for the cluster tests and the benchmark. It provides clusters of real daemons on loopback
+//! addresses, third-party initiators, and a writer that verifies every acknowledged write.
 //!
-//! Everything here looks at the product from outside: the command line, its JSON, the ports. It links no crate
-//! of the product, so that a wrong shared assumption cannot hide on both sides.
+//! The harness uses only the product's external interfaces: the command line, its JSON output and the network
+//! ports. It links no product crate, so a wrong assumption in shared code cannot hide a bug.
 
 pub mod browser;
 pub mod cluster;

@@ -1,7 +1,8 @@
-//! libiscsi as a load generator: as many READ(16) or WRITE(16) in flight as asked for, each one's time taken.
+//! A load generator based on libiscsi. It keeps a given number of READ(16) or WRITE(16) commands in flight
+//! and measures their latency.
 //!
-//! The few declarations are those of iscsi.h (package libiscsi-dev), version 1.18 and later. A context is used
-//! by one thread.
+//! The declarations match iscsi.h (package libiscsi-dev), version 1.18 and later. Each context is used by one
+//! thread only.
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_uchar, c_void};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 type Callback = extern "C" fn(*mut c_void, c_int, *mut c_void, *mut c_void);
 
 #[link(name = "iscsi")]
-// SAFETY: the signatures are those of iscsi.h and scsi-lowlevel.h; enums are ints there.
+// SAFETY: the signatures match iscsi.h and scsi-lowlevel.h, where enums are ints.
 unsafe extern "C" {
     fn iscsi_create_context(initiator: *const c_char) -> *mut c_void;
     fn iscsi_destroy_context(iscsi: *mut c_void) -> c_int;
@@ -76,39 +77,39 @@ const SESSION_NORMAL: c_int = 2;
 const SECTOR: u64 = 512;
 const BOTH: libc::c_short = libc::POLLIN | libc::POLLOUT;
 
-/// What to do.
+/// Parameters of a workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Write, or read.
+    /// True for writes, false for reads.
     pub write: bool,
-    /// At random places, or one after the other.
+    /// True for random offsets, false for sequential ones.
     pub random: bool,
-    /// Bytes of each request.
+    /// Size of each request.
     pub bytes: u32,
-    /// Requests in flight.
+    /// Number of requests in flight.
     pub depth: usize,
-    /// The part of the volume that is used, from its start.
+    /// Size of the accessed range in bytes, starting at offset 0.
     pub span: u64,
-    /// For how long.
+    /// Duration of the workload.
     pub time: Duration,
 }
 
-/// A session that is logged in. After an error it is of no more use.
+/// A logged-in iSCSI session. The session is unusable after an error.
 pub struct Session {
     context: *mut c_void,
-    // Declared after the context and freed after it: libiscsi holds pointers to both while requests fly, and
-    // calls back for those that still do when the context is destroyed.
+    // `slots` and `data` must outlive `context`. libiscsi holds pointers to both while requests are in
+    // flight. It also runs the callbacks of pending requests when `context` is destroyed.
     slots: Vec<Slot>,
     data: Vec<u8>,
-    // What was answered to a request that is no command: 0, or why not.
+    // Response to the last non-SCSI request: 0 on success, otherwise an error code.
     answer: Box<Option<c_int>>,
 }
 
-/// A command that was sent; of use until its answer is taken.
+/// Handle of a submitted command. Valid until its response has been processed.
 #[derive(Clone, Copy, Debug)]
 pub struct Task(*mut c_void);
 
-/// Room for one request in flight, as its callback finds it.
+/// State of one request, updated by its completion callback.
 #[derive(Clone, Copy)]
 enum Slot {
     Idle,
@@ -117,8 +118,9 @@ enum Slot {
 }
 
 extern "C" fn on_command_done(_: *mut c_void, status: c_int, task: *mut c_void, slot: *mut c_void) {
-    // SAFETY: `slot` is the pointer given with the task; its Slot lives in the session, at an address that
-    // does not change while requests fly, longer than the context, and the one thread there is holds no reference to it inside of libiscsi.
+    // SAFETY: `slot` is the pointer that was passed with the task. The session owns the `Slot`, which
+    // outlives the context and does not move while requests are in flight. The only thread holds no reference
+    // to it during libiscsi calls.
     let slot = unsafe { &mut *slot.cast::<Slot>() };
     if let Slot::InFlight { start } = *slot {
         *slot = Slot::Done { status, took: start.elapsed() };
@@ -130,8 +132,8 @@ extern "C" fn on_command_done(_: *mut c_void, status: c_int, task: *mut c_void, 
 }
 
 extern "C" fn on_response(_: *mut c_void, status: c_int, _: *mut c_void, answer: *mut c_void) {
-    // SAFETY: `answer` is the pointer given with the request; what it points to lives as long as the session's
-    // slots do, and as they do.
+    // SAFETY: `answer` points to the boxed `Session::answer`, which outlives the libiscsi context and does
+    // not move. The session's only thread holds no reference to it during libiscsi calls.
     unsafe { *answer.cast::<Option<c_int>>() = Some(status) };
 }
 
@@ -141,7 +143,8 @@ extern "C" fn on_task_management_response(
     response: *mut c_void,
     answer: *mut c_void,
 ) {
-    // SAFETY: as above; libiscsi gives an uint32_t with the answer to a task management request.
+    // SAFETY: `answer` is valid as in `on_response`. For a task management request, a non-null `response`
+    // points to a `uint32_t`.
     unsafe {
         let response = if response.is_null() { status } else { *response.cast::<u32>() as c_int };
         *answer.cast::<Option<c_int>>() = Some(if status == 0 { response } else { status });
@@ -154,8 +157,8 @@ impl Session {
         Self::login_with(portal, target, None)
     }
 
-    /// The same under a given ISID, thus as the nexus that another session with it had. It does not connect anew by
-    /// itself.
+    /// Logs in with the given initiator session ID (ISID). The target treats the session as the successor of
+    /// any earlier session with that ISID. Automatic reconnection is disabled.
     pub fn login_as(portal: &str, target: &str, isid: u32) -> Result<Session, String> {
         Self::login_with(portal, target, Some(isid))
     }
@@ -164,13 +167,13 @@ impl Session {
         let text = |s: &str| CString::new(s).map_err(|e| e.to_string());
         let (initiator, portal, target) =
             (text("iqn.2026-11.io.holdfast.bench:1")?, text(portal)?, text(target)?);
-        // SAFETY: each string lives over the calls; libiscsi copies them.
+        // SAFETY: the strings outlive the calls, and libiscsi copies them.
         let context = unsafe { iscsi_create_context(initiator.as_ptr()) };
         if context.is_null() {
             return Err("libiscsi has no memory".to_owned());
         }
         let session = Session { context, slots: Vec::new(), data: Vec::new(), answer: Box::new(None) };
-        // SAFETY: the context is not null, and each string lives over the calls.
+        // SAFETY: the context is not null, and the strings outlive the calls.
         let failed = unsafe {
             if let Some(isid) = isid {
                 iscsi_set_isid_random(context, isid, 0);
@@ -184,11 +187,11 @@ impl Session {
     }
 
     fn error(&self) -> String {
-        // SAFETY: libiscsi returns a string of its own that lives until the next call on the context.
+        // SAFETY: libiscsi owns the returned string, which is valid until the next call on the context.
         unsafe { CStr::from_ptr(iscsi_get_error(self.context)) }.to_string_lossy().into_owned()
     }
 
-    /// Runs a load; the time that each request took.
+    /// Runs a workload and returns the latency of each request.
     pub fn run(&mut self, load: Load) -> Result<Vec<Duration>, String> {
         self.allocate_slots(load.depth)?;
         self.data = vec![0xa5; load.bytes as usize];
@@ -222,7 +225,7 @@ impl Session {
         }
     }
 
-    /// Makes room for so many requests at once.
+    /// Allocates slots for `count` concurrent requests. Fails if any slot is still in use.
     fn allocate_slots(&mut self, count: usize) -> Result<(), String> {
         if self.slots.iter().any(|s| !matches!(s, Slot::Idle)) {
             return Err("the session failed before, or an answer is not taken".to_owned());
@@ -231,20 +234,20 @@ impl Session {
         Ok(())
     }
 
-    /// Writes, and waits for the answer.
+    /// Sends a write and waits for the response.
     pub fn write(&mut self, offset: u64, data: &[u8], limit: Duration) -> Result<(), String> {
         self.begin_write(offset, data)?;
         self.wait_response(limit)
     }
 
-    /// Reads.
     pub fn read(&mut self, offset: u64, len: usize, limit: Duration) -> Result<Vec<u8>, String> {
         self.allocate_slots(1)?;
         self.data = vec![0; len];
         let (bytes, span) = (len as u32, len as u64);
         let load = Load { write: false, random: false, bytes, depth: 1, span, time: Duration::ZERO };
         let task = self.submit(load, offset / SECTOR, 0)?;
-        // SAFETY: the task flies, and its bytes live in the session at an address that does not change meanwhile.
+        // SAFETY: the task is in flight. The session owns the buffer, which does not move until the task
+        // completes.
         if unsafe { scsi_task_add_data_in_buffer(task.0, len as c_int, self.data.as_mut_ptr()) } != 0 {
             return Err("libiscsi has no memory".to_owned());
         }
@@ -252,7 +255,7 @@ impl Session {
         Ok(std::mem::take(&mut self.data))
     }
 
-    /// Sends a write, as far as the socket takes it.
+    /// Sends a write without waiting for the response.
     pub fn begin_write(&mut self, offset: u64, data: &[u8]) -> Result<Task, String> {
         self.allocate_slots(1)?;
         self.data = data.to_vec();
@@ -263,33 +266,35 @@ impl Session {
         Ok(task)
     }
 
-    /// Aborts the write that was begun, and waits for the target's word.
+    /// Aborts a write started by `begin_write` and waits for the target's confirmation.
     pub fn abort(&mut self, task: Task, limit: Duration) -> Result<(), String> {
-        // SAFETY: the context is not null, and the task is not answered: its slot flies, or `ask` has returned.
+        // SAFETY: the context is not null. The task is still valid, because its response has not been
+        // processed.
         self.request(limit, |context, answer| unsafe {
             iscsi_task_mgmt_abort_task_async(context, task.0, on_task_management_response, answer)
         })?;
-        // An aborted task is not answered. SAFETY: as before; this ends the task.
+        // An aborted task gets no response, so cancel it locally. SAFETY: context and task are valid as
+        // above. The task is not used after this call.
         let failed = unsafe { iscsi_scsi_cancel_task(self.context, task.0) } != 0;
         self.slots.clear();
         if failed { Err("the aborted write was answered".to_owned()) } else { Ok(()) }
     }
 
-    /// Sends a NOP, and waits for its answer.
+    /// Sends a NOP and waits for the response.
     pub fn nop(&mut self, limit: Duration) -> Result<(), String> {
-        // SAFETY: the context is not null; a NOP without data takes none.
+        // SAFETY: the context is not null, and a NOP of length 0 needs no buffer.
         self.request(limit, |context, answer| unsafe {
             iscsi_nop_out_async(context, on_response, std::ptr::null_mut(), 0, answer)
         })
     }
 
-    /// Logs out, whatever is under way, and waits for the answer.
+    /// Logs out, even with commands in flight, and waits for the response.
     pub fn logout(&mut self, limit: Duration) -> Result<(), String> {
         // SAFETY: the context is not null.
         self.request(limit, |context, answer| unsafe { iscsi_logout_async(context, on_response, answer) })
     }
 
-    /// Sends a request that is no command, and waits for its answer.
+    /// Sends a non-SCSI request (NOP, logout or task management) and waits for the response.
     fn request(
         &mut self,
         limit: Duration,
@@ -310,7 +315,7 @@ impl Session {
         }
     }
 
-    /// Waits for the answer to the command that was begun.
+    /// Waits for the response to the single command in flight.
     pub fn wait_response(&mut self, limit: Duration) -> Result<(), String> {
         let end = Instant::now() + limit;
         loop {
@@ -332,8 +337,8 @@ impl Session {
         self.slots[slot] = Slot::InFlight { start: Instant::now() };
         let private = std::ptr::from_mut(&mut self.slots[slot]).cast::<c_void>();
         let block = SECTOR as c_int;
-        // SAFETY: data and slot live in the session, at addresses that do not change while requests fly: `run`
-        // replaces them only when every slot is idle.
+        // SAFETY: the session owns the data and the slot, which do not move while requests are in flight.
+        // `run` replaces them only when every slot is idle.
         let task = unsafe {
             if load.write {
                 let data = self.data.as_mut_ptr();
@@ -372,7 +377,7 @@ impl Session {
         if task.is_null() { Err(self.error()) } else { Ok(Task(task)) }
     }
 
-    /// Asks for the first bytes of the unit, many times at once, and takes no answer.
+    /// Sends `count` reads at offset 0 without reading any response.
     pub fn begin_reads(&mut self, count: usize, bytes: u32) -> Result<(), String> {
         self.allocate_slots(count)?;
         let (depth, span) = (count, u64::from(bytes));
@@ -381,7 +386,7 @@ impl Session {
         self.send_queued()
     }
 
-    /// Takes the answers to the reads that were begun. Each must come within the limit.
+    /// Waits for the responses to `begin_reads`. All must arrive within `limit`.
     pub fn end_reads(&mut self, limit: Duration) -> Result<(), String> {
         let end = Instant::now() + limit;
         while self.slots.iter().any(|s| matches!(s, Slot::InFlight { .. })) {
@@ -395,7 +400,7 @@ impl Session {
         if failed { Err(self.error()) } else { Ok(()) }
     }
 
-    /// Gives the socket what waits to be sent, and reads nothing.
+    /// Writes all queued output to the socket without reading from it.
     fn send_queued(&mut self) -> Result<(), String> {
         // SAFETY: the context is not null.
         while unsafe { iscsi_which_events(self.context) } & c_int::from(libc::POLLOUT) != 0 {
@@ -404,7 +409,7 @@ impl Session {
         Ok(())
     }
 
-    /// Waits for the socket and lets libiscsi work.
+    /// Polls the socket and lets libiscsi process the events.
     fn serve(&mut self, wanted: libc::c_short, milliseconds: c_int) -> Result<(), String> {
         // SAFETY: the context is not null; poll gets one valid entry.
         let failed = unsafe {

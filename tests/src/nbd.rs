@@ -1,5 +1,5 @@
-//! A small NBD client: one request at a time, simple replies. Written from the protocol document and not from
-//! the server of this tree, so that both can judge each other.
+//! A small NBD client: one request at a time, simple replies only. It is based on the protocol specification,
+//! not on Holdfast's server, so each checks the other.
 
 use crate::hosts;
 use std::io::{self, Read, Write};
@@ -15,23 +15,19 @@ const OPT_GO: u32 = 7;
 const REP_ACK: u32 = 1;
 const REP_INFO: u32 = 3;
 const FIXED_NEWSTYLE_NO_ZEROES: u32 = 3;
-/// The longest option reply that is read.
+/// Maximum length of an option reply, in bytes.
 const OPTION_MAX: u32 = 1 << 16;
 
-/// What an NBD server is asked for.
+/// An NBD request type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Read.
     Read = 0,
-    /// Write.
     Write = 1,
-    /// Flush.
     Flush = 3,
-    /// Trim.
     Trim = 4,
 }
 
-/// An error number that the server sent. Everything else that goes wrong is of the connection.
+/// An error code that the NBD server sent in a reply, as opposed to a connection failure.
 #[derive(Debug)]
 pub struct Refused(pub u32);
 
@@ -42,12 +38,12 @@ impl std::fmt::Display for Refused {
 }
 impl std::error::Error for Refused {}
 
-/// Whether an error is the server's answer and not the loss of the connection.
+/// Returns true if the error is a reply from the server and not a connection failure.
 pub fn is_refusal(error: &io::Error) -> bool {
     refused_with(error).is_some()
 }
 
-/// The number that the server answered with, if it did.
+/// Returns the server's error code, or `None` for a connection failure.
 pub fn refused_with(error: &io::Error) -> Option<u32> {
     error.get_ref()?.downcast_ref::<Refused>().map(|refused| refused.0)
 }
@@ -60,7 +56,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to an export. An answer that takes longer than `limit` is an error.
+    /// Connects to an export. `limit` is the response timeout.
     pub fn connect(address: &str, export: &str, limit: Duration) -> io::Result<Client> {
         let stream = TcpStream::connect((hosts::enter(address), 10809))?;
         stream.set_nodelay(true)?;
@@ -104,7 +100,7 @@ impl Client {
         }
     }
 
-    /// The export's size.
+    /// Returns the size of the export in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -124,7 +120,7 @@ impl Client {
         Ok(self.cookie)
     }
 
-    /// Waits for the reply to `cookie`, which must be the next one; reads `len` bytes with it.
+    /// Waits for the next reply, which must match `cookie`, and reads `len` bytes of payload.
     pub fn reply(&mut self, cookie: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut head = [0; 16];
         self.stream.read_exact(&mut head)?;
@@ -140,7 +136,7 @@ impl Client {
         Ok(data)
     }
 
-    /// Takes the replies to so many reads of `len` bytes, in any order.
+    /// Receives and discards the replies to `count` reads of `len` bytes each, in any order.
     pub fn drain_replies(&mut self, count: usize, len: usize) -> io::Result<()> {
         let mut data = vec![0; len];
         for _ in 0..count {
@@ -155,25 +151,21 @@ impl Client {
         Ok(())
     }
 
-    /// Reads.
     pub fn read(&mut self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let cookie = self.send(Command::Read, offset, len as u32, &[])?;
         self.reply(cookie, len)
     }
 
-    /// Writes.
     pub fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         let cookie = self.send(Command::Write, offset, data.len() as u32, data)?;
         self.reply(cookie, 0).map(drop)
     }
 
-    /// Flushes.
     pub fn flush(&mut self) -> io::Result<()> {
         let cookie = self.send(Command::Flush, 0, 0, &[])?;
         self.reply(cookie, 0).map(drop)
     }
 
-    /// Trims.
     pub fn trim(&mut self, offset: u64, len: u32) -> io::Result<()> {
         let cookie = self.send(Command::Trim, offset, len, &[])?;
         self.reply(cookie, 0).map(drop)

@@ -1,19 +1,19 @@
-//! The content of a test's blocks: it tells which block it is and which of its writes, and every byte of it
-//! follows from that.
+//! Self-describing test data. Each block starts with its block number and write version, which determine all
+//! its other bytes.
 
 use crate::record::fail_run;
 use zerocopy::IntoBytes;
 
-/// Bytes in a block of the writer.
+/// Size of a test block in bytes.
 pub const BLOCK: usize = 4096;
 
-/// The content of `block` after its write number `version`; version 0 is never written and reads as zeros.
+/// Returns the content of `block` at `version`. Version 0 means never written and reads as zeros.
 pub fn content(block: u64, version: u64) -> Vec<u8> {
     run(block, 1, version)
 }
 
-/// The content of `count` blocks from `first` on, each after its write number `version`. Tests make gigabytes of it, and
-/// are not optimised: it is made by the word and copied by the block.
+/// Returns the content of `count` blocks starting at `first`, all at `version`. For speed, it works on 64-bit
+/// words and whole blocks: tests are built without optimisation and need gigabytes of this data.
 pub fn run(first: u64, count: u64, version: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(count as usize * BLOCK);
     let mut words = [0; BLOCK / 8];
@@ -34,7 +34,7 @@ pub fn run(first: u64, count: u64, version: u64) -> Vec<u8> {
     bytes
 }
 
-/// Which write a block's content is of; an error says what is wrong with it.
+/// Returns the write version stored in a block, or an error that describes the corruption.
 pub fn version_of(block: u64, bytes: &[u8]) -> Result<u64, String> {
     let word = |i: usize| u64::from_le_bytes(bytes[i * 8..i * 8 + 8].try_into().expect("eight bytes"));
     let version = if bytes == [0; BLOCK] { 0 } else { word(1) };
@@ -46,7 +46,7 @@ pub fn version_of(block: u64, bytes: &[u8]) -> Result<u64, String> {
     Err(format!("block {block} says it is block {} write {version}, and is wrong from byte {at} on", word(0)))
 }
 
-/// Fails the test, and the run, unless a block holds that write.
+/// Fails the test and the whole test run unless the block contains the given version.
 pub fn assert_version(block: u64, bytes: &[u8], version: u64) {
     match version_of(block, bytes) {
         Ok(found) if found == version => {}
@@ -55,7 +55,7 @@ pub fn assert_version(block: u64, bytes: &[u8], version: u64) {
     }
 }
 
-/// The next number of a xorshift generator; `state` is not zero.
+/// Returns the next value of a xorshift generator. `state` must not be zero.
 pub fn next(mut state: u64) -> u64 {
     state ^= state << 13;
     state ^= state >> 7;

@@ -1,4 +1,5 @@
-//! Where messages arrive: a mail server that strangers wrote, with a Maildir, and a web server that keeps what is posted to it.
+//! Receivers for notifications: a third-party mail server with a Maildir, and a web server that records POST
+//! requests.
 
 use crate::process::ChildGuard;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-/// A mail server (aiosmtpd) that takes every letter.
+/// A mail server (aiosmtpd) that accepts every message.
 pub struct MailServer {
     folder: PathBuf,
     address: String,
@@ -15,7 +16,7 @@ pub struct MailServer {
 }
 
 impl MailServer {
-    /// Starts one at that address, with its letters in that folder.
+    /// Starts a server on `ip` that stores messages under `folder`.
     pub fn start(ip: &str, folder: &Path) -> Self {
         let address = format!("{ip}:{}", free_port(ip));
         let folder = folder.join("mail");
@@ -25,18 +26,18 @@ impl MailServer {
         crate::until("the mail server listens", crate::wait::LIMIT, || TcpStream::connect(&address).is_ok());
         Self { folder, address, _server: server }
     }
-    /// `smtp://…`
+    /// Returns the server's `smtp://` URL.
     pub fn url(&self) -> String {
         format!("smtp://{}", self.address)
     }
-    /// What arrived, in that order.
+    /// Returns the received messages in order of arrival.
     pub fn messages(&self) -> Vec<String> {
         let Ok(files) = std::fs::read_dir(self.folder.join("new")) else { return Vec::new() };
         let mut paths: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
         paths.sort_by_key(|path| std::fs::metadata(path).and_then(|m| m.modified()).ok());
         paths.iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect()
     }
-    /// The subjects of these.
+    /// Returns the subjects of the received messages in order of arrival.
     pub fn subjects(&self) -> Vec<String> {
         let subject = |letter: &String| {
             letter.lines().find_map(|line| line.strip_prefix("Subject: ")).unwrap_or_default().to_owned()
@@ -50,25 +51,23 @@ fn free_port(ip: &str) -> u16 {
     listener.local_addr().expect("it listens").port()
 }
 
-/// A web server that takes every POST.
+/// A web server that accepts and records every POST request.
 pub struct WebServer {
     address: String,
     posts: Arc<Mutex<Vec<Post>>>,
 }
 
-/// What was posted.
+/// A received POST request.
 #[derive(Clone, Debug)]
 pub struct Post {
-    /// The path.
     pub path: String,
-    /// The head, in small letters.
+    /// The request headers, in lower case.
     pub head: String,
-    /// The body.
     pub body: String,
 }
 
 impl WebServer {
-    /// Starts one at that address, which may name a host, as [`crate::hosts::loopback`] does.
+    /// Starts a server on `ip`, which may include a namespace as returned by [`crate::hosts::loopback`].
     pub fn start(ip: &str) -> Self {
         let posts = Arc::<Mutex<Vec<Post>>>::default();
         let (kept, ip) = (posts.clone(), ip.to_owned());
@@ -83,11 +82,11 @@ impl WebServer {
         });
         Self { address: told.recv().expect("it listens"), posts }
     }
-    /// `http://…`
+    /// Returns the server's `http://` URL.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
-    /// What arrived, in that order.
+    /// Returns the received requests in order of arrival.
     pub fn posts(&self) -> Vec<Post> {
         self.posts.lock().expect("nobody panics with it").clone()
     }

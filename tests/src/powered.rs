@@ -1,4 +1,5 @@
-//! Three nodes, each disk on a file system of its own whose power can be cut, that hangs or is slow. Their mounts outlive the cluster.
+//! Disk fault injection for a three-node test cluster. Each disk file is on its own FUSE file system, which
+//! can lose power, hang or slow down. The file systems must stay mounted for as long as the cluster runs.
 
 use crate::cluster::Options;
 use crate::process::clusters_dir;
@@ -9,17 +10,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Writes that are not flushed when the power goes. Each is kept by one chance in three: of so many some are lost.
+/// Number of writes that must be unflushed before `cut_power` cuts the power. Each survives the cut with
+/// probability 1/3, so some are almost certainly lost.
 const MIN_UNFLUSHED: usize = 16;
 
-/// See the module's text.
+/// Three fault-injecting file systems, one for each node's disk.
 pub struct FaultyDisks {
     powers: Vec<PowerCut>,
     folder: TempDir,
 }
 
 impl FaultyDisks {
-    /// Mounts them.
+    /// Mounts the three file systems.
     #[allow(clippy::new_without_default, reason = "it mounts file systems")]
     pub fn new() -> FaultyDisks {
         let folder =
@@ -35,20 +37,23 @@ impl FaultyDisks {
         FaultyDisks { powers: (1..=3).map(power).collect(), folder }
     }
 
-    /// A folder that is there as long as this.
+    /// Returns a temporary directory that exists until `self` is dropped.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// A cluster with its disks there.
+    /// Returns options for a cluster with its disks on these file systems.
     pub fn options(&self) -> Options {
         let mut options = Options::new(3);
         options.disk_dirs = (1..=3).map(|n| self.folder.path().join(format!("mount{n}"))).collect();
         options
     }
 
-    /// All three lose their power at a moment at which much is not flushed, thus under writers. `stop` stops their hosts,
-    /// which see nothing of it.
+    /// Simulates a power cut on all three disks. The test must be writing, because this first waits for
+    /// enough unflushed writes.
+    ///
+    /// It then blocks all disk requests, calls `stop`, which must kill the daemons, and drops or tears some
+    /// of the unflushed writes. In this order, no daemon ever observes the cut.
     pub fn cut_power(&self, seed: u64, stop: impl FnOnce()) {
         let hung = wait_for("writes that are not flushed", LIMIT, || {
             let hung: Vec<HangGuard> = self.powers.iter().map(PowerCut::hang).collect();
@@ -64,28 +69,28 @@ impl FaultyDisks {
         assert!(lost > 0, "the power cut took nothing, and so tested nothing");
     }
 
-    /// They have power again.
+    /// Restores power to all disks.
     pub fn power_on(&self) {
         self.powers.iter().for_each(PowerCut::power_on);
     }
 
-    /// Where what is on stable storage of node `n`'s disk lies.
+    /// Returns the path of the file that holds the durable content of node `n`'s disk.
     pub fn backing(&self, n: usize, disk: &Path) -> PathBuf {
         self.folder.path().join(format!("backing{n}")).join(disk.file_name().expect("a disk is a file"))
     }
 
-    /// The sector at this byte of node `n`'s disk cannot be read until it is written.
+    /// Makes the sector at byte `offset` of node `n`'s disk unreadable until it is rewritten.
     pub fn lose_sector(&self, n: usize, disk: &Path, offset: u64) {
         let name = disk.file_name().expect("a disk is a file");
         assert!(self.powers[n - 1].lose_sector(name, offset), "{} is not there", disk.display());
     }
 
-    /// Each answer of node `n`'s disk takes so much longer from here on.
+    /// Adds latency to every subsequent request to node `n`'s disk.
     pub fn slow_down(&self, n: usize, by: Duration) {
         self.powers[n - 1].slow_down(by);
     }
 
-    /// Node `n`'s disk answers nothing until what is given back is dropped.
+    /// Blocks all requests to node `n`'s disk until the returned guard is dropped.
     pub fn hang(&self, n: usize) -> HangGuard<'_> {
         self.powers[n - 1].hang()
     }

@@ -1,4 +1,5 @@
-//! Libraries that are loaded into daemons with LD_PRELOAD, for what a disk does that no file system of ours can, and for clocks.
+//! `LD_PRELOAD` libraries for daemons. They fake clocks and inject disk faults that the test file system
+//! cannot produce.
 
 use crate::succeed;
 use std::fs;
@@ -6,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Builds `tests/lies/NAME.c` in `folder`: what is to be in the daemons' environment.
+/// Compiles `tests/preload/NAME.c` into `folder`. Returns the environment variable that preloads the library.
 pub fn build_library(name: &str, folder: &Path) -> (String, String) {
     let library = folder.join(name).with_extension("so");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("preload").join(name).with_extension("c");
@@ -16,14 +17,15 @@ pub fn build_library(name: &str, folder: &Path) -> (String, String) {
     ("LD_PRELOAD".to_owned(), path)
 }
 
-/// What has a program go by a clock that is as far off as the file says, such as `+1h`; without one, it is right. Time that passes, by which
-/// nodes wait for one another, is as it was.
+/// Returns environment variables that shift a program's wall clock by the offset in `file`, such as `+1h`. A
+/// missing file means no offset. The monotonic clock, which drives timeouts, is unaffected.
 pub fn clock(file: &Path) -> Vec<(String, String)> {
-    // Without the package the dynamic linker would only complain.
+    // Fail now if faketime is not installed. For a missing `LD_PRELOAD` library, the dynamic linker only
+    // prints a warning.
     succeed("faketime", &["--version"]);
     let path = file.to_str().expect("the target folder's name is text");
     let libfaketime = [
-        // The dynamic linker knows the folder of its architecture.
+        // The dynamic linker expands `$LIB` to the library directory of its architecture.
         ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
         ("FAKETIME_TIMESTAMP_FILE", path),
         ("FAKETIME_NO_CACHE", "1"),
@@ -33,11 +35,12 @@ pub fn clock(file: &Path) -> Vec<(String, String)> {
     libfaketime.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec()
 }
 
-/// What the C library flushes in daemons, which is what they keep in their data folders, and how that does.
+/// Fault injector that blocks or delays the flushes that a daemon issues through libc. These are the flushes
+/// of the files in its data directory.
 pub struct FlushFaults(PathBuf);
 
 impl FlushFaults {
-    /// And what is to be in the daemons' environment.
+    /// Returns the injector and the environment variables that the daemons need for it.
     pub fn new(folder: &Path) -> (FlushFaults, Vec<(String, String)>) {
         let flag = folder.join("flushes");
         let path = flag.to_str().expect("the target folder's name is text").to_owned();
@@ -45,17 +48,17 @@ impl FlushFaults {
         (FlushFaults(flag), environment)
     }
 
-    /// Of that process none comes back.
+    /// Blocks every flush of the given process.
     pub fn hang(&self, pid: u32) {
         self.set(pid, "");
     }
 
-    /// Of that process each takes so much longer.
+    /// Adds latency to every flush of the given process.
     pub fn slow_down(&self, pid: u32, by: Duration) {
         self.set(pid, &by.as_millis().to_string());
     }
 
-    /// They do as they did.
+    /// Restores normal flushes for the given process.
     pub fn restore(&self, pid: u32) {
         fs::remove_file(self.flag(pid)).expect("the flag is set");
     }

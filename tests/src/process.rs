@@ -1,4 +1,4 @@
-//! One daemon as a process: started, signalled, waited for, and measured from /proc.
+//! Starts, signals and waits for daemon processes, and reads their resource usage from `/proc`.
 
 use crate::hosts;
 use crate::wait::{LIMIT, until};
@@ -8,7 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The daemon under test: `$HOLDFAST_BIN`, or the release build, which is brought up to date first.
+/// Returns the executable under test: `$HOLDFAST_BIN`, or else the release build, which is rebuilt first if
+/// necessary.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
@@ -19,7 +20,8 @@ pub fn binary() -> &'static Path {
         let mut build = Command::new(cargo);
         build.args(["build", "--release", "-q", "-p", "holdfast"]);
         build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-        // What cargo says of this test's package: build scripts that look at it would have their packages built anew.
+        // Remove the environment variables that cargo sets for this test's package. If the build inherited
+        // them, build scripts that watch them would trigger a needless rebuild.
         for (name, _) in std::env::vars_os() {
             let shown = name.to_string_lossy();
             if shown.starts_with("CARGO_PKG_") || shown.starts_with("CARGO_MANIFEST_") {
@@ -32,15 +34,15 @@ pub fn binary() -> &'static Path {
     })
 }
 
-/// Where cargo builds to: the tests keep their files there, on a real disk and not in memory.
+/// Returns cargo's target directory. Tests store files there because it is on a real disk, not in memory.
 pub fn target_dir() -> PathBuf {
     let me = std::env::current_exe().expect("a process knows its file");
-    // <target>/<profile>/deps/test, or <target>/<profile>/bench for the benchmark
+    // The executable is `<target>/<profile>/deps/test`, or `<target>/<profile>/bench` for the benchmark.
     let profile = me.ancestors().skip(1).find(|p| !p.ends_with("deps")).expect("a build lies in a folder");
     profile.parent().expect("a profile lies in the target folder").to_path_buf()
 }
 
-/// Where clusters lie while they are tested. `./x test` has memory there, if there is enough.
+/// Returns the directory for test clusters. `./x test` puts it in memory if enough is available.
 pub fn clusters_dir() -> PathBuf {
     let dir = target_dir().join("clusters");
     std::fs::create_dir_all(&dir).expect("the target folder can be written");
@@ -50,13 +52,9 @@ pub fn clusters_dir() -> PathBuf {
 /// A signal to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGKILL.
     Kill,
-    /// SIGTERM.
     Term,
-    /// SIGSTOP.
     Stop,
-    /// SIGCONT.
     Cont,
 }
 
@@ -64,13 +62,13 @@ pub enum Signal {
 pub struct ChildGuard(pub Child);
 
 impl ChildGuard {
-    /// Starts it, without a terminal.
+    /// Spawns the command with all standard streams redirected to `/dev/null`.
     pub fn spawn_quiet(command: &mut Command) -> ChildGuard {
         let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         ChildGuard(command.spawn().unwrap_or_else(|e| panic!("{command:?}: {e}")))
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -83,22 +81,23 @@ impl Drop for ChildGuard {
     }
 }
 
-/// A daemon that runs. Killed when dropped.
+/// A daemon process. Killed when dropped.
 pub struct Daemon {
     process: ChildGuard,
 }
 
-/// What a process used so far.
+/// Resource usage of a process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// Processor time, user and system.
+    /// Total CPU time, user and system.
     pub cpu: Duration,
-    /// Resident bytes now.
+    /// Current resident memory in bytes.
     pub resident: u64,
 }
 
 impl Daemon {
-    /// `holdfast node run` of that program on a data folder, its log appended to a file; on a host of its own, if one is given.
+    /// Starts `program node run` on the data directory `dir`, appending its output to `log`. If `host` is
+    /// given, the daemon runs in that host's network namespace.
     pub fn start(
         program: &Path,
         dir: &Path,
@@ -109,7 +108,7 @@ impl Daemon {
         let log = File::options().create(true).append(true).open(log).expect("the log can be opened");
         let errors = log.try_clone().expect("a descriptor is left");
         let mut command = match host {
-            // It becomes the daemon, under the same process id.
+            // `ip` execs the daemon, so the PID stays the same.
             Some(host) => {
                 let mut command = Command::new("ip");
                 command.args(["netns", "exec", &hosts::name(host)]).arg(program);
@@ -118,23 +117,22 @@ impl Daemon {
             None => Command::new(program),
         };
         command.args(["node", "run", "--dir"]).arg(dir).stdin(Stdio::null()).stdout(log).stderr(errors);
-        // The consensus library tells at every lost connection what it will do: too much to read a failure in.
+        // Turn off openraft's log. It reports every lost connection, and that noise hides the cause of a test
+        // failure.
         command.env("HOLDFAST_LOG", "info,openraft=off");
         command.envs(environment.iter().map(|(k, v)| (k, v)));
         Daemon { process: ChildGuard(command.spawn().expect("the daemon starts")) }
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.process.0.id()
     }
 
-    /// Whether it runs.
     pub fn is_running(&mut self) -> bool {
         self.exit_status().is_none()
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit status, or `None` if the daemon is still running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.process.0.try_wait().expect("it is our child")
     }
@@ -148,13 +146,15 @@ impl Daemon {
             Signal::Cont => "CONT",
         };
         crate::succeed("kill", &["-s", name, &self.pid().to_string()]);
-        // The other threads keep answering until the thread that received the signal is scheduled.
+        // Wait for SIGSTOP to take effect. Until the thread that received the signal is scheduled, the
+        // daemon's other threads keep answering requests.
         if signal == Signal::Stop {
             until("the daemon has stopped", LIMIT, || self.is_stopped());
         }
     }
 
-    /// Returns whether a thread has stopped and none is running. A thread that waits for a hanging disk stops later.
+    /// Returns true if at least one of the daemon's threads has stopped and none is running. Sleeping threads
+    /// are ignored, because a thread that is blocked on a hung disk stops only later.
     fn is_stopped(&self) -> bool {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).expect("it is our child");
         let state = |thread: std::fs::DirEntry| {
@@ -164,12 +164,11 @@ impl Daemon {
         states.contains('T') && !states.contains('R')
     }
 
-    /// SIGKILL, and waits until it is gone.
+    /// Sends SIGKILL and waits for the daemon to exit.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// What it used so far.
     pub fn usage(&self) -> Usage {
         usage_of(self.pid()).unwrap_or_default()
     }
@@ -177,15 +176,16 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        // A process with a clock of its own takes these away unless it is killed: `preload::clock`.
+        // Remove the shared memory files that libfaketime (see `preload::clock`) leaves behind when its
+        // process is killed.
         for name in ["faketime_shm", "sem.faketime_sem"] {
             let _ = std::fs::remove_file(format!("/dev/shm/{name}_{}", self.pid()));
         }
     }
 }
 
-/// What a process used so far; None when it is gone. proc_pid_stat(5) and proc_pid_status(5): ticks are hundredths of
-/// a second on Linux for every user program.
+/// Returns the resource usage of a process, or `None` if it no longer exists. See proc_pid_stat(5) and
+/// proc_pid_status(5). Linux reports ticks to user space in hundredths of a second.
 pub fn usage_of(pid: u32) -> Option<Usage> {
     const TICK: Duration = Duration::from_millis(10);
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

@@ -1,5 +1,5 @@
-//! A qemu-io that stays open: QEMU's block layer as an initiator, over NBD or over iSCSI (libiscsi), with its
-//! own reconnect.
+//! A long-running qemu-io process. It uses QEMU's block layer, including its reconnection logic, as an NBD or
+//! iSCSI (libiscsi) initiator.
 
 use crate::process::ChildGuard;
 use crate::record::record_if_corrupt;
@@ -8,19 +8,19 @@ use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-/// How long nothing is heard before it is asked for.
+/// Time without output after which qemu-io is prompted with an empty line.
 const NUDGE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An open image.
+/// A qemu-io process with an open image.
 pub struct QemuIo {
-    /// Killed with this.
+    /// Guard that kills the process on drop.
     _process: ChildGuard,
     input: ChildStdin,
     lines: Receiver<String>,
 }
 
 impl QemuIo {
-    /// Opens an image by its URL or by a `--image-opts` text.
+    /// Opens an image given as a URL or as an `--image-opts` string.
     pub fn open(image: &str) -> QemuIo {
         let form: &[&str] = if image.contains("driver=") { &["--image-opts"] } else { &["-f", "raw"] };
         let mut command = Command::new("qemu-io");
@@ -41,13 +41,13 @@ impl QemuIo {
         QemuIo { _process: ChildGuard(child), input, lines }
     }
 
-    /// Gives a command without waiting for what comes of it.
+    /// Sends a command without waiting for its result.
     pub fn begin(&mut self, command: &str) {
         self.input.write_all(format!("{command}\n").as_bytes()).expect("qemu-io reads commands");
         self.input.flush().expect("qemu-io reads commands");
     }
 
-    /// Waits for the end of a command begun before; an error is what qemu-io said.
+    /// Waits for a previously sent command to complete. On failure, returns qemu-io's message.
     pub fn end(&mut self, limit: Duration) -> Result<(), String> {
         let end = Instant::now() + limit;
         loop {
@@ -69,14 +69,14 @@ impl QemuIo {
         }
     }
 
-    /// qemu-io keeps what asynchronous commands say, and the lines that it read along with another one, until there
-    /// is a line to read: an empty one does nothing else.
+    /// Sends an empty line. Until new input arrives, qemu-io holds back the output of asynchronous commands
+    /// and ignores input that it has already buffered.
     fn nudge(&mut self) {
-        // One that has ended says so by its silence.
+        // Ignore errors. If qemu-io has exited, the caller notices the missing output.
         let _ = self.input.write_all(b"\n").and_then(|()| self.input.flush());
     }
 
-    /// Carries out one command.
+    /// Executes one command and waits for its result.
     pub fn run(&mut self, command: &str, limit: Duration) -> Result<(), String> {
         self.begin(command);
         self.end(limit)

@@ -1,18 +1,20 @@
-//! What a test leaves for whoever reads the whole run: figures, and wrong results.
+//! Records measurements and correctness violations for the summary of a test run.
 //!
-//! A figure (how long a request waited, what an idle daemon costs) is printed beside its goal and never fails a test, since a
-//! busy machine misses any goal. `./x stalls` runs the tests that have figures one at a time, and judges them.
+//! A measurement (request latency, idle CPU usage) is printed next to its goal. It never fails a test,
+//! because a busy host can miss any goal. `./x stalls` runs the measuring tests one at a time and enforces
+//! the goals.
 //!
-//! A wrong result (data that is lost or stale, an error that an initiator saw) fails the test. It fails the whole run
-//! as well, also when the test passes the next time: `./x test` runs a failed test again.
+//! A violation (lost or stale data, an error seen by an initiator) fails the test. It also fails the whole
+//! run, even if the test passes when `./x test` retries it.
 
 use std::fmt::{Debug, Display};
 use std::io::Write;
 
-/// The folder for both lists; without it they are only printed.
+/// Environment variable that names the directory in which measurements and correctness violations are
+/// recorded. If it is unset, they are only printed.
 const RECORD_DIR_ENV: &str = "HOLDFAST_RECORD";
 
-/// Prints a figure beside its goal: the most that it should be.
+/// Prints and records a measurement. `goal` is the highest acceptable value.
 pub fn record_measurement<T: PartialOrd + Debug>(what: impl Display, measured: T, goal: T) {
     let verdict = if measured <= goal { "ok" } else { "over" };
     let line = format!("{verdict:<4}  {what}: {measured:.3?} (goal {goal:?})");
@@ -20,24 +22,26 @@ pub fn record_measurement<T: PartialOrd + Debug>(what: impl Display, measured: T
     append("figures", &line);
 }
 
-/// Fails the test, and the run, for a wrong result.
+/// Reports a correctness violation, which fails the test and the whole run.
 pub fn fail_run(what: impl Display) -> ! {
     let test = std::thread::current().name().unwrap_or("a test").to_owned();
     append("wrong", &format!("{test}: {what}"));
     panic!("{what}");
 }
 
-/// What initiators of others say when they read other data than they wrote: fio, qemu-io, qemu-img.
+/// Messages that fio, qemu-io and qemu-img print when data verification fails.
 const WRONG_DATA: [&str; 3] = ["verify: bad ", "Pattern verification failed", "Content mismatch"];
 
-/// Keeps what such a program said, if it is that: the test fails by itself.
+/// Records a violation if a program's output reports corrupt data. The caller is responsible for failing the
+/// test.
 pub fn record_if_corrupt(said: &str) {
     if WRONG_DATA.iter().any(|words| said.contains(words)) {
         append("wrong", said);
     }
 }
 
-/// Appends a line to a list. One write each: tests in many processes share the file.
+/// Appends a line to the file named `list` in `$HOLDFAST_RECORD`, if that variable is set. Uses a single
+/// write, because many test processes share the file.
 fn append(list: &str, line: &str) {
     let Some(folder) = std::env::var_os(RECORD_DIR_ENV) else { return };
     let path = std::path::Path::new(&folder).join(list);

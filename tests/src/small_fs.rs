@@ -1,14 +1,14 @@
-//! A small file system, to be filled. Needs root.
+//! A small tmpfs for out-of-space tests. Requires root.
 
 use crate::succeed;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Mounted until it is dropped.
+/// A tmpfs mount that is unmounted on drop.
 pub struct SmallFs(PathBuf);
 
 impl SmallFs {
-    /// Mounts one of so many MiB over a folder, which is made where there is none.
+    /// Mounts a tmpfs of `mib` MiB at `at`, creating the directory if necessary.
     pub fn mount(at: &Path, mib: u32) -> SmallFs {
         std::fs::create_dir_all(at).expect("the folder can be made");
         let options = format!("size={mib}m,mode=700");
@@ -16,7 +16,7 @@ impl SmallFs {
         SmallFs(at.to_owned())
     }
 
-    /// Where it is.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         &self.0
     }

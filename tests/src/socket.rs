@@ -1,4 +1,5 @@
-//! Reads a daemon's state from its API socket. Tests poll constantly, and starting `holdfast` each time is much slower.
+//! Reads a daemon's state from its API socket. Tests poll constantly, and starting `holdfast` each time is
+//! much slower.
 
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -6,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// The same timeout as the command line's.
+/// Request timeout, equal to that of the command line.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the API path for a command whose `--json` output is the API's answer unchanged.
@@ -18,11 +19,12 @@ pub(crate) fn path_of(arguments: &[&str]) -> Option<String> {
     }
 }
 
-/// Sends a GET request to the daemon of the data folder `dir`. Returns `None` unless it answers with success.
+/// Sends a GET request to the daemon with the data directory `dir`. Returns `None` on any failure.
 pub(crate) fn get(dir: &Path, path: &str) -> Option<Value> {
     let mut socket = UnixStream::connect(dir.join("run/api.sock")).ok()?;
     socket.set_read_timeout(Some(TIMEOUT)).ok()?;
-    // With HTTP/1.0 the body is never chunked, and ends with the connection.
+    // Use HTTP/1.0 to keep parsing simple: the response body is never chunked, and it ends when the
+    // connection closes.
     socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: holdfast\r\n\r\n").as_bytes()).ok()?;
     let mut answer = String::new();
     socket.read_to_string(&mut answer).ok()?;

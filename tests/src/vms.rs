@@ -1,4 +1,5 @@
-//! Virtual machines of a cluster under test: real QEMU processes, and what a guest of the image `tiny` writes to its disk all the time.
+//! Helpers for VMs in a test cluster. They control real QEMU processes and read the heartbeat that a `tiny`
+//! guest writes to its disk.
 
 use crate::cluster::Cluster;
 use crate::nbd::Client;
@@ -12,17 +13,17 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
-/// The image that the tests' machines are made from. `./x test` makes it.
+/// Name of the image for test VMs. `./x test` builds the image.
 pub const IMAGE: &str = "tiny";
 
-/// What the guest writes into the last block of its first disk, ten times a second.
+/// The record that the guest writes to the last block of its first disk, ten times per second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GuestHeartbeat {
-    /// The generation that the guest was started as: two copies of one machine differ in it.
+    /// The generation with which the guest was started. Two instances of one VM have different generations.
     pub generation: u64,
-    /// Rises by one each time, also over restarts.
+    /// Counter that increases with every heartbeat and survives restarts.
     pub count: u64,
-    /// Blocks of its disk that the guest found wrong.
+    /// Number of disk blocks that failed the guest's verification.
     pub corrupt_blocks: u64,
 }
 
@@ -37,24 +38,24 @@ impl GuestHeartbeat {
     }
 }
 
-/// Reads the beats of a machine's guest from outside.
+/// An NBD connection that reads a guest's heartbeats from its disk.
 pub struct HeartbeatReader(Client);
 
 impl HeartbeatReader {
-    /// By way of a node.
+    /// Connects to the VM's disk through the given node.
     pub fn connect(cluster: &Cluster, node: usize, vm: &str) -> HeartbeatReader {
         HeartbeatReader(
             Client::connect(cluster.address(node), vm, LIMIT).expect("whoever has no name may read"),
         )
     }
 
-    /// The last beat; None: the guest has written none.
+    /// Returns the latest heartbeat, or `None` if the guest has not written one.
     pub fn latest(&mut self) -> Option<GuestHeartbeat> {
         let last = self.0.size() - 4096;
         GuestHeartbeat::parse(&self.0.read(last, 4096).expect("a read"))
     }
 
-    /// Waits for a beat of a guest that was started as a later generation than that.
+    /// Waits for a heartbeat whose generation is greater than `generation`.
     pub fn wait_newer_than(&mut self, generation: u64) -> GuestHeartbeat {
         wait_for("a beat of a later process", LIMIT, || {
             self.latest().filter(|beat| beat.generation > generation)
@@ -63,7 +64,7 @@ impl HeartbeatReader {
 }
 
 impl Cluster {
-    /// Adds the image that machines are made from.
+    /// Adds the test VM image to the cluster.
     pub fn add_image(&self) {
         let file = target_dir().join(format!("images/{IMAGE}.img"));
         assert!(
@@ -72,19 +73,19 @@ impl Cluster {
             file.display()
         );
         let file = file.to_string_lossy();
-        // Machines can be had once every node has said what it can run.
+        // Retry, because VM features become available only after every node has reported its capabilities.
         until("the image is made", LIMIT, || match self.try_cli(1, &["image", "add", IMAGE, &file]) {
             Ok(_) => true,
             Err(said) => said.contains("there is an image named"),
         });
     }
 
-    /// Makes and starts a machine.
+    /// Creates and starts a VM.
     pub fn run_vm(&self, name: &str, options: &[&str]) {
         self.cli(1, &[&["vm", "run", IMAGE, name, "--memory", "128M"][..], options].concat());
     }
 
-    /// Types lines into the console of a machine, by way of a node; what its shell has shown from the first to the end of the last.
+    /// Types `lines` into a VM's console through the given node. Returns the shell's output for those lines.
     pub fn type_into(&self, vm: &str, node: usize, lines: &str) -> String {
         static COUNT: AtomicU64 = AtomicU64::new(1);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -94,7 +95,8 @@ impl Cluster {
             ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs"));
         let mut input = console.0.stdin.take().expect("it is piped");
         let mut output = console.0.stdout.take().expect("it is piped");
-        // A console begins with what was shown last. One that has moved has shown nothing: the shell is to say that it is there.
+        // The loop below waits for a shell prompt before typing, so first send a newline to trigger one. A
+        // console normally replays recent output, but a migrated VM has no output to replay.
         let (prompt, mut shown, mut is_typed) = (format!("{vm} # "), String::new(), false);
         let (begin, end) = (format!("begin of {number}"), format!("end of {number}"));
         let typed = format!("echo \"begin\" of {number}\n{lines}echo \"end\" of {number}\n");
@@ -103,7 +105,7 @@ impl Cluster {
         std::thread::spawn(move || {
             let mut piece = [0; 4096];
             while let Ok(count @ 1..) = output.read(&mut piece) {
-                // Whoever has seen enough is gone.
+                // The receiver may have finished; ignore the error.
                 let _ = tell.send(String::from_utf8_lossy(&piece[..count]).into_owned());
             }
         });
@@ -116,19 +118,19 @@ impl Cluster {
                 is_typed = true;
             }
         }
-        // Ctrl-] leaves.
+        // Ctrl-] detaches from the console.
         input.write_all(b"\x1d").expect("the console takes it");
         assert!(console.0.wait().expect("it is our child").success());
         let shown = shown.split_once(&begin).map(|(_, shown)| shown.to_owned());
         shown.expect("what was typed first came first")
     }
 
-    /// What a machine is, by the first node that answers.
+    /// Returns the `vm show` output of the first node that responds.
     pub fn vm(&self, name: &str) -> Value {
         self.query_any(&["vm", "show", name])
     }
 
-    /// Waits until a machine runs, on another node than that; on which.
+    /// Waits until the VM is running on a node other than `not_on`, and returns that node.
     pub fn wait_vm_runs(&self, name: &str, not_on: Option<usize>) -> usize {
         wait_for(&format!("{name} runs"), LIMIT, || {
             let vm = self.vm(name);
@@ -137,24 +139,25 @@ impl Cluster {
         })
     }
 
-    /// The process ids of a node's machines: each works in a folder of its own below the node's.
+    /// Returns the PIDs of a node's VMs, identified by their working directories under the node's data
+    /// directory.
     pub fn vm_pids(&self, node: usize) -> Vec<String> {
         pids_below(&self.dir(node).join("vms"))
     }
 
-    /// Sends a signal to the machines of a node.
+    /// Sends a signal to all VMs of a node.
     pub fn signal_vms(&self, node: usize, signal: Signal) {
         send(&self.vm_pids(node), signal);
     }
 
-    /// Cuts the power of a node: its daemon and its machines are gone.
+    /// Simulates a power failure by killing the node's VMs and daemon.
     pub fn cut_power(&mut self, node: usize) {
         self.signal_vms(node, Signal::Kill);
         self.kill(node);
     }
 }
 
-/// The processes that work in a folder below that one.
+/// Returns the PIDs of all processes whose working directory is under `folder`.
 pub(crate) fn pids_below(folder: &Path) -> Vec<String> {
     let all = std::fs::read_dir("/proc").expect("there is a /proc").flatten();
     let is_there = |entry: &std::fs::DirEntry| {
@@ -173,7 +176,7 @@ pub(crate) fn send(pids: &[String], signal: Signal) {
     let pids = pids.iter().map(String::as_str);
     let line: Vec<&str> = ["-s", name].into_iter().chain(pids).collect();
     if line.len() > 2 {
-        // One that has just ended is gone, as was wanted.
+        // A process may have exited already; ignore the error.
         let _ = command::run("kill", &line);
     }
 }

@@ -1,14 +1,15 @@
-//! Waiting for an observed state with a deadline; never for a length of time.
+//! Polls for a condition with a timeout, so that tests need no fixed sleeps.
 
 use std::time::{Duration, Instant};
 
-/// A state is looked at so soon again at first, and later by and by less often: most looks start a program.
+/// Initial polling interval. The interval grows gradually, because most polls spawn a process.
 const FIRST_POLL: Duration = Duration::from_millis(50);
 const LAST_POLL: Duration = Duration::from_millis(500);
-/// A deadline for what comes within seconds. It is for what never comes: a busy machine may take long, and fails nothing.
+/// Timeout for conditions that normally hold within seconds. The value is generous, so that a busy host does
+/// not fail tests.
 pub const LIMIT: Duration = Duration::from_secs(180);
 
-/// Looks until `look` finds something, or `limit` has passed.
+/// Polls the closure until it returns `Some`. Returns `None` on timeout.
 fn poll<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let (start, mut pause) = (Instant::now(), FIRST_POLL);
     loop {
@@ -23,17 +24,18 @@ fn poll<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     }
 }
 
-/// Looks until `look` finds something, and returns it. Panics with `what` when `limit` has passed.
+/// Polls the closure until it returns a value. On timeout, panics with the description `what`.
 pub fn wait_for<T>(what: &str, limit: Duration, look: impl FnMut() -> Option<T>) -> T {
     poll(limit, look).unwrap_or_else(|| panic!("waited {limit:?} in vain for: {what}"))
 }
 
-/// Whether `look` says so before `limit` has passed: for what may have missed its chance and can be tried again.
+/// Returns whether the condition becomes true within `limit`. Use this when the test can retry after a
+/// timeout.
 pub fn holds_within(limit: Duration, mut look: impl FnMut() -> bool) -> bool {
     poll(limit, || look().then_some(())).is_some()
 }
 
-/// Looks until `look` says so. Panics with `what` when `limit` has passed.
+/// Polls until the condition is true. On timeout, panics with the description `what`.
 pub fn until(what: &str, limit: Duration, mut look: impl FnMut() -> bool) {
     wait_for(what, limit, || look().then_some(()));
 }

@@ -1,9 +1,9 @@
-//! A verifying writer: several connections that write stamped blocks one after the other, read some of them back
-//! at once, and remember every acknowledgement. At the end each block must hold its last acknowledged write, or
-//! the one write that was still unanswered.
+//! A verifying writer. Several connections write versioned blocks, read some back, and record every
+//! acknowledgement. At the end, each block must contain its last acknowledged write or the one write that was
+//! still in flight.
 //!
-//! Each block belongs to one connection, so a block that reads as anything older than its last acknowledged
-//! write is a lost or a stale one.
+//! Each block is written by only one connection. A version older than the last acknowledged one therefore
+//! means a lost write or a stale read.
 
 use crate::cluster::{Cluster, VOLUME};
 use crate::initiator::{Initiator, Protocol};
@@ -16,46 +16,48 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Connections of one writer.
+/// Number of connections per writer.
 const WORKERS: u64 = 4;
-/// Blocks that each connection writes to, over and over.
+/// Number of blocks that each connection repeatedly overwrites.
 const BLOCKS_PER_WORKER: u64 = 1024;
-/// One of so many requests is a read of an own block.
+/// Frequency of reads: one in this many requests of a worker reads back one of its blocks.
 const READ_EVERY: u64 = 4;
-/// One of so many writes of runs is of a single block.
+/// Frequency of single-block writes when `WritePlan::blocks_per_write` is above 1: about one in this many
+/// writes.
 const SINGLE_EVERY: u64 = 8;
-/// Blocks that are read at once when all are compared.
+/// Maximum number of blocks per read during final verification.
 const MAX_VERIFY_BLOCKS: u64 = 128;
-/// How long one request may wait: quorum may be away, and no limit of the product ends it.
+/// Timeout for one request. The test needs its own timeout, because Holdfast lets requests wait indefinitely
+/// while there is no quorum.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-/// What a writer asks for as fast as it can, it takes from all the tests beside it.
+/// Default pause between requests. An unthrottled writer would starve concurrent tests.
 const PAUSE: Duration = Duration::from_millis(10);
 const BLOCKS_PER_PAUSE: u64 = 8;
-/// How soon a connection is tried again.
+/// Delay before reconnecting.
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 
-/// Where and how to write.
+/// Configuration of a [`Writer`].
 #[derive(Clone, Debug)]
 pub struct WritePlan {
-    /// Addresses of gateways. A connection that breaks is made again to the next one.
+    /// Gateway addresses. After a connection failure, a worker tries the next one.
     pub addresses: Vec<String>,
-    /// Whether a broken connection is made again. If not, it is an error that the initiator saw.
+    /// True to reconnect after a connection failure. Otherwise the failure counts as an initiator error.
     pub reconnect: bool,
-    /// The first block.
+    /// The first block of the range to write.
     pub first: u64,
-    /// The distance between a worker's blocks: 1 packs them, more spreads them over the volume.
+    /// Distance between written blocks. 1 makes them contiguous; larger values spread them over the volume.
     pub stride: u64,
-    /// Blocks of a write. With more than one, each worker writes through blocks that lie together, from their front again
-    /// and again, and now and then a single one of them.
+    /// Number of blocks per write. Above 1, each worker repeatedly writes a contiguous range from its start,
+    /// with occasional single-block writes.
     pub blocks_per_write: u64,
-    /// How it speaks to the gateways.
     pub protocol: Protocol,
-    /// How long a connection rests after a request, and again for each further [`BLOCKS_PER_REST`] blocks of it.
+    /// Pause after each request. For large writes, it is multiplied by `blocks_per_write` /
+    /// [`BLOCKS_PER_PAUSE`], rounded up.
     pub pause: Duration,
 }
 
 impl WritePlan {
-    /// Through one node; a broken connection is an error.
+    /// Returns a plan that writes through one node and treats a broken connection as an error.
     pub fn through(cluster: &Cluster, node: usize) -> WritePlan {
         WritePlan {
             addresses: vec![cluster.address(node).to_owned()],
@@ -68,7 +70,7 @@ impl WritePlan {
         }
     }
 
-    /// Through the nodes in that order, the next one whenever a connection breaks.
+    /// Returns a plan that fails over to the next of `nodes` whenever a connection breaks.
     pub fn through_any(cluster: &Cluster, nodes: &[usize]) -> WritePlan {
         let addresses = nodes.iter().map(|n| cluster.address(*n).to_owned()).collect();
         WritePlan {
@@ -83,7 +85,7 @@ impl WritePlan {
     }
 }
 
-/// What a block may hold.
+/// The range of versions that a block may validly contain.
 #[derive(Clone, Copy, Debug, Default)]
 struct ExpectedVersions {
     acknowledged: u64,
@@ -98,14 +100,14 @@ struct Shared {
     errors: Mutex<Vec<String>>,
 }
 
-/// A writer at work.
+/// A running verifying writer.
 pub struct Writer {
     shared: Arc<Shared>,
     workers: Vec<JoinHandle<BTreeMap<u64, ExpectedVersions>>>,
     start: Instant,
 }
 
-/// What a writer saw.
+/// The results of a stopped [`Writer`].
 pub struct Report {
     blocks: BTreeMap<u64, ExpectedVersions>,
     waits: Vec<(Instant, Duration)>,
@@ -115,7 +117,6 @@ pub struct Report {
 }
 
 impl Writer {
-    /// Starts to write.
     pub fn start(plan: WritePlan) -> Writer {
         let shared = Arc::new(Shared::default());
         let spawn = |w| {
@@ -125,7 +126,7 @@ impl Writer {
         Writer { workers: (0..WORKERS).map(spawn).collect(), shared, start: Instant::now() }
     }
 
-    /// One through each of three nodes, with blocks of its own; one of them speaks iSCSI.
+    /// Starts one writer on each of three nodes, with disjoint blocks. The writer on node 2 uses iSCSI.
     pub fn through_each(cluster: &Cluster) -> [(usize, Writer); 3] {
         [1, 2, 3].map(|through| {
             let mut plan = WritePlan::through(cluster, through);
@@ -135,12 +136,12 @@ impl Writer {
         })
     }
 
-    /// Requests that were answered so far.
+    /// Returns the number of requests completed so far.
     pub fn done(&self) -> u64 {
         self.shared.done.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more requests were answered.
+    /// Waits until `count` more requests have completed.
     pub fn wait_more(&self, count: u64, limit: Duration) {
         let goal = self.done() + count;
         crate::until(&format!("{count} more answers to the writer"), limit, || {
@@ -152,7 +153,7 @@ impl Writer {
         });
     }
 
-    /// Stops after the requests that are under way, and waits for their answers.
+    /// Stops sending requests and waits for those in flight.
     pub fn stop(self) -> Report {
         self.shared.stop.store(true, Ordering::Relaxed);
         let blocks =
@@ -168,7 +169,7 @@ struct Worker {
     shared: Arc<Shared>,
     number: u64,
     random: u64,
-    /// Where the next run begins.
+    /// Start of the next sequential write, in blocks within the worker's range.
     next_block: u64,
     turn: usize,
     client: Option<Initiator>,
@@ -203,7 +204,7 @@ impl Worker {
                 self.write_sequential()
             };
             if let Err(error) = worked {
-                // After a stop is asked for, an unanswered write is allowed to stay unanswered.
+                // Once a stop is requested, an incomplete write is not an error.
                 if !self.shared.stop.load(Ordering::Relaxed) {
                     self.shared
                         .errors
@@ -222,7 +223,7 @@ impl Worker {
         self.blocks
     }
 
-    /// One of the worker's blocks.
+    /// Returns a random block that belongs to this worker.
     fn any_block(&mut self) -> u64 {
         self.random = next(self.random);
         let slot = self.random / SINGLE_EVERY % BLOCKS_PER_WORKER;
@@ -233,7 +234,7 @@ impl Worker {
             }
     }
 
-    /// Writes the next run.
+    /// Writes the next range of blocks in sequence.
     fn write_sequential(&mut self) -> Result<(), String> {
         let first = self.plan.first + self.number * BLOCKS_PER_WORKER + self.next_block;
         self.next_block = (self.next_block + self.plan.blocks_per_write) % BLOCKS_PER_WORKER;
@@ -259,7 +260,8 @@ impl Worker {
         check_block(block, self.blocks.get(&block).copied().unwrap_or_default(), &bytes)
     }
 
-    /// Carries out a request, on a new connection as often as the old one breaks, as an initiator does.
+    /// Executes a request. Like a real initiator, reconnects and retries after a connection failure if the
+    /// plan allows it.
     fn with_retry<T>(
         &mut self,
         mut request: impl FnMut(&mut Initiator) -> std::io::Result<T>,
@@ -300,29 +302,30 @@ fn check_block(block: u64, known: ExpectedVersions, bytes: &[u8]) -> Result<(), 
 }
 
 impl Report {
-    /// Requests that were answered.
+    /// Returns the number of completed requests.
     pub fn answered(&self) -> usize {
         self.waits.len()
     }
 
-    /// The longest that a request waited.
+    /// Returns the highest request latency.
     pub fn longest_wait(&self) -> Duration {
         self.longest_wait_since(self.start)
     }
 
-    /// The longest wait of a request that was answered after `moment`.
+    /// Returns the highest latency among requests that completed after `moment`.
     pub fn longest_wait_since(&self, moment: Instant) -> Duration {
         let later = self.waits.iter().filter(|(start, wait)| *start + *wait >= moment);
         later.map(|(_, wait)| *wait).max().unwrap_or_default()
     }
 
-    /// The longest wait of a request that was made between these moments.
+    /// Returns the highest latency among requests that started between `from` and `to`.
     pub fn longest_wait_between(&self, from: Instant, to: Instant) -> Duration {
         let then = self.waits.iter().filter(|(start, _)| (from..to).contains(start));
         then.map(|(_, wait)| *wait).max().unwrap_or_default()
     }
 
-    /// The ten longest waits of requests that were answered after `moment`, each with when it began after that.
+    /// Returns the ten slowest requests that completed after `moment`, as (start relative to `moment`,
+    /// latency).
     pub fn longest_waits(&self, moment: Instant) -> Vec<(Duration, Duration)> {
         let later = self.waits.iter().filter(|(start, wait)| *start + *wait >= moment);
         let mut waits: Vec<_> =
@@ -332,26 +335,27 @@ impl Report {
         waits
     }
 
-    /// Answers per second outside of the longest wait.
+    /// Returns completed requests per second, excluding the time of the longest stall.
     pub fn rate_excluding_stall(&self) -> f64 {
         let end = self.waits.iter().map(|(start, wait)| *start + *wait).max().unwrap_or(self.start);
         let time = end.duration_since(self.start).saturating_sub(self.longest_wait());
         self.answered() as f64 / time.as_secs_f64().max(0.001)
     }
 
-    /// Reads every block that was written through a node, and compares it with what was acknowledged.
+    /// Reads every written block through `address`. Fails the run if an acknowledged write is missing.
     pub fn verify(&self, address: &str) {
         if let Some(lost) = self.find_lost(address) {
             fail_run(lost);
         }
     }
 
-    /// The same; what is wrong with the first block that does not hold what was acknowledged. Each has to be read.
+    /// Describes the first block that lacks its acknowledged write, or returns `None` if all are intact.
+    /// Panics if a read fails.
     pub fn find_lost(&self, address: &str) -> Option<String> {
         let mut client = Client::connect(address, VOLUME, REQUEST_TIMEOUT).expect("the export can be opened");
         let mut left = self.blocks.iter().peekable();
         while let Some((first, known)) = left.next() {
-            // Blocks that lie near each other are read together, with what lies between them.
+            // Fetch nearby blocks in one read, including the gaps between them.
             let mut near = vec![(*first, *known)];
             while let Some((block, known)) = left.next_if(|(b, _)| **b < first + MAX_VERIFY_BLOCKS) {
                 near.push((*block, *known));
@@ -369,7 +373,8 @@ impl Report {
         None
     }
 
-    /// No initiator saw an error; what was acknowledged is there, through every node given.
+    /// Asserts that no initiator saw an error and that every acknowledged write is readable through each of
+    /// `nodes`.
     pub fn assert_intact(&self, cluster: &Cluster, nodes: &[usize]) {
         if !self.errors.is_empty() {
             fail_run(format!("an initiator saw errors: {:?}", self.errors));

@@ -1,4 +1,5 @@
-//! The sockets are systemd's: they outlive the daemon, and nobody is refused while it restarts.
+//! Tests socket activation. systemd owns the listening sockets, so no connection is refused while the daemon
+//! restarts.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::hosts::{self, isolated};
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 const IQN: &str = "iqn.2026-11.io.holdfast";
 const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging");
 
-/// Starts the daemon by systemd-socket-activate(1), which listens, and runs it at the first connection.
+/// Runs systemd-socket-activate(1), which listens and starts the daemon at the first connection.
 fn activate(mut command: Command, cluster: &Cluster, address: &str) -> ChildGuard {
     for port in [3260, 10809] {
         command.arg("-l").arg(format!("{address}:{port}"));
@@ -34,13 +35,14 @@ fn a_daemon_takes_the_sockets_that_systemd_listens_on() {
     until("systemd listens", LIMIT, || {
         succeed("ss", &["-Hltn"]).contains(&format!("{}:10809", cluster.address(1)))
     });
-    // This connection is there before the daemon is: it waits, and is served.
+    // This connection arrives before the daemon starts. It must wait and then be served.
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 1);
     succeed("iscsi-inq", &[&cluster.iscsi(1)]);
 }
 
-/// The unit has a line like `ListenStream=10809`, and the configuration nothing of other hosts.
+/// systemd listens on all addresses, as with `ListenStream=10809`, but the daemon's configuration allows no
+/// other hosts. The daemon must serve its own host and refuse another one.
 #[test]
 fn a_socket_that_others_reach_serves_only_whom_the_configuration_has() {
     isolated("a_socket_that_others_reach_serves_only_whom_the_configuration_has", || {
@@ -71,7 +73,8 @@ fn clients_wait_for_a_restarted_node_without_a_majority_and_are_told_nothing_unt
     let asked = Instant::now();
     let client =
         std::thread::spawn(move || Client::connect(&address, VOLUME, LIMIT).map(|_| asked.elapsed()));
-    // Long after it read what it remembers from its disk.
+    // The client must still be waiting long after the node has loaded its persisted state, because the node
+    // has no majority.
     std::thread::sleep(Duration::from_secs(3));
     assert!(!client.is_finished(), "a node that cannot know answered: {:?}", client.join());
     cluster.spawn(2);
@@ -79,9 +82,10 @@ fn clients_wait_for_a_restarted_node_without_a_majority_and_are_told_nothing_unt
     println!("a client waited {waited:?} for the majority");
 }
 
-/// Whether systemd starts a daemon anew that ended so: the table of `Restart=` in systemd.service(5).
+/// Returns true if systemd restarts the service after this exit status. See the `Restart=` table in
+/// systemd.service(5).
 fn is_restarted(service: &str, ended: ExitStatus) -> bool {
-    // SIGHUP, SIGINT, SIGPIPE and SIGTERM.
+    // systemd treats termination by SIGHUP, SIGINT, SIGPIPE or SIGTERM as a clean exit.
     let clean = ended.success() || matches!(ended.signal(), Some(1 | 2 | 13 | 15));
     match service.lines().find_map(|l| l.strip_prefix("Restart=")) {
         Some("always") => true,
@@ -123,7 +127,7 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     let folder = tempfile::tempdir().expect("a folder");
     let copy = |name: &str| {
         let unit = std::fs::read_to_string(format!("{UNITS}/{name}")).expect("the unit is there");
-        // systemd asks whether the program exists.
+        // Point the unit at the binary under test, because systemd checks that the executable exists.
         let unit = unit.replace("/usr/bin/holdfast", &binary().to_string_lossy());
         let path = folder.path().join(name);
         std::fs::write(&path, unit).expect("the folder can be written");

@@ -1,5 +1,5 @@
-//! What is told of real faults, each in a cluster of its own: one message, and one more when it is over. `./x alarms` runs them and prints what
-//! came, and after how long.
+//! Tests alarm notifications for real faults, each in its own cluster. A fault must produce one message when
+//! it starts and one when it ends. `./x alarms` runs these tests and prints each message with its delay.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::hosts::{self, Cut, isolated};
@@ -14,24 +14,24 @@ use serde_json::Value;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// The longest that a problem lasts before it is an alarm is two minutes.
+/// Timeout for a notification. A problem takes at most two minutes to become an alarm.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Somebody who is told.
+/// A webhook that receives alarm notifications.
 struct Listener {
     server: WebServer,
     began: Instant,
 }
 
 impl Listener {
-    /// Over that address, which every node reaches.
+    /// Starts a webhook and registers it as an alarm target. Every node must be able to reach `address`.
     fn start(cluster: &Cluster, address: &str) -> Self {
         let server = WebServer::start(address);
         cluster.cli(1, &["alarm", "target", "webhook", "pager", &server.url()]);
         Self { server, began: Instant::now() }
     }
 
-    /// The codes of each message, with what it is about.
+    /// Returns the `about` field and the alarm codes of each received message.
     fn messages(&self) -> Vec<(String, Vec<String>)> {
         let read = |body: &str| -> Option<(String, Vec<String>)> {
             let message: Value = serde_json::from_str(body).ok()?;
@@ -42,7 +42,7 @@ impl Listener {
         self.server.posts().iter().filter_map(|post| read(&post.body)).collect()
     }
 
-    /// Waits for the message about that, and says what it was.
+    /// Waits for a message with the given `about` field and alarm code, and prints the elapsed time.
     fn wait_message(&self, about: &str, code: &str) {
         let is_it =
             |message: &(String, Vec<String>)| message.0 == about && message.1.iter().any(|c| c == code);
@@ -50,7 +50,7 @@ impl Listener {
         println!("{code} {about} after {:.0?}", self.began.elapsed());
     }
 
-    /// One message for the fault, and one for its end.
+    /// Asserts that exactly one `raised` and one `ended` message arrived.
     fn assert_notified_once(&self) {
         let told = self.messages();
         let count = |about: &str| told.iter().filter(|message| message.0 == about).count();
@@ -104,7 +104,7 @@ fn a_disk_that_is_gone_and_whose_copies_have_no_other_place() {
         .expect("it is listed")["id"]
         .clone();
     cluster.cli(victim, &["disk", "add", &format!("{}:1G", cluster.disk(victim).display())]);
-    // Once its copies have another place it can go.
+    // Retry, because `disk rm` succeeds only after the missing disk's copies have been rebuilt elsewhere.
     until("it is removed", LIMIT, || {
         cluster.try_cli(victim, &["disk", "rm", old.as_str().expect("an id")]).is_ok()
     });
@@ -112,7 +112,7 @@ fn a_disk_that_is_gone_and_whose_copies_have_no_other_place() {
     listener.assert_notified_once();
 }
 
-/// Writes these MiB of the volume; whether there is room.
+/// Writes the given range of the volume, in MiB. Returns false if a write fails, as on a full disk.
 fn write(client: &mut Client, mut mib: Range<u64>) -> bool {
     mib.all(|at| client.write(at << 20, &[0xa5; 1 << 20]).is_ok())
 }
@@ -122,7 +122,7 @@ fn write(client: &mut Client, mut mib: Range<u64>) -> bool {
 fn a_disk_that_is_full() {
     let cluster = Cluster::with(Options { volume: "2G".to_owned(), ..Options::new(1) });
     let listener = Listener::start(&cluster, cluster.address(1));
-    // Other tests write to the same real disk.
+    // Mute `disk-slow`, because other tests write to the same physical disk and may slow it down.
     cluster.cli(1, &["alarm", "mute", "--code", "disk-slow", "--reason", "it is to be filled"]);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     assert!(!write(&mut client, 0..2048), "a disk of 1 GiB took 2 GiB");
@@ -139,15 +139,18 @@ fn a_disk_that_is_full_within_a_week_if_it_goes_on_like_this() {
     let listener = Listener::start(&cluster, cluster.address(1));
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     let set_clocks = |off| (1..=3).for_each(|node| cluster.set_clock(node, off));
-    // How much room there was before these disks were there is forgotten after a day.
+    // Advance the clocks by more than a day, so that the free space samples from before the disks were added
+    // expire.
     set_clocks("+25h");
-    // An alarm that nobody is told of says that the leader has looked, how much there is now as well.
+    // Wait until the leader has sampled the current free space. To detect this, raise `ha-disarmed`, an alarm
+    // that sends no notification. When that alarm is listed, the sample has been taken.
     cluster.cli(1, &["ha", "disarm", "--for", "1h"]);
     until("the leader has looked", LIMIT, || {
         cluster.json(1, &["alarm", "ls"]).to_string().contains("ha-disarmed")
     });
     assert!(write(&mut client, 0..96), "there is room");
-    // What is wrong for a moment would have been so for hours.
+    // Let transient problems end before advancing the clocks again. Otherwise they would appear to have
+    // lasted for hours.
     cluster.wait_healthy();
     set_clocks("+32h");
     listener.wait_message("raised", "disk-fills-up");
@@ -161,7 +164,7 @@ fn a_disk_that_is_full_within_a_week_if_it_goes_on_like_this() {
 fn a_clock_that_is_off() {
     let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
-    // The leader's, by which the others are judged and all messages are sent.
+    // Shift the leader's clock, which is the reference for the other clocks and for all notifications.
     let victim = cluster.leader();
     cluster.set_clock(victim, "+1h");
     listener.wait_message("raised", "clock-off");
@@ -177,7 +180,7 @@ fn a_clock_that_is_off() {
 fn a_certificate_that_cannot_be_renewed() {
     let mut cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
-    // The authority's key is a secret: somebody tidies it away, and nobody misses it for most of a year.
+    // Simulate an operator who moves the secret CA key away. The loss goes unnoticed for most of a year.
     let (key, aside) = (cluster.dir(3).join("identity/ca.key"), cluster.folder().join("ca.key"));
     std::fs::rename(&key, &aside).expect("the key is there");
     cluster.kill_all();
@@ -193,7 +196,7 @@ fn a_certificate_that_cannot_be_renewed() {
     listener.assert_notified_once();
 }
 
-/// Hosts with networks of their own; the listener is on the first.
+/// Starts a cluster in separate network namespaces, with the webhook on the first host.
 fn on_hosts() -> (Cluster, Listener) {
     let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, &format!("{}%{}", hosts::address(1), hosts::name(1)));
@@ -252,7 +255,8 @@ fn a_machine_that_no_host_can_run() {
     cluster.add_image();
     let listener = Listener::start(&cluster, cluster.address(1));
     cluster.cli(1, &["network", "add", "lan", "--bridge", "nobody-has"]);
-    // It is made, and waits; whoever asked for it is told so.
+    // No host has the bridge for `lan`, so the VM is created but cannot start. The command reports this, so
+    // ignore its result.
     let _ = cluster.try_cli(1, &["vm", "run", "tiny", "web", "--memory", "128M", "--network", "lan"]);
     listener.wait_message("raised", "vm-waits");
     cluster.cli(1, &["vm", "stop", "web"]);
@@ -289,7 +293,8 @@ fn a_pager_that_takes_nothing() {
     listener.wait_message("ended", "alarms-untold");
 }
 
-/// Ordinary work, with hosts that are restarted one by one: once, or for as many minutes as HOLDFAST_MINUTES says.
+/// A normal workload with rolling restarts must cause no notification. The test restarts each node once, and
+/// repeats this for `HOLDFAST_MINUTES` minutes if that variable is set.
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
 fn normal_operation_sends_no_notifications() {
@@ -309,7 +314,8 @@ fn normal_operation_sends_no_notifications() {
             }
             cluster.cli(node, &["node", "stop"]);
             cluster.wait_exit(node);
-            // As long as a host takes to start anew, and longer than anything waits before it is an alarm.
+            // Simulate the duration of a host reboot, which is longer than the grace period before a down
+            // node raises an alarm.
             std::thread::sleep(Duration::from_secs(45));
             cluster.start_node(node);
             cluster.wait_healthy();
@@ -319,7 +325,7 @@ fn normal_operation_sends_no_notifications() {
             restarts += 1;
         }
     }
-    // Nothing more can be told once no alarm is left.
+    // Wait until all alarms have ended, so that no notification can arrive after the check below.
     until("every alarm is over", NOTIFY_TIMEOUT, || {
         cluster.json(1, &["alarm", "ls"]) == serde_json::json!([])
     });

@@ -1,4 +1,4 @@
-//! Alarms that reach somebody: real faults, a mail server of others, and a webhook.
+//! Tests alarm delivery with real faults, a third-party mail server and a webhook.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::post::{MailServer, WebServer};
@@ -6,7 +6,8 @@ use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{until, wait_for};
 use std::time::Duration;
 
-/// A host that is silent for 20 s is an alarm; what else happens within 10 s is told with it.
+/// Timeout for a notification. An alarm is raised when a host has been silent for 20 s, and alarms are then
+/// batched for 10 s.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
@@ -70,7 +71,7 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
             && letter.contains("what to do"),
         "{letter}"
     );
-    // It is noted a moment after it has arrived.
+    // Poll for the alarm's delivery time (`told_ms`), which is recorded shortly after the mail arrives.
     let down = wait_for("it is listed as told", LIMIT, || {
         let alarms = cluster.json(other, &["alarm", "ls"]);
         let mut all = alarms.as_array()?.iter();
@@ -87,7 +88,7 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
     until("they hear that it is over", NOTIFY_TIMEOUT, || mail.messages().len() > 2);
     let subjects = mail.subjects();
     assert!(subjects.len() == 3 && subjects[2].contains("over: node"), "one message for each: {subjects:?}");
-    // To each target the test, the alarm, and its end.
+    // Each target receives three messages: the test, the alarm and its resolution.
     let about = |path: &str| -> Vec<String> {
         let posts = web.posts().into_iter().filter(|post| post.path == path);
         posts
@@ -115,7 +116,7 @@ fn the_last_node_sends_alarms_without_a_majority() {
     let mut cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
-    // Every node has to know whom to tell before the others are gone.
+    // Wait until node 3, the only node that will survive, knows the alarm target.
     until("it knows", LIMIT, || {
         !cluster.json(3, &["alarm", "target", "ls"]).as_array().is_none_or(Vec::is_empty)
     });

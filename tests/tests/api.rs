@@ -1,4 +1,4 @@
-//! The API as scripts and programs use it: with curl(1), over TLS, each with a token of its own.
+//! Tests the API as scripts use it: with curl(1), over TLS, with one token per client.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::command::output_of;
@@ -6,14 +6,14 @@ use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use serde_json::{Value, json};
 
-/// Somebody with a token.
+/// An API client with its own token.
 struct Script<'a> {
     cluster: &'a Cluster,
     token: String,
 }
 
 impl Script<'_> {
-    /// Asks a node; the status, and the answer.
+    /// Sends a request to a node. Returns the HTTP status and the JSON body.
     fn request(&self, node: usize, method: &str, path: &str, more: &[&str]) -> (u16, Value) {
         let url = format!("https://{}:7402{path}", self.cluster.address(node));
         let token = format!("Authorization: Bearer {}", self.token);
@@ -34,7 +34,7 @@ impl Script<'_> {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let (body, last) = text.rsplit_once('\n').expect("curl says the status");
         let (status, version) = last.split_once(' ').expect("and the version");
-        // A node that has just begun may not listen yet.
+        // Accept status `000` (no response), because a node that has just started may not be listening yet.
         assert!(version == "2" || status == "000", "HTTP/2 is spoken, not {version}");
         (status.parse().expect("a number"), serde_json::from_str(body).unwrap_or_default())
     }
@@ -58,7 +58,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let (status, refused) = viewer.request(1, "POST", "/v1/volumes", &["-d", body]);
     assert_eq!((status, &refused["kind"]), (403, &json!("forbidden")), "{refused}");
 
-    // Tried out: the same answer, and nothing is done.
+    // A dry run returns the normal response but changes nothing.
     let (status, tried) = admin.request(2, "POST", "/v1/volumes?dry_run=true", &["-d", body]);
     assert_eq!((status, &tried["name"]), (200, &json!("db")), "{tried}");
     let (status, wrong) =
@@ -66,7 +66,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     assert_eq!((status, &wrong["field"]), (400, &json!("name")), "{wrong}");
     assert_eq!(admin.request(1, "GET", "/v1/volumes/db", &[]).0, 404);
 
-    // Sent twice under one key, to two nodes: made once.
+    // Two requests with the same idempotency key create the volume once, even on different nodes.
     let key = "Idempotency-Key: 2f0c1d";
     let first = admin.request(1, "POST", "/v1/volumes", &["-d", body, "-H", key]);
     let again = admin.request(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
@@ -75,7 +75,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let by = events.iter().filter(|event| event["who"] == "deploy").count();
     assert_eq!(by, 1, "{events:?}");
 
-    // Changed only by who has seen what it is like.
+    // A conditional update succeeds only with the current revision.
     let seen = format!("If-Match: \"{}\"", first.1["revision"].as_str().expect("it has one"));
     let resize = |size: u64| {
         admin.request(
@@ -89,7 +89,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let (status, changed) = resize(3 << 30);
     assert_eq!((status, &changed["kind"]), (412, &json!("changed")), "{changed}");
 
-    // What takes longer is a task, with what came of it.
+    // A long operation returns a task, which later holds the result.
     let (status, task) = admin.request(1, "POST", "/v1/volumes/db/check", &[]);
     assert_eq!((status, &task["who"]), (202, &json!("deploy")), "{task}");
     let path = format!("/v1/tasks/{}?wait_ms=30000", task["id"]);

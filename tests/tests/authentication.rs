@@ -1,5 +1,5 @@
-//! Who is let in from other hosts, and how an operator hears of who is not: certificates between nodes, CHAP for
-//! initiators. What each listener does with each certificate is tested beside it (`shell/net/tests/strangers.rs`).
+//! Tests the authentication of remote peers and the reporting of rejections: certificates for nodes, CHAP for
+//! initiators. `shell/net/tests/strangers.rs` tests each listener with each kind of certificate.
 
 use holdfast_net::ca::Validity;
 use holdfast_net::hello::{ANSWER_BYTES, Hello, HelloResponse};
@@ -16,10 +16,10 @@ use std::path::Path;
 use time::OffsetDateTime;
 
 const IQN: &str = "iqn.2026-11.io.holdfast";
-/// Node to node, and data.
+/// The control port and the data port.
 const PORTS: [u16; 2] = [7400, 7401];
 
-/// A certificate of node 3 that ended yesterday.
+/// Issues a certificate for node 3 that expired yesterday.
 fn expired(authority: &Authority, key: &NodeKey) -> String {
     let now = OffsetDateTime::now_utc();
     let validity = Validity { from: now - time::Duration::days(9), until: now - time::Duration::days(1) };
@@ -30,7 +30,7 @@ fn authority(cluster: &Cluster) -> Authority {
     Authority::load(&cluster.dir(1).join("identity")).expect("every node holds the authority")
 }
 
-/// What openssl is told when it dials with a certificate and says that.
+/// Connects with openssl using the given certificate, sends `say`, and returns openssl's output.
 fn dial(
     cluster: &Cluster,
     port: u16,
@@ -43,7 +43,8 @@ fn dial(
         .and_then(|()| std::fs::write(&private, key.to_pem()))
         .and_then(|()| std::fs::write(&words, say))
         .expect("written");
-    // It listens until the node hangs up. Who is welcome is not hung up on.
+    // With `-ign_eof`, openssl reads until the node closes the connection. If the node accepts the connection
+    // and keeps it open, `timeout` ends openssl.
     let script = format!(
         "timeout 20 openssl s_client -ign_eof -connect {}:{port} -cert {} -key {} <{} 2>&1",
         cluster.address(1),
@@ -54,7 +55,7 @@ fn dial(
     output_of("sh", &["-c", &script]).stdout
 }
 
-/// The same, of one that does not get as far as to say anything.
+/// Connects with a certificate that fails the TLS handshake, and returns openssl's output in lower case.
 fn alert(cluster: &Cluster, port: u16, folder: &Path, who: (&NodeKey, &str)) -> String {
     String::from_utf8_lossy(&dial(cluster, port, folder, who, b"hello")).to_lowercase()
 }
@@ -87,11 +88,13 @@ fn a_stranger_with_an_expired_or_foreign_certificate_is_refused_counted_and_repo
     }
     assert_eq!(refused(&cluster, "other-cluster"), 2.0);
     cluster.wait_event("connection-refused", "its certificate is of another cluster", "another cluster");
-    // One event for each reason, however often it dials.
+    // Expect two events, one per reason for refusal (expired and foreign certificate), however many
+    // connections were refused.
     assert_eq!(cluster.events("connection-refused").len(), 2);
 }
 
-/// What a host that was a member once can do for ever.
+/// A former member keeps the CA key, so it can always issue certificates for itself. A valid certificate must
+/// therefore be refused unless it is for a current member's key.
 #[test]
 fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
     let cluster = Cluster::start(3);
@@ -109,7 +112,7 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
         let said = said.windows(ANSWER_BYTES).filter_map(|w| w.try_into().ok());
         said.filter_map(HelloResponse::decode).next().expect("an answer")
     };
-    // The same with the key of a member, which never leaves its host: it is what decides.
+    // Control case: the connection succeeds with a member's real key, which normally never leaves its host.
     let of_two = NodeKey::load(&cluster.dir(2).join("identity").join("node.key")).expect("its key");
     assert_eq!(as_node(2, Purpose::Control, &of_two), HelloResponse::Welcome);
     let drawn = NodeKey::generate().expect("a key");
@@ -124,7 +127,8 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
     cluster.wait_healthy();
 }
 
-/// Of the members that it knows one is left to ask.
+/// Node 3 is down while node 4 joins, and node 1 then dies. After its restart, node 3 must learn about node
+/// 4, although it can reach only one member that it knows.
 #[test]
 fn a_node_that_was_away_while_another_joined_lets_it_in_when_it_is_back() {
     let mut cluster = Cluster::start(3);
@@ -159,7 +163,8 @@ fn a_node_whose_certificate_ended_while_it_was_off_renews_it_and_takes_part_agai
     client.write(0, &[7; 4096]).expect("a write through it");
 }
 
-/// The address stands for one of another network: it is no loopback address, so that CHAP is needed.
+/// When the daemon listens on a non-loopback address, it must require CHAP and report refused logins as
+/// events.
 #[test]
 fn beyond_this_host_nobody_logs_in_without_the_chap_secret_and_the_operator_hears_of_it() {
     isolated(

@@ -1,4 +1,4 @@
-//! A disk lies, shrinks, is another cluster's, or is full.
+//! Tests disks that are corrupt, truncated, full, or from another cluster.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::disk_image::DiskImage;
@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// "No space left on device", as the NBD protocol numbers it.
+/// NBD error code for "No space left on device".
 const ENOSPC: u32 = 28;
 
 fn stop_cleanly(cluster: &mut Cluster, node: usize) {
@@ -22,7 +22,7 @@ fn stop_cleanly(cluster: &mut Cluster, node: usize) {
     cluster.wait_exit(node);
 }
 
-/// The first 64 blocks are as they were written, and no read of them fails.
+/// Asserts that the first 64 blocks are readable and contain version 1.
 fn assert_blocks_intact(client: &mut Client) {
     for b in 0..64 {
         let read = client.read(b * BLOCK as u64, BLOCK).expect("a read");
@@ -30,8 +30,8 @@ fn assert_blocks_intact(client: &mut Client) {
     }
 }
 
-/// What says that a damaged block was mended: by a read that met it, or, where its copy was away for so long that it left the set, by
-/// the comparison with the others before it came back.
+/// Returns the events that report a repaired block. Normally a read triggers the repair. If the copy left the
+/// in-sync set while it was down, the resync repairs the block instead.
 fn repair_events(cluster: &Cluster) -> Vec<String> {
     [" healed from ", "copied again"].iter().flat_map(|words| cluster.replication_events(words)).collect()
 }
@@ -52,7 +52,8 @@ fn a_flipped_bit_on_the_owners_disk_is_found_on_read_answered_from_a_good_copy_h
     DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
     cluster.start_node(node);
     cluster.wait_healthy();
-    // Only the owner reads its disk for a client, and ownership went away with the stop.
+    // Make the node the owner again, so that the read hits its damaged block. Only the owner serves reads
+    // from its disk, and the node lost ownership when it stopped.
     cluster.make_owner(node);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     let read = client.read(block * BLOCK as u64, BLOCK).expect("a read");
@@ -76,7 +77,7 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
     let mut client = Client::connect(cluster.address(owner), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     drop(client);
-    // No client's read ever goes there.
+    // Pick a non-owner, whose disk never serves client reads.
     let node = owner % 3 + 1;
     let last = content(63, 1);
     until("the copy's disk holds what was written", LIMIT, || {
@@ -127,14 +128,16 @@ fn a_sector_of_the_journal_that_cannot_be_read_costs_a_block_and_not_the_disk() 
     assert!(matches!(told[..], [e] if e["level"] == "warning"), "{opened:?}");
 }
 
-/// A block that is in the journal of a node alone is damaged while its daemon does not run. Which node.
+/// Damages a block that exists only in a node's journal while the daemon is down, and checks the repair.
+/// Returns the node.
 fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize, &[u8])) -> usize {
     let block = 17;
     let node = cluster.owner(0);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     drop(client);
-    // What was written a moment ago is in the journal alone, and known to be committed by what was written after it.
+    // Kill the daemon at once, while the block exists only in the journal. The journal records of the later
+    // writes show that the block's write is committed.
     cluster.kill(node);
     damage(cluster.disk(node), node, &content(block, 1));
     cluster.start_node(node);
@@ -157,10 +160,10 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
     node
 }
 
-/// Damage that a read meets is reported within that.
+/// Timeout for damage to be reported after a read hits it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Damages the disk of a node that serves, until a read of a client meets it.
+/// Damages the disk of a running node, and retries until a client read detects the damage.
 fn damage_until_detected(cluster: &mut Cluster, node: usize, damage: impl Fn(&Path, usize)) {
     loop {
         cluster.wait_healthy();
@@ -171,22 +174,25 @@ fn damage_until_detected(cluster: &mut Cluster, node: usize, damage: impl Fn(&Pa
         if holds_within(REPORT_TIMEOUT, || !cluster.events("store").is_empty()) {
             return;
         }
-        // A copy that was away for long, on a busy machine, is compared with the others, which reads its pages: this one was in
-        // memory. Flipped once more it is as it was, and the next start is another chance.
+        // The damage went unnoticed, so restart the node and try again. Calling `damage` a second time flips
+        // the bit back. On a busy host, the copy may have needed a resync, which cached the metadata page
+        // before it was damaged.
         stop_cleanly(cluster, node);
         damage(cluster.disk(node), node);
         cluster.start_node(node);
     }
 }
 
-/// The page of the first extent is damaged on the disk of a node, and nothing of it is in memory. `running`: damaged only once
-/// the daemon has opened the disk. A client of that node then reads all of the extent.
+/// Damages the first extent's metadata page on the owner's disk while the page is not cached. Checks that
+/// reads through that node succeed, and that the damage is reported and repaired. If `running` is true, the
+/// damage happens after the daemon has opened the disk.
 fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path, usize)) -> Cluster {
     let node = cluster.owner(0);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     until("it is in place", LIMIT, || DiskImage::open(cluster.disk(node)).holds(&content(63, 1)));
-    // The round of writing back that this is in begins with a batch which says that the first one's pages are durable.
+    // Write to another extent to trigger a second round of writeback. Only then does the journal record that
+    // the metadata pages of the first round are durable.
     client.write(1000 * BLOCK as u64, &content(1000, 1)).expect("a write");
     until("the next round is done", LIMIT, || !DiskImage::open(cluster.disk(node)).newest_page(3).is_empty());
     drop(client);
@@ -207,7 +213,7 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     cluster.wait_healthy();
     println!("{}; {}", found.join("; "), dropped.join("; "));
     cluster.assert_copies_equal();
-    // It serves again, from its own disk.
+    // After the repair, the node must serve reads from its own disk without reporting further damage.
     cluster.make_owner(node);
     assert_blocks_intact(&mut client);
     assert_eq!(cluster.owner(0), node, "another node owns by now: who read?");
@@ -241,7 +247,7 @@ fn a_bit_that_flips_in_an_extents_page_while_its_node_serves_is_mended_and_no_in
     check_page_damage(Cluster::start(3), true, flip_bit_in_page);
 }
 
-/// Starts a node whose disk is damaged; what its log says of that disk.
+/// Starts a node with a damaged disk and returns the log line that rejects the disk.
 fn start_and_read_log(cluster: &mut Cluster, node: usize) -> String {
     cluster.spawn(node);
     let log = cluster.folder().join(format!("node{node}.log"));
@@ -260,7 +266,8 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     damage(&mut cluster, node);
     let said = start_and_read_log(&mut cluster, node);
     println!("{said}");
-    // By name, and with what to do; the log, the event and `status`, which names the disk and leads to the event.
+    // The log line and `status` must name the refused disk. The log line and the `disk-refused` event must
+    // contain `words`, which give the cause and a remedy.
     let disk = cluster.json(node, &["disk", "ls"]);
     let disk = disk.as_array().and_then(|all| all.iter().find(|d| d["node"] == node)).expect("it has a disk");
     let id = disk["id"].as_str().expect("an id is text");
@@ -274,7 +281,7 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let path = cluster.disk(node).display().to_string();
     let status = cluster.cli(1, &["status"]);
     assert!(status.contains(&format!("disk {path} of node {node} is not found or was refused")), "{status}");
-    // The others serve meanwhile.
+    // The other nodes keep serving I/O.
     client.write(0, &content(0, 2)).expect("a write meanwhile");
     assert_version(0, &client.read(0, BLOCK).expect("a read meanwhile"), 2);
 }
@@ -323,16 +330,17 @@ fn a_full_disk_loses_nothing_and_goes_on_after_space_is_given_back() {
     assert!(written > 256 << 20, "a disk of 1 GiB was full after {written} bytes");
     let iscsi = Initiator::connect(Protocol::Iscsi, cluster.address(1), LIMIT);
     let refused = iscsi.and_then(|mut i| i.write(written, &mebibyte(written))).expect_err("it is full");
-    // DATA PROTECT, SPACE ALLOCATION FAILED WRITE PROTECT.
+    // Expect the SCSI sense key DATA PROTECT (7) with the additional sense code SPACE ALLOCATION FAILED WRITE
+    // PROTECT (0x2707).
     let said = refused.to_string();
     assert!(said.contains("(7)") && said.contains("(0x2707)"), "{said}");
-    // It is a state with a name, for people and for machines.
+    // Both `disk ls --json` and the text of `status` must report that the disk is full.
     let state = || cluster.json(1, &["disk", "ls"])[0]["state"].as_str().map(str::to_owned);
     until("`disk ls` says that it is full", LIMIT, || state().as_deref() == Some("full"));
     assert!(cluster.cli(1, &["status"]).contains("is full: writes of new data fail"));
     assert_eq!(cluster.events("disk-full").len(), 1);
     let freed: u32 = 128 << 20;
-    // What was acknowledged is there, also while there is no space; and room that is given back is used.
+    // Acknowledged data stays readable on a full disk, and freed space is reused.
     verify(&cluster, freed.into()..written);
     client.trim(0, freed).expect("a discard needs no space");
     until("writes go on", LIMIT, || try_write(&mut client, written, &content(written / BLOCK as u64, 1)));
@@ -341,12 +349,12 @@ fn a_full_disk_loses_nothing_and_goes_on_after_space_is_given_back() {
     until("`disk ls` says that it has room", LIMIT, || state().as_deref() == Some("ok"));
 }
 
-/// What the tests here write at an offset: 256 blocks.
+/// Returns the 1 MiB test pattern (256 blocks) for a byte offset.
 fn mebibyte(offset: u64) -> Vec<u8> {
     run(offset / BLOCK as u64, 256, 1)
 }
 
-/// Writes; false when it is refused for lack of space. Whatever else goes wrong fails the test.
+/// Writes `data`. Returns false on `ENOSPC` and panics on any other error.
 fn try_write(client: &mut Client, offset: u64, data: &[u8]) -> bool {
     match client.write(offset, data) {
         Ok(()) => true,
@@ -355,7 +363,7 @@ fn try_write(client: &mut Client, offset: u64, data: &[u8]) -> bool {
     }
 }
 
-/// Writes until there is no space; how much was acknowledged.
+/// Writes until the disk is full. Returns the number of bytes acknowledged.
 fn fill(client: &mut Client) -> u64 {
     let mut written = 0;
     while try_write(client, written, &mebibyte(written)) {
@@ -373,7 +381,7 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
     let mut cluster = Cluster::with(options);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     let written = fill(&mut client);
-    // Overwrites go on; one of every hundred blocks gets another version.
+    // Overwrites still succeed. Write a new version of every 100th block.
     for block in (0..written / BLOCK as u64).step_by(100) {
         client.write(block * BLOCK as u64, &content(block, 2)).expect("an overwrite needs no room");
     }
@@ -390,7 +398,7 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
     client.trim(0, 64 << 20).expect("a discard needs no room");
     let data = content(written / BLOCK as u64, 1);
     until("writes go on", LIMIT, || try_write(&mut client, written, &data));
-    // Space is added, disk by disk, under a volume that stays in use.
+    // Grow the disks one at a time while the volume stays available.
     for n in 1..=3 {
         cluster.kill(n);
         succeed("fallocate", &["-l", "2G", &cluster.disk(n).to_string_lossy()]);
@@ -413,7 +421,7 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
     cluster.assert_copies_equal();
 }
 
-/// Blocks spread over what was written and not discarded, from one byte to another.
+/// Verifies a sample of the blocks in a byte range, which must be written and not discarded.
 fn verify(cluster: &Cluster, bytes: Range<u64>) {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     for block in (bytes.start / BLOCK as u64..bytes.end / BLOCK as u64).step_by(97) {

@@ -30,7 +30,7 @@ impl Download {
             for mut stream in listener.incoming().flatten() {
                 BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
                 let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", 2 * HALF);
-                // Requests that only probe the format hang up early.
+                // Ignore write errors, because a client that only probes the image format disconnects early.
                 let _ = stream.write_all(&[head.into_bytes(), vec![first_half; HALF]].concat());
                 let _ = held.send(stream);
             }
@@ -47,7 +47,8 @@ impl Download {
         Download { command, task, file, connections }
     }
 
-    /// Sends the rest to any client that is still connected. Returns whether the command succeeded.
+    /// Sends the second half of the image, filled with `second_half`, to any client that is still connected.
+    /// Returns whether `image add` succeeded.
     fn finish(mut self, second_half: u8) -> bool {
         until("the temporary file is removed", LIMIT, || {
             self.connections.try_iter().for_each(|mut stream| _ = stream.write_all(&vec![second_half; HALF]));
@@ -70,7 +71,8 @@ fn a_cancelled_download_does_not_write_into_the_next_image_with_its_name() {
     cluster.cli(1, &["task", "cancel", &cancelled.task]);
     let next = Download::start(&cluster, 0xbb);
     assert!(!cancelled.finish(0xaa));
-    // Zeros are not copied, so foreign data would survive in the second half.
+    // End the new image with zeros. The import skips zeros, so it cannot overwrite and hide anything that the
+    // cancelled download wrote there.
     assert!(next.finish(0));
     let mut image = Client::connect(cluster.address(1), "image-x", LIMIT).expect("the export opens");
     if image.read(0, 2 * HALF).expect("a read") != [vec![0xbb; HALF], vec![0; HALF]].concat() {

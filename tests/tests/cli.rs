@@ -1,5 +1,5 @@
-//! Bad input to every command: one line that says what is wrong and what next, exit code 1 or 2, no panic. Who may use
-//! the commands from afar.
+//! Tests error handling and remote access of the command line. Bad input must produce one line with the
+//! problem and a remedy, exit code 1 or 2, and no panic.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::command::json;
@@ -7,7 +7,7 @@ use holdfast_tests::process::binary;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{output_of, until};
 
-/// Runs a command that must fail as promised; what it said.
+/// Runs a command that must fail with a one-line error, and returns that error.
 fn refused(arguments: &[&str]) -> String {
     let output = output_of(&binary().to_string_lossy(), arguments);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -75,7 +75,8 @@ fn bad_input_to_a_running_cluster_is_refused_in_one_line() {
 fn a_volume_that_lacks_a_disk_which_is_still_being_prepared_is_made_when_it_is_there() {
     let mut cluster = Cluster::start(1);
     for copies in ["2", "3"] {
-        // It answers before its disk is in the map.
+        // `add_node` returns as soon as the node responds, before its disk is in the cluster map. Creating a
+        // volume that needs this disk must still succeed.
         cluster.add_node("1G", None);
         let disks = cluster.json(1, &["disk", "ls"]);
         assert_eq!(
@@ -101,7 +102,7 @@ fn a_token_is_good_once_and_a_wrong_one_never() {
         ["join", token, "--dir", dir, "--addr", &address(n), "--disk", &disk(dir)].map(str::to_owned)
     };
     let bin = binary().to_string_lossy().into_owned();
-    // From standard input: an argument can be read by every user of the host.
+    // Pass the token on stdin, because arguments are visible to every user of the host.
     let file = new("token");
     std::fs::write(&file, format!("{token}\n")).expect("written");
     let input = std::fs::File::open(&file).expect("it was written");
@@ -155,7 +156,7 @@ fn every_command_answers_as_json_and_every_node_answers_for_the_cluster() {
         cluster.json(node, &["volume", "show", "demo"]);
         cluster.json(node, &["node", "show"]);
     }
-    // A node that is not the leader takes orders too.
+    // A follower also accepts commands.
     let follower = cluster.leader() % 3 + 1;
     cluster.json(follower, &["volume", "create", "second", "--size", "64M"]);
     cluster.json(follower, &["volume", "resize", "second", "--size", "128M"]);
@@ -166,7 +167,7 @@ fn every_command_answers_as_json_and_every_node_answers_for_the_cluster() {
 
 #[test]
 fn remote_access_over_tls_requires_the_clusters_own_token() {
-    // The token of another cluster, whole and well formed.
+    // A valid token of a different cluster.
     let folder = tempfile::tempdir().expect("a folder");
     let foreign = folder.path().join("admin.token");
     std::fs::copy(Cluster::start(1).dir(1).join("admin.token"), &foreign).expect("a copy");
@@ -222,7 +223,7 @@ fn rotation_invalidates_old_admin_and_join_tokens() {
     let disk = format!("{dir}/disk:1G");
     let said = refused(&["join", join_token, "--dir", &dir, "--addr", "127.200.0.98", "--disk", &disk]);
     assert!(said.contains("holdfast token create"), "{said}");
-    // One that was away gets it when it is back.
+    // A node that was down receives the new token when it restarts.
     cluster.start_node(3);
     until("the third has it, too", LIMIT, || token(&cluster, 3) == token(&cluster, 2));
     assert_eq!(cluster.events("admin-token-rotated").len(), 1);

@@ -1,10 +1,10 @@
-//! libiscsi's conformance suite against a cluster, through two nodes as two paths to one volume.
+//! Runs libiscsi's conformance suite against a cluster, using two nodes as two paths to one volume.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::output_of;
 use std::collections::BTreeSet;
 
-/// Tests of the suite that a volume fails, with the reason. Everything else is to pass.
+/// Tests that are expected to fail, each with the reason. All others must pass.
 const KNOWN_FAILURES: [(&str, &str); 3] = [
     (
         "GetLBAStatus, UnmapSingle",
@@ -22,7 +22,7 @@ const KNOWN_FAILURES: [(&str, &str); 3] = [
     ),
 ];
 
-/// What the suite says when it leaves a check out: commands that a volume does not have, and what it is not.
+/// Expected skip messages, for commands and device properties that a volume does not support.
 const KNOWN_SKIPS: [&str; 19] = [
     "--allow-sanitize flag is not set. Skipping test.",
     "EXTENDEDCOPY is not implemented.",
@@ -45,7 +45,7 @@ const KNOWN_SKIPS: [&str; 19] = [
     "WRITESAME16 does not support 0-blocks.",
 ];
 
-/// The suite's tests that failed, by suite and name.
+/// Returns the suite and name of each failed test.
 fn failures(text: &str) -> BTreeSet<&str> {
     text.lines().filter_map(|l| l.strip_prefix("Suite ")?.strip_suffix(" had failures:")).collect()
 }

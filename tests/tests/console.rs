@@ -1,7 +1,8 @@
-//! The web console in a real browser, over a cluster of real daemons: it shows what happens without a reload, lets in whom it should and nobody
-//! else, and asks no other server for anything.
+//! Tests the web console in a real browser against real daemons. The console must update without a reload,
+//! enforce access control, and contact no other server.
 //!
-//! It needs Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and is left out where none is asked for:
+//! The tests need Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and are
+//! ignored by default. To run them:
 //! `HOLDFAST_BROWSER=chromium-headless-shell cargo test -p holdfast-tests --test console -- --ignored`
 
 use holdfast_tests::browser::Browser;
@@ -16,14 +17,14 @@ fn link(cluster: &Cluster, node: usize, role: &str) -> String {
     link["url"].as_str().expect("a link has a URL").to_owned()
 }
 
-/// The HTTP status of a request to a node.
+/// Sends a request to a node and returns the HTTP status.
 fn status(cluster: &Cluster, node: usize, path: &str, arguments: &[&str]) -> String {
     let url = format!("https://{}:7402{path}", cluster.address(node));
     let plain = ["-ks", "-o", "/dev/null", "-w", "%{http_code}", &url];
     command::succeed("curl", &[&plain[..], arguments].concat())
 }
 
-/// What the policy of the pages forbids is never tried, and nobody but that node is asked.
+/// Asserts that the page contacted only `node`, obeyed the Content Security Policy and threw no exception.
 fn assert_same_origin(browser: &Browser, cluster: &Cluster, node: usize) {
     let home = format!("://{}:7402/", cluster.address(node));
     let foreign = |url: &&String| !url.contains(&home) && !url.starts_with("data:") && *url != "about:blank";
@@ -53,7 +54,7 @@ fn the_console_shows_what_happens_without_a_reload() {
     cluster.wait_healthy();
     browser.wait_text(&["All is well"]);
 
-    // The node that it talks to dies: what it shows is not taken for true any more, and it finds it again.
+    // When the serving node dies, the page marks its data as stale. It reconnects when the node is back.
     cluster.kill(1);
     browser.wait_text(&["Not known", "node-1 is not heard"]);
     cluster.start_node(1);
@@ -82,7 +83,7 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     browser.open(&link);
     browser.wait_text(&["Not logged in", "was opened already"]);
 
-    // Every node takes the session, none a changed one, and no page of another server may use it.
+    // Every node accepts the session cookie. Forged cookies and cross-origin requests are rejected.
     let with = |cookie: &str| format!("Cookie: {COOKIE}={cookie}");
     let [ours, forged] = [with(&cookie), with(&cookie.replacen("viewer", "admin", 1))];
     let origin = format!("Origin: https://{}:7402", cluster.address(2));
@@ -93,7 +94,7 @@ fn a_login_link_works_once_and_grants_only_its_role() {
         status(&cluster, 2, "/v1/login-links", &[&thaw[..], &["Origin: https://elsewhere.example"]].concat()),
         "403"
     );
-    // From here, it is a question of the role: a session makes no links.
+    // With the correct origin, the request is rejected because of the viewer role.
     assert_eq!(status(&cluster, 2, "/v1/vms?dry_run=true", &[&thaw[..], &[&origin]].concat()), "403");
     cluster.wait_event("browser-refused", "this cluster did not give", "");
     cluster.wait_event("browser-refused", "a page of another server", "");

@@ -1,5 +1,6 @@
-//! The rules that the web console is judged by, each in a real browser over a cluster of real daemons with 1,000 volumes. `./x console` runs it over
-//! an optimised daemon, and prints how each rule was kept. What must be so is asserted; how fast or small it was is a figure beside its goal.
+//! Checks the web console's acceptance rules in a real browser, against real daemons with 1,000 volumes.
+//! `./x console` runs this with an optimised daemon and prints the result for each rule. Functional rules are
+//! asserted. Speed and size are only recorded next to their goals.
 
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::Cluster;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const PAGES: [&str; 8] = ["/", "/hosts", "/vms", "/volumes", "/alarms", "/tasks", "/events", "/settings"];
 const SECOND: Duration = Duration::from_secs(1);
-/// As long as the cost of an open page is measured.
+/// Duration over which the cost of an open page is measured.
 const MEASURE_FOR: Duration = Duration::from_secs(30);
 
 fn link(cluster: &Cluster, node: usize) -> String {
@@ -24,7 +25,7 @@ fn open(browser: &mut Browser, cluster: &Cluster, node: usize, path: &str) {
     until(&format!("{path} is live"), LIMIT, || browser.evaluate(is_live) == true);
 }
 
-/// Chooses from the palette, with the keyboard alone.
+/// Selects an entry in the command palette using only the keyboard.
 fn choose(browser: &mut Browser, words: &str) {
     browser.press("k", true);
     until("the palette is open", LIMIT, || browser.evaluate("document.activeElement.role") == "combobox");
@@ -35,7 +36,7 @@ fn choose(browser: &mut Browser, words: &str) {
     browser.press("Enter", false);
 }
 
-/// Writes into the field that has that name, which is gone to by the keyboard, and sends the form.
+/// Tabs to each named field, types its value, and submits the form.
 fn fill_form(browser: &mut Browser, fields: &[(&str, &str)]) {
     for (name, text) in fields {
         let is_there = format!("document.activeElement.name === '{name}'");
@@ -51,7 +52,7 @@ fn fill_form(browser: &mut Browser, fields: &[(&str, &str)]) {
     browser.press("Enter", false);
 }
 
-/// Milliseconds from a letter in the search until only that is in the list.
+/// Searches for `name` and returns the milliseconds until the list shows a single row.
 fn search(browser: &mut Browser, name: &str) -> f64 {
     let script = format!(
         "(async () => {{
@@ -67,7 +68,7 @@ fn search(browser: &mut Browser, name: &str) -> f64 {
     browser.evaluate(&script).as_f64().expect("it is found")
 }
 
-/// What a page costs each second while it is open: processor time of the daemons, and bytes.
+/// Returns the daemons' CPU time and the bytes received, per second, while the current page is open.
 fn cost(browser: &mut Browser, cluster: &Cluster) -> (Duration, u64) {
     let (cpu, received) = (cluster.usage().0.cpu, browser.received());
     std::thread::sleep(MEASURE_FOR);
@@ -75,7 +76,7 @@ fn cost(browser: &mut Browser, cluster: &Cluster) -> (Duration, u64) {
     (more / MEASURE_FOR.as_secs() as u32, bytes / MEASURE_FOR.as_secs())
 }
 
-/// What axe-core finds on the page that is serious or worse.
+/// Returns the serious and critical violations that axe-core finds on the page.
 fn accessibility_violations(browser: &mut Browser, axe: &str) -> Vec<Value> {
     browser.evaluate(&format!("{axe}; undefined"));
     let found = browser.evaluate(
@@ -147,7 +148,7 @@ fn the_console_keeps_its_rules() {
     browser.wait_text(&["web", "running"]);
     choose(&mut browser, "web: stop");
     browser.wait_text(&["as if its power were cut"]);
-    // The first button does nothing.
+    // Skip the first button, which cancels the dialog.
     browser.press("Tab", false);
     browser.press("Enter", false);
     until("the machine is stopped", LIMIT, || cluster.vm("web")["state"] == "stopped");
@@ -158,7 +159,7 @@ fn the_console_keeps_its_rules() {
     browser.press("Enter", false);
     browser.wait_text(&["Run this on the new host", "holdfast join "]);
 
-    // What another one begins is seen here, and after a reload.
+    // A task started by another client is visible after loading the page.
     cluster.cli(2, &["volume", "check", "by-keyboard"]);
     open(&mut browser, &cluster, 1, "/tasks");
     browser.wait_text(&["by-keyboard"]);
@@ -201,7 +202,7 @@ fn the_console_keeps_its_rules() {
     }
     println!("ok    rule 11, no page is wider than 360 px");
 
-    // The leader dies, and the page stays.
+    // The page keeps working when the leader dies.
     browser.emulate_screen(1280, 800, false);
     let leader = cluster.leader();
     let here = leader % 3 + 1;
@@ -218,14 +219,14 @@ fn the_console_keeps_its_rules() {
         SECOND * 5,
     );
 
-    // It is an alarm by now, and not only a problem.
+    // Wait until the dead node has raised an alarm, which makes the Acknowledge button appear.
     browser.wait_text(&["Acknowledge"]);
     choose(&mut browser, "does not answer mute");
     fill_form(&mut browser, &[("reason", "it is being looked at")]);
     until("it is muted", LIMIT, || cluster.json(here, &["alarm", "ls"])[0]["muted_until_ms"].is_u64());
     println!("ok    rule 4, a volume was made, a machine stopped and an alarm muted without a mouse");
 
-    // Without a majority it goes on showing, and says so.
+    // Without a majority, the page keeps working and reports the lost quorum.
     let third = 6 - leader - here;
     cluster.signal(third, Signal::Stop);
     let began = Instant::now();
@@ -237,7 +238,7 @@ fn the_console_keeps_its_rules() {
     browser.wait_text(&["All is well"]);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
 
-    // A browser opens no more than six connections to a host.
+    // Open seven more tabs. All must show data, although a browser opens at most six connections to a host.
     browser.evaluate("window.tabs = [...Array(7)].map(() => open('/volumes')); 0");
     let shown = "tabs.filter((tab) => tab?.document.body?.innerText.includes('many-0000')).length";
     until("seven more tabs live", LIMIT, || browser.evaluate(shown) == 7);

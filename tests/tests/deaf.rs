@@ -1,4 +1,5 @@
-//! Initiators that send commands and read no answers: what piles up for them is bounded, and others are served.
+//! Tests initiators that send commands but never read the responses. Their buffered responses must be
+//! bounded, and other initiators must still be served.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::libiscsi::Session;
@@ -8,11 +9,11 @@ use std::time::Duration;
 
 const READ_BYTES: u32 = 4 << 20;
 const READS: usize = 128;
-/// What one of them may cost: what waits for it, what is under way, and the allocator's slack. All its answers
-/// together are eight times as much.
+/// Maximum growth of the daemon's memory, in bytes, for one initiator that reads no responses. It allows for
+/// queued responses, requests in flight and allocator overhead. The test requests eight times as much data.
 const MAX_MEMORY_GROWTH: u64 = 64 << 20;
 
-/// The resident memory once it has stopped to grow.
+/// Waits until resident memory stops growing and returns its size.
 fn settled_memory(cluster: &Cluster) -> u64 {
     let (mut last, mut same) = (0, 0);
     holdfast_tests::wait_for("memory that does not grow any more", LIMIT, || {
@@ -24,7 +25,9 @@ fn settled_memory(cluster: &Cluster) -> u64 {
     })
 }
 
-/// A volume whose first bytes are data on the disk: what is absent, or still in memory, costs nothing to answer.
+/// Starts a cluster, writes to the start of the volume, and restarts the daemon to empty its cache. Reads of
+/// this data then need buffer memory, unlike reads of unallocated or cached blocks. Also returns a connected
+/// client.
 fn start() -> (Cluster, Client) {
     let mut cluster = Cluster::start(1);
     let mut writer = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");

@@ -1,5 +1,5 @@
-//! What becomes of virtual machines when hosts, disks and networks fail: five hosts, each with a network of its own, and real guests that write
-//! to their disks and verify them all the time. Ends with a table, which is in the manual (docs/vms.md).
+//! Measures how VMs survive host, disk and network failures. Five hosts in separate network namespaces run
+//! real guests that continuously write and verify their disks. The test prints the table used in docs/vms.md.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated};
@@ -15,21 +15,21 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const HOSTS: RangeInclusive<usize> = 1..=5;
-/// The machine that is watched, and others that run beside it.
+/// The VM whose downtime is measured. `OTHERS` run concurrently.
 const WATCHED: &str = "web";
 const OTHERS: [&str; 2] = ["mail", "db"];
-/// A guest that has written for so long is in service again.
+/// Time for which a guest must keep writing to count as recovered.
 const IN_SERVICE: Duration = Duration::from_secs(3);
-/// How long a fault of the network lasts, and a host stands still.
+/// Duration of a network fault.
 const CUT_FOR: Duration = Duration::from_secs(30);
 const FROZEN_FOR: Duration = Duration::from_secs(60);
 
-/// A row of the table.
+/// A row of the result table.
 struct Row {
     disaster: &'static str,
     without_service: Duration,
     moved: bool,
-    /// What `holdfast why` tells of it.
+    /// The explanation given by `holdfast why`.
     explanation: String,
 }
 
@@ -44,12 +44,13 @@ impl Fixture<'_> {
         self.cluster.wait_vm_runs(WATCHED, None)
     }
 
-    /// Another host than that, over which the disk is watched: it is not harmed.
+    /// Returns a host other than `than`. The test reads the guest's disk through it while `than` has a fault.
     fn other(&self, than: usize) -> usize {
         than % HOSTS.end() + 1
     }
 
-    /// The longest time without a write of the guest since `harm`, until it is in service again. Each write has to follow the one before it.
+    /// Waits until the guest has recovered and returns the longest gap between its writes since `harm`. Fails
+    /// the run if the heartbeat goes backwards or reports corruption.
     fn measure_downtime(&self, by: usize, harm: Instant) -> Duration {
         let mut pulse = HeartbeatReader::connect(&self.cluster, by, WATCHED);
         let mut last = pulse.latest().expect("it wrote before");
@@ -73,7 +74,7 @@ impl Fixture<'_> {
         longest
     }
 
-    /// Does harm to the watched machine's host, measures, and makes good what was done.
+    /// Injects a fault on the watched VM's host, measures the downtime, and reverts the fault.
     fn disaster(
         &mut self,
         disaster: &'static str,
@@ -90,7 +91,8 @@ impl Fixture<'_> {
         for vm in [&OTHERS[..], &[WATCHED]].concat() {
             until("every machine runs", LIMIT, || self.cluster.vm(vm)["state"] == "running");
         }
-        // Whatever wakes up late has its chance to do harm.
+        // Check the guest's heartbeats again after the fault is reverted, in case an old QEMU process wakes
+        // up and corrupts the disk.
         self.measure_downtime(by, Instant::now());
         for vm in OTHERS {
             let beat = HeartbeatReader::connect(&self.cluster, by, vm).latest().expect("it wrote before");
@@ -103,7 +105,7 @@ impl Fixture<'_> {
         self.rows.push(Row { disaster, without_service, moved: self.home() != home, explanation: said });
     }
 
-    /// What `holdfast why` tells of the machine since then, in one sentence.
+    /// Returns the headline of `holdfast why` for the watched VM, ignoring anything before `since_ms`.
     fn why_headline(&self, by: usize, since_ms: u64) -> String {
         let account = self.cluster.json(by, &["why", &format!("vm:{WATCHED}")]);
         let is_news = account["at_ms"].as_u64().is_some_and(|at| at >= since_ms);

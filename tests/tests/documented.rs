@@ -1,5 +1,5 @@
-//! The lines for QEMU in docs/operations.md, as they stand there but for the address, in a QEMU: each is understood,
-//! connects, and the machine's disk is that volume. The elements for libvirt, against libvirt's own schema.
+//! Tests the examples in docs/operations.md. The QEMU options run in a real QEMU with only the address
+//! changed, and must attach the right volume. The libvirt XML is validated against libvirt's schema.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::succeed;
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 const OPERATIONS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations.md"));
 const PATTERN: &str = "0x5a";
 
-/// The options of each machine that the page shows: a `-blockdev` line and the lines that follow it.
+/// Returns the QEMU options of each example VM: a `-blockdev` line and the lines that follow it.
 fn machines() -> Vec<Vec<String>> {
     let mut machines: Vec<Vec<String>> = Vec::new();
     for line in OPERATIONS.lines().filter_map(|l| l.strip_prefix("    -")) {
@@ -22,7 +22,7 @@ fn machines() -> Vec<Vec<String>> {
     machines
 }
 
-/// Starts QEMU with these options, reads the pattern from its disk through it, and gives all that it said.
+/// Starts QEMU with these options, reads the test pattern from its disk, and returns all output.
 fn run_qemu(options: &[String]) -> String {
     let mut command = Command::new("qemu-system-x86_64");
     command.args(["-machine", "q35,accel=tcg", "-m", "64", "-nodefaults", "-display", "none", "-S"]);
@@ -30,7 +30,8 @@ fn run_qemu(options: &[String]) -> String {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut qemu = command.spawn().expect("qemu-system-x86_64 runs (package qemu-system-x86)");
     let asked = format!("info block\nqemu-io {VOLUME} \"read -P {PATTERN} 0 4k\"\nquit\n");
-    // A QEMU that did not take its options has ended: what it said tells.
+    // Ignore write errors: QEMU has already exited if it rejected the options. The assertion below then shows
+    // its output.
     let _ = qemu.stdin.take().expect("it is piped").write_all(asked.as_bytes());
     let output = qemu.wait_with_output().expect("QEMU ends when it is told to");
     let said = [output.stdout, output.stderr].concat();
@@ -71,11 +72,11 @@ fn the_machines_of_the_manual_wait_for_a_daemon_that_is_away() {
 }
 
 const SCHEMAS: &str = "/usr/share/libvirt/schemas";
-/// What libvirt asks of every machine.
+/// Elements that libvirt requires in every domain.
 const MACHINE: &str = "<name>vm</name><memory unit='MiB'>64</memory>\
     <os><type arch='x86_64' machine='q35'>hvm</type></os>";
 
-/// The elements of this name that stand on the page as blocks of code.
+/// Returns the XML elements with this name from the code blocks of docs/operations.md.
 fn elements(name: &str) -> Vec<String> {
     let (begin, end) = (format!("    <{name} "), format!("    </{name}>"));
     let mut lines = OPERATIONS.lines();
@@ -87,7 +88,7 @@ fn elements(name: &str) -> Vec<String> {
     found
 }
 
-/// What libvirt's own schema has against a machine.
+/// Validates a domain against libvirt's schema. Returns the errors, or `None` if it is valid.
 fn refused_by_libvirt(domain: &str) -> Option<String> {
     let mut command = Command::new("xmllint");
     command.args(["--noout", "--relaxng", &format!("{SCHEMAS}/domain.rng"), "-"]);
@@ -96,7 +97,7 @@ fn refused_by_libvirt(domain: &str) -> Option<String> {
     xmllint.stdin.take().expect("it is piped").write_all(domain.as_bytes()).expect("it reads");
     let output = xmllint.wait_with_output().expect("it ends");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    // 3 and 4: it does not validate; others: there is no schema, or no XML.
+    // Exit codes 3 and 4 mean a validation error. Other failures mean a missing schema or malformed XML.
     assert!(
         matches!(output.status.code(), Some(0 | 3 | 4)),
         "is libvirt-common (before Debian 13: libvirt0) installed? {said}"
@@ -104,7 +105,8 @@ fn refused_by_libvirt(domain: &str) -> Option<String> {
     (!output.status.success()).then_some(said)
 }
 
-/// Whether the schema has `<reconnect delay=…/>`. libvirt before 9.1, thus Debian 12's, does not know it, as the page says.
+/// Returns true if the installed libvirt schema supports `<reconnect delay=…/>`. Versions before 9.1, as in
+/// Debian 12, do not (see docs/operations.md).
 fn knows_reconnect_delay() -> bool {
     let common = std::fs::read_to_string(format!("{SCHEMAS}/storagecommon.rng"));
     let common = common.expect("libvirt-common (before Debian 13: libvirt0) is installed");
@@ -129,7 +131,7 @@ fn the_schema_of_libvirt_takes_the_elements_of_the_manual() {
     for domain in domains {
         assert_eq!(refused_by_libvirt(&domain.replace("...", MACHINE)), None, "{domain}");
     }
-    // That it looks at all.
+    // Check that the validator rejects invalid input.
     let unknown = refused_by_libvirt(&machine("<disk type='network'><source protocol='nothing'/></disk>"));
     assert!(unknown.is_some_and(|said| said.contains("fails to validate")));
 }

@@ -1,5 +1,5 @@
-//! A host dies. Whoever writes through another node sees no error and a short stall; whoever wrote through the
-//! dead one goes on when it is back, or through another one.
+//! Tests host failures. Clients of other nodes see a short stall and no error. Clients of the failed node
+//! continue when it restarts, or fail over to another node.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::initiator::Protocol;
@@ -10,12 +10,13 @@ use holdfast_tests::writer::{Report, WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-/// The goals for the loss of an owner, and of a replica.
+/// Goal for the longest I/O stall when the owner's node fails. `REPLICA_GOAL` applies when another node
+/// fails.
 const OWNER_GOAL: Duration = Duration::from_secs(3);
 const REPLICA_GOAL: Duration = Duration::from_millis(200);
 
-/// Kills `victim` under writers through `through`, over either protocol, brings it back, and judges how long they waited.
-/// What they wrote is for [`assert_kept`].
+/// Kills and restarts `victim` while NBD and iSCSI writers use node `through`, and records their longest
+/// stall. Pass the returned reports to [`assert_intact`].
 fn kill_under_writes(
     cluster: &mut Cluster,
     victim: usize,
@@ -24,7 +25,7 @@ fn kill_under_writes(
     goal: Duration,
 ) -> [Report; 2] {
     let writer = |protocol| {
-        // Each writer has blocks of its own: it knows what they held before, nothing.
+        // Give each writer unused blocks, because it expects them to start as zeros.
         let mut plan = WritePlan::through(cluster, through);
         plan.first = (victim as u64 * 2 + protocol as u64) << 15;
         plan.protocol = protocol;
@@ -48,13 +49,13 @@ fn kill_under_writes(
     })
 }
 
-/// No writer saw an error, every node reads what they wrote, and all copies are the same.
+/// Asserts that no writer saw an error, every node returns the written data, and all copies are identical.
 fn assert_intact(cluster: &Cluster, reports: impl IntoIterator<Item = Report>) {
     reports.into_iter().for_each(|report| report.assert_intact(cluster, &[1, 2, 3]));
     cluster.assert_copies_equal();
 }
 
-/// A node that is none of those.
+/// Returns a node that is not in `not`.
 fn another(not: &[usize]) -> usize {
     (1..=3).find(|n| !not.contains(n)).expect("three nodes, at most two taken")
 }
@@ -82,7 +83,7 @@ fn the_control_leaders_node_is_killed_and_writes_go_on() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let through = another(&[leader]);
-    // If the leader owned the segment too, its loss would also be an owner's.
+    // Move ownership away from the leader, so that the test does not also measure an owner failure.
     cluster.make_owner(through);
     let reports = kill_under_writes(&mut cluster, leader, through, "the control leader's node", REPLICA_GOAL);
     assert_intact(&cluster, reports);
@@ -108,16 +109,17 @@ fn a_client_with_both_nodes_addresses_goes_on_over_the_other_one() {
     report.assert_intact(&cluster, &[other]);
 }
 
-/// Writes of a stream of which many are under way at any moment, and how many are answered before the node dies.
+/// Number of asynchronous writes in a stream.
 const STREAM_WRITES: usize = 1000;
 const WRITES_BEFORE_KILL: usize = 100;
 const STREAM_KIB: usize = 64;
-/// Longer than a reconnect is tried again after, and than libiscsi's client in QEMU takes to send a NOP.
+/// Time for which the killed node stays down. It exceeds both the reconnect interval and the NOP interval of
+/// QEMU's iSCSI client.
 const OUTAGE: Duration = Duration::from_secs(6);
-/// Answers that were under way when the node died are there after so long.
+/// Time to wait for responses that a node sent just before it was killed.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A client of the node that dies, amid a stream of writes.
+/// A client that is sending a stream of writes when its node dies.
 struct Stream {
     io: QemuIo,
     first_kib: usize,
@@ -140,7 +142,8 @@ impl Stream {
         format!("{verb} -P {} {}k {STREAM_KIB}k", i % 255 + 1, self.first_kib + i * STREAM_KIB)
     }
 
-    /// Takes the answers that still come; then there is none for so long, and no error either.
+    /// Collects the remaining responses, then asserts that neither a response nor an error arrives for
+    /// `limit`.
     fn assert_stalls(&mut self, limit: Duration) {
         let silence = loop {
             match self.io.end(limit) {
@@ -211,11 +214,11 @@ fn an_iscsi_client_with_both_nodes_addresses_goes_on_over_the_other_one() {
 
 const SEGMENT_BYTES: u64 = 1 << 30;
 
-/// What a planned stop is to cost.
+/// Goal for the longest I/O stall during `holdfast node stop`.
 const PLANNED_GOAL: Duration = Duration::from_millis(200);
 
-/// Stops `node` in good order under writers through another node, each from its own first block on, starts it again,
-/// and judges what the writers saw.
+/// Stops `node` gracefully and restarts it while writers use another node, then checks their results.
+/// `firsts` holds the first block of each writer.
 fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64]) {
     let through = another(&[node]);
     let plan = |first: &u64| WritePlan { first: *first, ..WritePlan::through(cluster, through) };
@@ -237,7 +240,8 @@ fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64
     );
     cluster.start_node(node);
     cluster.wait_healthy();
-    // Written when all was written back in time; a stop that is cut off leaves none.
+    // Check that the stop was clean. The `node-stopped` event is logged only if writeback finishes before the
+    // shutdown timeout.
     let events = cluster.json(node, &["events", "--last", "1000", "--of", &node.to_string()]);
     let is_clean = events.as_array().is_some_and(|all| all.iter().any(|e| e["kind"] == "node-stopped"));
     assert!(is_clean, "the stop of {what} took {ended:?} and was cut off: {events}");
@@ -246,7 +250,7 @@ fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64
     println!("holdfast node stop of {what} ended after {ended:.3?}");
     record_measurement(format!("longest stall at the planned stop of {what}"), stall, PLANNED_GOAL);
     if stall > PLANNED_GOAL {
-        // What took it: activations, what the director did, the stop itself.
+        // Print the events that may explain the stall: activations, director decisions and the stop itself.
         for kind in ["replication", "directed", "stopped", "started", "liveness"] {
             cluster.events(kind).iter().for_each(|event| println!("{event}"));
         }
@@ -264,7 +268,7 @@ fn a_planned_stop_hands_over_first_and_no_initiator_sees_an_error() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     planned_restart(&mut cluster, owner, "the owner", &[0]);
-    // The lead goes to another node as well, whoever it is.
+    // A planned stop also hands over control plane leadership.
     let leader = cluster.leader();
     planned_restart(&mut cluster, leader, "the control leader", &[1 << 16]);
 }

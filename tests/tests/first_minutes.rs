@@ -1,5 +1,5 @@
-//! A stranger's first minutes with `./x`: up, every printed client line, kill, start, down, up again, clean; and
-//! bad input, which is one line and exit code 2.
+//! Tests a new user's first steps with `./x`: up, every printed client command, kill, start, down, up again
+//! and clean. Bad input must produce one line and exit code 2.
 
 use holdfast_tests::command::json;
 use holdfast_tests::hosts::isolated;
@@ -10,11 +10,11 @@ use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
 const X: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../x");
-/// The programs whose lines `./x up` prints.
+/// The programs for which `./x up` prints example commands.
 const CLIENTS: [&str; 6] = ["iscsi-ls ", "nbdinfo ", "qemu-io ", "qemu-img ", "nbdcopy ", "fio "];
 
-/// A program as from a user's shell. What cargo tells a test about its package would make cargo build anew what asks for
-/// it (`ring` does), and all that stands on it.
+/// Creates a command without cargo's package variables, as if run from a user's shell. If `./x` inherited
+/// them, cargo would rebuild the crates that watch them (such as `ring`) and their dependents.
 fn from_shell(program: &str) -> Command {
     let of_the_package = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     let mut command = Command::new(program);
@@ -91,7 +91,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
     assert!(!std::path::Path::new(&*empty).exists(), "a refused ./x up left a folder behind");
 }
 
-/// Ends the cluster also when the test fails.
+/// Guard that removes the cluster even if the test fails.
 struct CleanupGuard(String);
 
 impl Drop for CleanupGuard {
@@ -100,12 +100,13 @@ impl Drop for CleanupGuard {
     }
 }
 
-/// `./x up` where somebody looks on: it shows the state until Ctrl-C, and then the cluster goes on.
+/// Runs `./x up` on a terminal. The command must show the status until Ctrl-C and leave the cluster running.
 fn up_on_a_terminal(dir: &str, folder: &std::path::Path) {
     let screen = folder.join("screen");
     let shown = || std::fs::read_to_string(&screen).unwrap_or_default();
-    // script(1) gives it a terminal, types there what it reads, and keeps what is shown. A shell between them that gets
-    // the interrupt as well ends by it, whatever `./x` makes of it: `exec` leaves none, whichever shell $SHELL names.
+    // Run `./x up` under script(1), which provides a terminal, forwards stdin and records the output. `exec`
+    // replaces the shell that script(1) starts. Otherwise Ctrl-C could kill that shell, even though `./x`
+    // handles the signal.
     let mut terminal = from_shell("timeout");
     terminal.args(["180", "script", "-qefc", &format!("exec {X} up --dir {dir}")]).arg(&screen);
     terminal.stdin(Stdio::piped()).stdout(Stdio::null());
@@ -159,7 +160,7 @@ fn first_minutes() {
     up_on_a_terminal(&dir, folder.path());
     let kept = "qemu-io -f raw -c 'read -P 0x5a 1M 64k' nbd://127.0.0.3:10809/demo";
     shell(kept, folder.path());
-    // After a power cut of everything it is there again by itself.
+    // The VM restarts automatically after the whole cluster was down.
     wait_vm_running(&dir, None);
     drop(cleaned);
     assert!(!std::path::Path::new(&dir).exists(), "./x clean left something in {dir}");
@@ -191,14 +192,14 @@ fn one_node_and_seven() {
     }
 }
 
-/// Runs the line for a virtual machine that `./x up` printed. On which node it runs.
+/// Runs the `vm run` command that `./x up` printed. Returns the node that hosts the VM.
 fn run_a_machine(said: &str, folder: &std::path::Path, dir: &str) -> String {
     let line = said.lines().find(|line| line.contains(" vm run tiny web ")).expect("it is printed");
     shell(&line.replace("--memory 256M --console", "--memory 128M"), folder);
     wait_vm_running(dir, None)
 }
 
-/// What a node that lives says of the machine.
+/// Returns the output of `vm show web` from the first running node.
 fn machine(dir: &str) -> serde_json::Value {
     let answers = |n: &u16| x(&["status", "--dir", dir]).status.success() && is_running(dir, *n);
     let node = (1..=3).find(answers).expect("a node answers");
@@ -209,7 +210,7 @@ fn is_running(dir: &str, node: u16) -> bool {
     std::os::unix::net::UnixStream::connect(format!("{dir}/node{node}/run/api.sock")).is_ok()
 }
 
-/// Waits until the machine runs, on another node than that. On which.
+/// Waits until the VM is running on a node other than `not_on`, and returns that node.
 fn wait_vm_running(dir: &str, not_on: Option<&str>) -> String {
     wait_for("the machine runs", LIMIT, || {
         let vm = machine(dir);
@@ -218,7 +219,8 @@ fn wait_vm_running(dir: &str, not_on: Option<&str>) -> String {
     })
 }
 
-/// Runs every client line that `./x up` printed. The line with the pattern comes last, so that it stays.
+/// Runs every client command that `./x up` printed. The command that writes the byte pattern 0x5a runs last,
+/// so that the test can still read that pattern later.
 fn run_printed_commands(said: &str, folder: &std::path::Path) {
     let image = std::fs::File::create(folder.join("DISK.img")).expect("a file");
     image.set_len(4 << 20).expect("a size");

@@ -1,5 +1,5 @@
-//! docs/formats.md against the code: a field's offset and size in the document are where the encoded bytes change
-//! when the field does.
+//! Checks docs/formats.md against the code. Changing a field must change exactly the encoded bytes at its
+//! documented offset and size.
 
 use holdfast_store::format::journal::{
     BATCH_HEADER_BYTES, BatchHeader, ENTRY_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES,
@@ -28,7 +28,7 @@ fn section(document: &str, heading: &str) -> String {
     rest[..rest.find("\n#").unwrap_or(rest.len())].to_owned()
 }
 
-/// The cells of the n-th table of a section, without its head.
+/// Returns the cells of the nth table in a section, without the header.
 fn table(section: &str, n: usize) -> Vec<Vec<String>> {
     let mut tables: Vec<Vec<Vec<String>>> = Vec::new();
     let mut inside = false;
@@ -53,7 +53,7 @@ fn fields(section: &str, n: usize) -> Vec<Field> {
     table(section, n).iter().map(|c| (number(&c[0]), number(&c[1]), first_word(&c[2]))).collect()
 }
 
-/// Where two encodings differ, their checksums aside.
+/// Returns the offset and length of the range in which two encodings differ, ignoring the checksum.
 fn difference(a: &[u8], b: &[u8], name: &str) -> (usize, usize) {
     assert_eq!(a.len(), b.len(), "{name}");
     let differ: Vec<usize> = (0..a.len()).filter(|i| a[*i] != b[*i] && !(8..12).contains(i)).collect();
@@ -62,7 +62,8 @@ fn difference(a: &[u8], b: &[u8], name: &str) -> (usize, usize) {
     (first, differ.len())
 }
 
-/// Every field of `cases` changes every one of its bytes; the document must name them all, in order.
+/// Asserts that `documented` lists the fields of `cases` in order. Each case must differ from `base` in every
+/// byte of its field.
 fn compare(documented: &[Field], base: &[u8], cases: Vec<(&str, Vec<u8>)>) {
     let coded: Vec<Field> = cases
         .iter()
@@ -140,7 +141,7 @@ fn the_extent_page_is_as_drawn() {
         (page.references, page.location) = (0, Some(0));
         page
     };
-    /// Without the checksum of the names, which changes with each of them.
+    /// Encodes a page and zeroes the header checksum, which would change with every header field.
     fn encoded(page: &Page, nonce: u64) -> Vec<u8> {
         let mut bytes = page.encode(nonce);
         let sum = holdfast_checksum::crc32c(&bytes[12..76]).to_le_bytes();
@@ -194,7 +195,8 @@ fn the_journal_batch_is_as_drawn() {
     ];
     let text = section(&document(), "### Journal batch");
     let mut drawn = fields(&text, 0);
-    // These two follow from the entries; they are read back below.
+    // Leave the fields `end` and `header` out of `compare`. They are derived from the batch's entries, so
+    // they are checked separately below.
     assert_eq!(drawn.remove(7), (68, 4, "end".to_owned()));
     assert_eq!(drawn.remove(4), (56, 4, "header".to_owned()));
     compare(&drawn, &base, cases);
@@ -218,7 +220,7 @@ fn record(body: RecordBody, request: Option<RequestTag>) -> Entry {
     Entry::Record { record: Record { position, body, request }, commit: Lsn(1), data_block: 0, direct: None }
 }
 
-/// A write whose data lies outside its batch.
+/// Returns a write entry whose data is stored outside the journal batch.
 fn direct_write() -> Entry {
     let Entry::Record { record, commit, data_block, .. } = record(write_of_one_block(), None) else {
         unreachable!("it is a record")
@@ -264,7 +266,8 @@ fn the_journals_entries_are_as_drawn() {
     let fence = |session| RecordBody::Fence { gateway: gateway(), session };
     let zero = RecordBody::Zero(BlockRange::new(BlockIndex(0), 1));
     let session = Some(SessionId(3));
-    // Kind, flags, and how long the fields are by the table: a record is 24, a request 34.
+    // Each sample is (kind, entry, expected flags, expected length without the entry header). A record's
+    // common fields take 24 bytes and a request tag takes 34.
     let samples = [
         ("start", record(RecordBody::Start, None), 0, 24),
         ("start", record(RecordBody::Start, Some(tag())), 1, 24 + 34),

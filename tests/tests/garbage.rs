@@ -1,4 +1,5 @@
-//! Strangers on every port: garbage, silence, half of a login, and certificates that prove nothing.
+//! Tests unauthenticated peers on every port: random bytes, idle connections, incomplete logins and invalid
+//! certificates.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -12,11 +13,12 @@ use std::time::Duration;
 const PORTS: [u16; 6] = [3260, 10809, 7400, 7401, 7402, 7403];
 /// The ports for initiators.
 const INITIATOR_PORTS: [u16; 2] = [3260, 10809];
-/// Connections to those. All are held, until the time for a login is up.
+/// Number of idle connections to the initiator ports. The daemon holds all of them until the login timeout.
 const IDLE_CONNECTIONS: usize = 1000;
-/// Connections to each other port: more than it takes at a time, so that the oldest ones are dropped.
+/// Number of idle connections to each port that is not in `INITIATOR_PORTS`. It exceeds the daemon's
+/// connection limit, so the daemon drops the oldest ones.
 const SURPLUS: usize = 200;
-/// What a daemon may grow by under strangers.
+/// Maximum memory growth caused by unauthenticated connections.
 const GROWTH_MAX: u64 = 64 << 20;
 
 fn assert_serves(cluster: &Cluster, version: u64) {
@@ -37,7 +39,8 @@ fn garbage_on_every_port_ends_that_connection_and_nothing_else() {
             };
             let _ = stream.set_write_timeout(Some(Duration::from_secs(2)));
             let mut bytes = Vec::new();
-            // Half of the rounds open as the protocol does, so that the garbage gets further in.
+            // Every second round starts with a valid protocol prefix, so that the garbage reaches deeper
+            // code.
             match (round % 2, port) {
                 (1, 3260) => bytes.extend([0x43, 0x87, 0, 0]),
                 (1, 10809) => bytes.extend([0, 0, 0, 3, b'I', b'H', b'A', b'V', b'E', b'O', b'P', b'T']),
@@ -59,7 +62,7 @@ fn garbage_on_every_port_ends_that_connection_and_nothing_else() {
     assert_serves(&cluster, 1);
 }
 
-/// Connections of initiators that the daemon has accepted and not closed.
+/// Returns the number of initiator connections that the daemon has accepted and not closed.
 fn open_connections(cluster: &Cluster) -> usize {
     let own = format!("pid={},", cluster.pid(1));
     let at = INITIATOR_PORTS.map(|port| format!("{}:{port} ", cluster.address(1)));
@@ -78,7 +81,7 @@ fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
     for i in 0..IDLE_CONNECTIONS {
         let mut stream = connect(INITIATOR_PORTS[i % 2]);
         if i % 3 == 0 {
-            // The start of a login request or of a client's flags, whose rest never comes.
+            // Send only the first bytes of an iSCSI login request or of the NBD client flags.
             let start = [&[0x43, 0x87, 0, 0, 0, 0, 1][..], &[0, 0]][i % 2];
             stream.write_all(start).expect("it is not closed");
         }
@@ -97,7 +100,7 @@ fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
 #[test]
 fn a_node_without_a_certificate_cannot_speak_to_the_others() {
     let cluster = Cluster::start(1);
-    // openssl as a stranger: the answer to a handshake without a certificate is the alert for that.
+    // A TLS handshake without a client certificate must fail with the matching alert.
     for port in [7400, 7401] {
         let address = format!("{}:{port}", cluster.address(1));
         let script = format!("printf 'hello\\n' | timeout 5 openssl s_client -quiet -connect {address} 2>&1");
@@ -110,7 +113,8 @@ fn a_node_without_a_certificate_cannot_speak_to_the_others() {
 #[test]
 fn a_node_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
     let foreign = {
-        // Its node 3: with another node's identity the daemon would not even start.
+        // Copy the identity (key and certificate) of node 3 of a second cluster. It will replace that of our
+        // node 3, whose daemon starts only if the node ID matches.
         let other = Cluster::start(3);
         let kept = tempfile::tempdir().expect("a folder");
         let to = kept.path().join("identity");
@@ -124,13 +128,13 @@ fn a_node_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
     succeed("rm", &["-r", &identity.to_string_lossy()]);
     succeed("cp", &["-r", &foreign.path().join("identity").to_string_lossy(), &identity.to_string_lossy()]);
     cluster.spawn(3);
-    // With that identity it is no node of this cluster: it never becomes healthy again, and the others serve.
+    // With the foreign identity, node 3 cannot rejoin. The other nodes keep serving.
     assert_serves(&cluster, 2);
     until("node 3 is down for the others", LIMIT, || {
         let status = cluster.json(1, &["status"]);
         status["nodes"].as_array().is_some_and(|n| n.iter().any(|n| n["id"] == 3 && n["state"] == "down"))
     });
-    // It runs, and it is its certificate that they do not accept.
+    // Check that node 3 is down because its certificate is rejected, and not because its daemon has exited.
     cluster.wait_event("no-connection", "node 3", "not of this cluster");
     assert!(!cluster.is_healthy());
     assert_serves(&cluster, 3);

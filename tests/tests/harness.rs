@@ -1,5 +1,5 @@
-//! The writer and its client, judged by QEMU's NBD server: they find nothing wrong with it, and notice a write
-//! that was lost or changed behind its back.
+//! Tests the verifying writer and the NBD client against QEMU's NBD server. They must report no false errors,
+//! and must detect a lost or altered write.
 
 use holdfast_tests::cluster::VOLUME;
 use holdfast_tests::initiator::Protocol;
@@ -57,7 +57,8 @@ fn the_writer_finds_nothing_wrong_with_a_good_server_and_notices_a_lost_write() 
     assert!(report.errors.is_empty() && report.answered() >= 1000, "{:?}", report.errors);
     assert_eq!(report.find_lost(address), None);
     assert!(report.longest_wait() > Duration::ZERO && report.rate_excluding_stall() > 0.0);
-    // A block that goes back to its first write, while its last one was acknowledged.
+    // Simulate a lost write: revert a block to its first version after a later write was acknowledged.
+    // `find_lost` must detect this.
     let mut client = Client::connect(address, VOLUME, LIMIT).expect("the export opens");
     assert_eq!(client.size(), SIZE);
     let version_of = |block: u64, client: &mut Client| {

@@ -1,4 +1,4 @@
-//! Nobody asks anything of the cluster: then it does next to nothing. What is left are heartbeats.
+//! Tests that an idle cluster uses almost no CPU time beyond heartbeats.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -7,12 +7,13 @@ use holdfast_tests::record_measurement;
 use holdfast_tests::wait::LIMIT;
 use std::time::Duration;
 
-/// Long enough that what follows a write (write-back, the trim of the journal, the end of leases) is over.
+/// Time for background work after a write to finish: writeback, journal trimming and lease expiry.
 const SETTLE: Duration = Duration::from_secs(5);
 const MEASURE_FOR: Duration = Duration::from_secs(20);
-/// Processor time per second of an idle daemon, in an optimised build: heartbeats to two others and consensus.
+/// Goal for the CPU time per second of an idle, optimised daemon. Covers consensus and heartbeats to two
+/// peers.
 const GOAL_MS: f64 = 10.0;
-/// More than that is a thread that does not wait, whatever the machine.
+/// Hard limit for the CPU time per second. On any hardware, higher usage means that a thread is spinning.
 const MAX_MS: f64 = 100.0;
 
 #[test]
@@ -20,7 +21,8 @@ fn an_idle_cluster_uses_hardly_any_processor_time() {
     let cluster = Cluster::start(3);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[7; 4096]).expect("a write");
-    // The client stays connected, as a guest that does nothing.
+    // Let the background work of the write finish before measuring. The client stays connected, like an idle
+    // guest.
     std::thread::sleep(SETTLE);
     let cpu = |n: usize| usage_of(cluster.pid(n)).expect("the daemon runs").cpu;
     let before: Vec<Duration> = (1..=3).map(cpu).collect();

@@ -1,9 +1,10 @@
-//! The incident that this product comes from: hosts whose kernels share OCFS2 over iSCSI, each from its own loopback, lose
-//! the storage network, all at once. Then every one of them fenced itself.
+//! Reproduces the incident that motivated Holdfast. Hosts share OCFS2 over iSCSI, each through its own
+//! loopback, and all lose the storage network at once. In the incident, every host fenced itself.
 //!
-//! A kernel has patience of its own: a command that nobody answers is aborted, its unit reset, and after a few such rounds it fails,
-//! which costs a file system its journal and an OCFS2 node its life. By default that takes Linux seven minutes; here each of its
-//! limits is a fifteenth, and the outage lasts as long as ten minutes would.
+//! The kernel has its own timeouts. It aborts an unanswered command, resets the logical unit, and fails the
+//! command after a few rounds. The failure aborts the file system's journal and makes an OCFS2 node fence
+//! itself. By default this takes Linux seven minutes. The test divides each timeout by 15, so its outage
+//! corresponds to ten minutes.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::guest::Guest;
@@ -16,13 +17,15 @@ const OPERATIONS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../d
 const UDEV_RULE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/60-holdfast.rules"));
 const OUTAGE: Duration = Duration::from_secs(40);
 
-/// What the manual tells to put into a file: the indented lines after its name.
+/// Returns the content that docs/operations.md gives for a configuration file: the indented lines after the
+/// file name.
 fn config_from_manual(file: &str) -> String {
     let (_, after) = OPERATIONS.split_once(&format!("    # {file}\n")).expect("the manual has the file");
     after.lines().map_while(|line| line.strip_prefix("    ")).map(|line| format!("{line}\n")).collect()
 }
 
-/// Connects the guest's kernel to its host's own daemon, as the manual says.
+/// Connects the guest's kernel initiator to the daemon on its host, with the settings from
+/// docs/operations.md.
 fn connect(guest: &mut Guest, host: usize) {
     let manual = config_from_manual("/etc/iscsi/iscsid.conf");
     let target = format!("-T iqn.2026-11.io.holdfast:{VOLUME} -p 10.0.2.2");
@@ -38,7 +41,8 @@ END
          iscsiadm -m node -o new {target} && iscsiadm -m node {target} --login
          until [ -e /sys/block/sda/device/timeout ]; do sleep 0.1; done"
     ));
-    // It is as patient as the packaged rule makes it; and then as impatient as it comes, in its scale.
+    // Check the SCSI command timeout that the packaged udev rule sets. Then set it to 2 s: the kernel's
+    // default of 30 s, divided by 15 like the test's other timeouts.
     let timeout = guest.run(&format!(
         "mkdir -p /run/udev /etc/udev/rules.d
          cat >/etc/udev/rules.d/60-holdfast.rules <<'END'
@@ -51,7 +55,7 @@ END
     assert_eq!(timeout.trim(), "86400");
 }
 
-/// Makes it a member of the file system's own cluster, whose heartbeat has 30 s.
+/// Adds the guest to the OCFS2 cluster (O2CB), with a heartbeat timeout of 30 s.
 fn join_o2cb(guest: &mut Guest, host: usize) {
     guest.run(&format!(
         "set -e
@@ -69,7 +73,7 @@ fn join_o2cb(guest: &mut Guest, host: usize) {
     ));
 }
 
-/// Has the guest append to a file of its own, each record flushed, until /stop exists.
+/// Script that appends and flushes records to a per-guest file until `/stop` exists.
 const WRITE: &str = "cat >/write <<'END'
 n=0
 while [ ! -e /stop ]; do
@@ -101,7 +105,8 @@ fn hosts_that_share_a_file_system_outwait_the_loss_of_the_storage_network() {
             "mkfs.ocfs2 -q -N 2 -b 4K -C 4K -J size=4M --cluster-stack=o2cb --cluster-name=vms /dev/sda 65536",
         );
         for (_, guest) in &mut guests {
-            // A node agrees with the others to wait on only from its next heartbeats on, of two seconds each.
+            // Sleep after mounting, so that a few OCFS2 heartbeats pass (2 s apart). Only then can an OCFS2
+            // node negotiate a longer timeout with its peers.
             guest.run("mount.ocfs2 /dev/sda /mnt && sleep 5");
             guest.run(WRITE);
         }

@@ -1,4 +1,5 @@
-//! Initiators of others against every node, over both protocols, each cross-checked through the other one.
+//! Runs third-party initiators against every node over both protocols. Data written with one protocol is
+//! verified with the other.
 
 use holdfast_tests::cluster::VOLUME;
 use holdfast_tests::qemu_io::QemuIo;
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 const SIZE: u64 = 1 << 30;
 const IMAGE_BLOCKS: u64 = 4096;
 
-/// A file with content that differs from block to block.
+/// Creates an image file in which every block has different content.
 fn image(folder: &Path, version: u64) -> PathBuf {
     let path = folder.join(format!("image{version}"));
     std::fs::write(&path, pattern::run(0, IMAGE_BLOCKS, version)).expect("the image can be written");
@@ -31,7 +32,7 @@ fn qemu_img_copies_in_through_one_protocol_and_out_through_the_other_on_every_no
         let copy = cluster.folder().join("copy");
         succeed("qemu-img", &["convert", "-f", "raw", "-O", "raw", &from, &copy.to_string_lossy()]);
         assert_eq!(copy.metadata().expect("it is there").len(), SIZE);
-        // What follows the shorter one has to be zeros.
+        // `qemu-img compare` also requires the rest of the longer image to be zeros.
         succeed("qemu-img", &["compare", "-f", "raw", "-F", "raw", &image, &copy.to_string_lossy()]);
     }
     cluster.assert_copies_equal();
@@ -43,7 +44,7 @@ fn qemu_io_patterns_written_over_nbd_read_over_iscsi_and_the_other_way_round() {
     for node in 1..=3 {
         let mut nbd = QemuIo::open(&cluster.nbd(node));
         let mut iscsi = QemuIo::open(&cluster.iscsi(node % 3 + 1));
-        // Whole blocks, sectors inside of a block, and a range over the edges of blocks and extents.
+        // Test whole blocks, a sector within a block, and a range that crosses block and extent boundaries.
         for (pattern, range) in [("0x11", "0 64k"), ("0x22", "70144 512"), ("0x33", "1045504 6656")] {
             nbd.run(&format!("write -P {pattern} {range}"), LIMIT).expect("NBD writes");
             iscsi.run(&format!("read -P {pattern} {range}"), LIMIT).expect("iSCSI reads what NBD wrote");
@@ -88,7 +89,7 @@ fn iscsi_tools_find_the_volume_on_every_node_with_its_size() {
         assert!(inquiry.to_lowercase().contains("holdfast"), "{inquiry}");
         serials.push(succeed("iscsi-inq", &["-e", "1", "-c", "0x83", &cluster.iscsi(node)]));
     }
-    // Multipath joins paths by the identification page: it must be the same everywhere.
+    // Multipath groups paths by the device identification page, so the page must be identical on all nodes.
     let naa = |text: &String| {
         text.lines().filter(|l| l.contains("Designator:")).map(str::to_owned).collect::<Vec<_>>()
     };
@@ -136,7 +137,7 @@ fn fio_verifies_what_it_wrote_at_depth_against_every_node() {
             "--verify_state_save=0",
             "--output-format=terse",
         ];
-        // An option of an engine comes after the engine.
+        // Pass `--uri` last, because fio accepts engine options only after `--ioengine`.
         succeed("fio", &[&[name.as_str(), &offset], &job[..], &[uri.as_str()]].concat());
     }
     cluster.assert_copies_equal();

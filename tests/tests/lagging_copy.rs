@@ -1,5 +1,5 @@
-//! What a copy that is away costs the others: what it has missed is kept for it in memory up to a limit, however many
-//! segments there are.
+//! An owner keeps log records in memory for a copy that is unreachable. This test checks that the total
+//! memory for them is bounded, regardless of the number of segments.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -9,9 +9,11 @@ use holdfast_tests::wait::LIMIT;
 const GIB: u64 = 1 << 30;
 const SEGMENTS: u64 = 4;
 const PIECE: usize = 1 << 20;
-/// More than would be kept for one segment if it were alone.
+/// Number of 1 MiB writes per segment. The writes to one segment alone exceed what an owner may retain for an
+/// unreachable copy.
 const PIECES: u64 = 40;
-/// What all of it may cost: `retained_bytes`, and the allocator's slack. What is written is three times as much.
+/// Maximum growth of a daemon's memory while another node is down: the `retained_bytes` limit plus allocator
+/// overhead. The test writes about three times as much in that time.
 const MAX_MEMORY_GROWTH: u64 = 56 << 20;
 
 fn write_to_each(cluster: &Cluster, byte: u8) {
@@ -24,7 +26,8 @@ fn write_to_each(cluster: &Cluster, byte: u8) {
     }
 }
 
-/// Has a node own every segment: ownership follows the I/O.
+/// Makes `node` the owner of every segment by reading through it. Ownership moves to the node that issues a
+/// segment's I/O.
 fn own_all(cluster: &Cluster, node: usize) {
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     until("the node owns every segment", LIMIT, || {

@@ -1,5 +1,5 @@
-//! Writes that come late: a gateway is frozen while it holds a write that nobody acknowledged, its initiator goes on
-//! over another node and writes the same block anew, and the gateway thaws. The old write must not land
+//! Tests delayed writes. A gateway freezes while it holds an unacknowledged write. The initiator rewrites the
+//! block through another node, and then the gateway resumes. The old write must not take effect
 //! (replication.md H13).
 
 use holdfast_replication::dedup::MAX_FENCED_SESSIONS;
@@ -14,13 +14,13 @@ use holdfast_tests::wait::LIMIT;
 use std::time::Duration;
 
 const ISID: u32 = 0x00ab_cdef;
-/// Shorter than a node may be silent before it is declared down.
+/// A delay shorter than the failure detection timeout.
 const SHORT_WAIT: Duration = Duration::from_millis(300);
-/// How long a write that may land late is given to do so.
+/// Time to watch for a delayed write to take effect.
 const LATE_WRITE_WINDOW: Duration = Duration::from_secs(3);
 
-/// A cluster, the node whose gateway will freeze, and the node that its initiator goes to. Neither owns the
-/// segment, so that what is frozen is a gateway and nothing else.
+/// Returns a cluster, the node to freeze, and the node to which the initiator fails over. Neither node owns
+/// the segment, so the freeze does not affect the owner.
 fn start() -> (Cluster, usize, usize) {
     let cluster = Cluster::start(3);
     let mut first = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -35,7 +35,8 @@ fn log_in(cluster: &Cluster, node: usize, isid: u32) -> Session {
     Session::login_as(&portal, &target, isid).expect("the login succeeds")
 }
 
-/// Stops a node's daemon, every thread of it: until the last one stands still it may take what is sent to it.
+/// Sends SIGSTOP to a daemon and waits until all its threads have stopped, so that none can still process a
+/// request.
 fn freeze(cluster: &mut Cluster, node: usize) {
     cluster.signal(node, Signal::Stop);
     let threads = format!("/proc/{}/task", cluster.pid(node));
@@ -46,8 +47,9 @@ fn freeze(cluster: &mut Cluster, node: usize) {
     });
 }
 
-/// A session whose node freezes under a write of version 3, and the one with which its initiator went elsewhere and
-/// wrote version 4.
+/// Freezes node `frozen` and simulates an initiator's failover to `other`. Returns the old and the new
+/// session, which have the same ISID. The old one has a write of block 0 (version 3) pending. The new one has
+/// written version 4.
 fn moved_session(cluster: &mut Cluster, frozen: usize, other: usize) -> (Session, Session) {
     let mut before = log_in(cluster, frozen, ISID);
     before.write(0, &content(0, 2), LIMIT).expect("a write before");
@@ -65,7 +67,7 @@ fn node_is_down(cluster: &Cluster, asked: usize, node: usize) -> bool {
     })
 }
 
-/// Block 0 is read over a node until the old write had its time to land.
+/// Asserts that block 0 stays at `version` for long enough that a delayed write would have appeared.
 fn assert_stays(cluster: &Cluster, node: usize, version: u64) {
     let mut reader = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     let end = std::time::Instant::now() + LATE_WRITE_WINDOW;
@@ -102,8 +104,9 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_logged_out_elsewher
     cluster.wait_healthy();
 }
 
-/// libiscsi draws an ISID for each login, so that nothing but the initiator's name tells that the session which it takes up
-/// over another node is in the place of the one before. The frozen node thaws while that is found out, or much later.
+/// The old session's write must not overwrite the new session's, even if the sessions share only the
+/// initiator name. This happens with libiscsi, which picks a random ISID for each login. The frozen node
+/// resumes shortly after the new write is sent or, in the last round, after it completes.
 #[test]
 fn a_frozen_gateways_write_does_not_land_after_its_initiator_reconnected_under_another_isid() {
     let (mut cluster, frozen, other) = start();
@@ -125,8 +128,9 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_reconnected_under_a
     }
 }
 
-/// The packets between a gateway and an owner are held up. An initiator aborts a write there, and writes the block anew over
-/// another node once it was told that the first write is aborted.
+/// Packets between a gateway and the owner are delayed. The initiator aborts a write on that gateway. Once
+/// the abort is confirmed, it rewrites the block through another node. The aborted write must not overwrite
+/// the new data.
 #[test]
 fn an_aborted_write_does_not_land_after_its_initiator_was_told() {
     isolated("an_aborted_write_does_not_land_after_its_initiator_was_told", || {
@@ -153,7 +157,9 @@ fn an_aborted_write_does_not_land_after_its_initiator_was_told() {
     });
 }
 
-/// Two sessions of one initiator at once, as multipath has them: nothing tells control that it changed its path.
+/// The initiator has two concurrent sessions, as with multipath, so no new login reveals that it switched
+/// paths. The write pending on the frozen node must still fail, because a node that is declared down is
+/// fenced.
 #[test]
 fn a_frozen_gateways_write_does_not_land_once_its_node_was_declared_down() {
     let (mut cluster, frozen, other) = start();
@@ -175,7 +181,8 @@ fn a_frozen_gateways_write_does_not_land_once_its_node_was_declared_down() {
     cluster.wait_healthy();
 }
 
-/// Each start of such an initiator has another ISID: none comes back to end what the one before left.
+/// The cluster must eventually forget the session of an initiator that died during a write. If the initiator
+/// restarts with a new ISID, no later login replaces that session.
 #[test]
 fn sessions_of_initiators_that_died_while_they_wrote_are_not_kept_for_ever() {
     let (mut cluster, node, other) = start();
@@ -196,11 +203,12 @@ fn sessions_of_initiators_that_died_while_they_wrote_are_not_kept_for_ever() {
     lives.write(BLOCK as u64, &content(1, 2), LIMIT).expect("the other session goes on");
 }
 
-/// Each of the two gateways begins a few new runs meanwhile, and a login may meet each of them.
+/// Maximum number of login retries. Each gateway starts a few new incarnations during the test, and each of
+/// those can fail a login.
 const MAX_LOGIN_RETRIES: u32 = 10;
 
-/// Each login has the session before it fenced, on the other node. After so many, both gateways begin new runs: nobody else
-/// may notice.
+/// An initiator logs in to two nodes alternately, and each login fences its previous session. After
+/// `MAX_FENCED_SESSIONS` fences, a gateway starts a new incarnation. Other clients must not notice.
 #[test]
 fn an_initiator_that_changes_nodes_all_the_time_disturbs_nobody() {
     let (cluster, node, other) = start();
@@ -213,7 +221,8 @@ fn an_initiator_that_changes_nodes_all_the_time_disturbs_nobody() {
             let mut session = log_in(&cluster, if n % 2 == 0 { node } else { other }, ISID);
             match session.write(0, &content(0, n + 1), LIMIT) {
                 Ok(()) => break session,
-                // It was being registered under the run that ended: its initiator logs in again.
+                // The write fails if the gateway started a new incarnation while it was registering this
+                // session. Log in again, up to `MAX_LOGIN_RETRIES` times in the whole test.
                 Err(error) if again == MAX_LOGIN_RETRIES => {
                     panic!("one more login had to be repeated: {error}")
                 }
@@ -223,7 +232,8 @@ fn an_initiator_that_changes_nodes_all_the_time_disturbs_nobody() {
         for (block, client) in (1..).zip(&mut clients) {
             client.write(block * BLOCK as u64, &content(block, n)).expect("a write of another client");
         }
-        // The one before was open until now.
+        // Keep this session open until the next login has replaced it. The assignment drops, and so closes,
+        // the previous session.
         open = Some(session);
     }
     drop(open);

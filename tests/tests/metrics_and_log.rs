@@ -1,4 +1,4 @@
-//! What an operator's tools read of a daemon: the page of metrics and the log as JSON.
+//! Tests the daemon output that monitoring tools consume: the metrics page and the JSON log.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 const MANUAL: &str = include_str!("../../docs/operations.md");
 
-/// The families of a page with this kind of comment: `# HELP name …`.
+/// Returns the metric families that have a comment of the given kind, such as `# HELP name …`.
 fn families(page: &str, kind: &str) -> BTreeSet<String> {
     let of = |line: &str| line.strip_prefix(&format!("# {kind} "))?.split(' ').next().map(str::to_owned);
     page.lines().filter_map(of).collect()

@@ -1,4 +1,4 @@
-//! Machines that move while they run, with real guests, which write to their disk all the time and verify it.
+//! Tests live migration with real guests that continuously write and verify their disks.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::{ChildGuard, Signal, binary};
@@ -9,10 +9,12 @@ use holdfast_tests::wait::LIMIT;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// A guest should stand still for no longer than that.
+/// Goal for the guest's downtime during a migration.
 const DOWNTIME_GOAL: Duration = Duration::from_millis(300);
 
-/// Waits until the guest goes on writing: it is the same one if its generation has not changed.
+/// Waits until the guest has written more heartbeats and returns the latest. Fails the run if the guest
+/// reports corrupt blocks. Callers can compare the heartbeat's `generation` with an earlier one to detect a
+/// reboot.
 fn wait_progress(pulse: &mut HeartbeatReader) -> GuestHeartbeat {
     let since = pulse.latest().expect("it wrote before");
     let mut last = since.clone();
@@ -50,7 +52,7 @@ fn a_machine_moves_and_its_guest_does_not_notice() {
         DOWNTIME_GOAL,
     );
 
-    // A host in maintenance has no machine, and gets none.
+    // A host in maintenance is evacuated and accepts no VMs.
     assert!(cluster.cli(1, &["node", "maintenance", "on", &other.to_string(), "--dry-run"]).contains("web"));
     cluster.cli(1, &["node", "maintenance", "on", &other.to_string()]);
     let third = cluster.wait_vm_runs("web", Some(other));
@@ -64,8 +66,8 @@ fn a_machine_moves_and_its_guest_does_not_notice() {
     assert_ne!(third, other);
 }
 
-/// Each end of a migration, its QEMU or its daemon, dies in the midst of it. The guest goes on, or boots anew from its disk; there is
-/// never a second one, and nothing is left behind.
+/// Kills QEMU or the daemon on the source or the target during a migration. The guest must continue or reboot
+/// from its disk. There must be no second instance and no leftover process.
 #[test]
 fn whatever_dies_in_a_migration_one_guest_is_left_and_its_disk_is_right() {
     let mut cluster = Cluster::start(3);
@@ -95,7 +97,7 @@ fn whatever_dies_in_a_migration_one_guest_is_left_and_its_disk_is_right() {
             }
             false => cluster.signal_vms(node, Signal::Kill),
         }
-        // Whether it came to its end or not is for the moment to say.
+        // The migration may succeed or fail, depending on timing.
         let has_moved = migrates.0.wait().expect("it is our child").success();
         until("one process is left, and runs", LIMIT, || {
             let vm = cluster.vm("web");
@@ -108,7 +110,7 @@ fn whatever_dies_in_a_migration_one_guest_is_left_and_its_disk_is_right() {
     }
 }
 
-/// Has the machine move to a node, by way of another one, and does not wait for it.
+/// Starts a migration to node `to` by sending the command to node `by`. Does not wait for completion.
 fn migrate(cluster: &Cluster, by: usize, to: usize) -> ChildGuard {
     let arguments = ["vm", "migrate", "web", "--to", &to.to_string(), "--dir"];
     ChildGuard::spawn_quiet(Command::new(binary()).args(arguments).arg(cluster.dir(by)))

@@ -1,4 +1,4 @@
-//! What lies in `packaging/monitoring`, with a real Prometheus that scrapes a real cluster.
+//! Tests the files in `packaging/monitoring` with a real Prometheus that scrapes a real cluster.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::ChildGuard;
@@ -16,7 +16,7 @@ fn the_rules_are_right_by_their_own_tests() {
     succeed("promtool", &["test", "rules", &format!("{FOLDER}/alerts_test.yml")]);
 }
 
-/// Asks Prometheus. None: it does not answer, or not well.
+/// Runs a Prometheus query. Returns `None` if the server is unreachable or reports an error.
 fn query(at: &str, expression: &str) -> Option<Vec<Value>> {
     let mut curl = Command::new("curl");
     curl.args(["-s", "--max-time", "5", "-G", &format!("http://{at}/api/v1/query"), "--data-urlencode"]);
@@ -25,7 +25,7 @@ fn query(at: &str, expression: &str) -> Option<Vec<Value>> {
     (answer["status"] == "success").then(|| answer["data"]["result"].as_array().cloned()).flatten()
 }
 
-/// Every expression of the dashboard.
+/// Collects all query expressions from the dashboard JSON.
 fn expressions(of: &Value, into: &mut Vec<String>) {
     match of {
         Value::Object(fields) => fields.iter().for_each(|(name, value)| match value.as_str() {

@@ -1,4 +1,5 @@
-//! Networks of virtual machines: real guests on the bridges of hosts that are network namespaces, each with cables of its own.
+//! Tests VM networking with real guests on host bridges. Each host is a network namespace with its own
+//! virtual links.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::isolated;
@@ -13,7 +14,7 @@ fn cluster_of_hosts(nodes: usize) -> Cluster {
     cluster
 }
 
-/// Makes the bridge `br0` of a host on its device `eth1`.
+/// Creates the bridge `br0` on a host, with `eth1` as its uplink.
 fn make_bridge(cluster: &Cluster, host: usize) {
     cluster.hosts().ip(host, &["link", "add", "br0", "type", "bridge"]);
     for device in ["eth1", "br0"] {
@@ -22,14 +23,15 @@ fn make_bridge(cluster: &Cluster, host: usize) {
     cluster.hosts().ip(host, &["link", "set", "eth1", "master", "br0"]);
 }
 
-/// The devices of a host whose names begin so.
+/// Returns a host's network devices whose names start with `begin`.
 fn devices(cluster: &Cluster, host: usize, begin: &str) -> Vec<String> {
     let all = cluster.hosts().ip(host, &["-brief", "link"]);
     let names = all.lines().filter_map(|line| line.split(['@', ' ']).next());
     names.filter(|name| name.starts_with(begin)).map(str::to_owned).collect()
 }
 
-/// Waits until the guest of one machine reaches that of another. Both get their address anew: a guest that has just booted looks for one itself.
+/// Waits until guest `from` can ping guest `to`. Assigns both IP addresses on every attempt, because a guest
+/// that has just booted may still reconfigure its interface.
 fn wait_reached(cluster: &Cluster, from: &str, to: &str) {
     until(&format!("{from} reaches {to}"), LIMIT, || {
         cluster.type_into(to, 1, "ip address replace 10.9.0.2/24 dev eth0\n");
@@ -53,7 +55,8 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_has_none()
         assert_eq!(cluster.vm("web")["interfaces"][0]["network"], "lan");
         wait_reached(&cluster, "web", "db");
 
-        // A host's network is set up anew under its guest.
+        // Delete and recreate the bridge on the host of `web` while that guest is running. The guest must
+        // regain its network connection.
         cluster.hosts().ip(web, &["link", "delete", "br0"]);
         until("the host is known to lack it", LIMIT, || {
             cluster.json(3, &["network", "show", "lan"])["nodes"].as_array().map(Vec::len) == Some(1)
@@ -64,7 +67,8 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_has_none()
         assert!(
             cluster.refused(1, &["network", "rm", "lan", "--yes"]).contains("is used by virtual machine")
         );
-        // Its process ends while no daemon is there to see it.
+        // Kill the VM `db` while its host's daemon is down. The restarted daemon must remove the leftover tap
+        // device.
         let tap = devices(&cluster, db, "hft");
         cluster.kill(db);
         cluster.signal_vms(db, Signal::Kill);
@@ -98,7 +102,8 @@ fn a_bridge_is_made_on_each_host_and_again_and_never_of_what_the_host_needs() {
         cluster.hosts().ip(1, &["link", "delete", &bridge]);
         until("it is back", LIMIT, || !devices(&cluster, 1, &bridge).is_empty() && has_it(1));
 
-        // The device by which the node is reached.
+        // Choose the device that carries the node's own address as a network's uplink. The node must not
+        // bridge that device, so a VM on this network must wait and report why.
         cluster.cli(1, &["network", "add", "own", "--uplink", "net"]);
         let make = ["vm", "run", "tiny", "web", "--memory", "128M", "--network", "own", "--stopped"];
         cluster.cli(1, &make);

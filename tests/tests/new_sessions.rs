@@ -1,4 +1,5 @@
-//! Initiators that come at once: to a volume that was made a moment ago, in crowds, and to one that is about to go.
+//! Tests initiators that connect to a newly created volume, connect in large numbers, or use a volume that is
+//! being deleted.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::libiscsi::Session;
@@ -10,10 +11,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-/// What a daemon may open here: the node itself needs some dozens.
+/// File descriptor limit for the daemon. The node itself needs a few dozen.
 const FILES: &str = "256";
 
-/// A login request as it goes over the wire: immediate, from the operational stage to the full feature phase.
+/// Encodes an immediate iSCSI login request that moves from the operational stage to the full feature phase.
 fn login(target: &str) -> Vec<u8> {
     let text = format!("InitiatorName=iqn.2026-11.test:a\0TargetName=iqn.2026-11.io.holdfast:{target}\0");
     let mut pdu = vec![0; 48 + text.len().next_multiple_of(4)];
@@ -35,7 +36,8 @@ fn a_volume_can_be_used_over_a_node_that_has_not_heard_of_it() {
             .try_cli(leader, &create)
             .map_or_else(|said| said.contains("there is a volume named"), |_| true)
     });
-    // It has the request before it can have the map.
+    // Send the login while the node is still frozen, so that it arrives before the cluster map that contains
+    // the new volume. The login must succeed anyway.
     let mut initiator = TcpStream::connect((cluster.address(late), 3260)).expect("the socket listens");
     initiator.write_all(&login("new")).expect("the kernel takes it");
     cluster.signal(late, Signal::Cont);
@@ -103,7 +105,8 @@ fn a_volume_is_not_deleted_while_a_node_that_may_have_clients_is_silent_or_down(
     client.write(0, &[2; 4096]).expect("the client continues");
     drop(client);
 
-    // Only the map remembers an iSCSI session after its daemon has restarted.
+    // An iSCSI session must prevent the deletion even after its node's daemon has restarted. The session is
+    // then recorded only in the cluster map.
     let (portal, target) =
         (format!("{}:3260", cluster.address(silent)), format!("iqn.2026-11.io.holdfast:{VOLUME}"));
     let mut session = Session::login_as(&portal, &target, 1).expect("the login succeeds");

@@ -1,5 +1,6 @@
-//! The network between hosts breaks, each host with a network of its own: between two of them only, for large packets or
-//! one port only, for one packet in ten, or around one. No packet is refused; they vanish, as on a wire.
+//! Tests network faults between hosts in separate namespaces: a broken path between two hosts, dropped large
+//! packets, a blocked port, 10% packet loss, and an isolated host. Packets are dropped silently, never
+//! rejected.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated};
@@ -9,21 +10,22 @@ use holdfast_tests::writer::{Report, WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-/// The goal for how long a write waits that had to find another way, as for the loss of an owner.
+/// Goal for the longest stall of a write that has to be rerouted. It equals the goal for an owner failure in
+/// `failover.rs`.
 const GOAL: Duration = Duration::from_secs(3);
-/// A packet that is lost costs 0.2 s and more, and one in ten is: where none is lost a write waits less, of so many. As the
-/// goal for the loss of a replica.
+/// Goal for the highest latency among the `SMOOTH_WRITES` requests that are measured after a lossy path is
+/// bypassed. A lost packet delays a request by at least 200 ms, so a lower latency shows that none was lost.
 const LOSSLESS_GOAL: Duration = Duration::from_millis(200);
 const SMOOTH_WRITES: u64 = 1_000;
-/// A host that is alone answers without asking anybody.
+/// Response time goal for an isolated host, which must reply without contacting other nodes.
 const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
 
 fn start() -> Cluster {
     Cluster::with(Options { hosts: true, ..Options::new(3) })
 }
 
-/// A writer through each node over NBD, and through these over iSCSI: none may see an error, and each has blocks of its
-/// own.
+/// Starts an NBD writer on every node and an iSCSI writer on each of `over_iscsi`. The writers use disjoint
+/// blocks and tolerate no errors.
 fn writers(cluster: &Cluster, over_iscsi: &[usize]) -> Vec<(usize, Writer)> {
     let over = |protocol| {
         move |n: usize| {
@@ -45,13 +47,14 @@ fn stop(writers: Vec<(usize, Writer)>) -> Vec<(usize, Report)> {
     writers.into_iter().map(|(n, writer)| (n, writer.stop())).collect()
 }
 
-/// Nothing was lost, seen through another node than it was written through, and every copy is the same.
+/// Verifies each writer's data through a different node, and asserts that all copies are identical.
 fn assert_intact(cluster: &Cluster, reports: &[(usize, Report)]) {
     reports.iter().for_each(|(n, report)| report.assert_intact(cluster, &[n % cluster.size() + 1]));
     cluster.assert_copies_equal();
 }
 
-/// Nodes that control took for dead since then, although all of them work: none, where heartbeats get the processor in time.
+/// Records how often the control plane declared a working node dead, by counting new `directed` events. The
+/// parameter is their count before the fault. The result is 0 unless a lack of CPU time delays heartbeats.
 fn record_false_positives(cluster: &Cluster, directed: usize) {
     record_measurement(
         "nodes that work and were taken for dead",
@@ -60,13 +63,14 @@ fn record_false_positives(cluster: &Cluster, directed: usize) {
     );
 }
 
-/// Every copy is in sync, and yet it is no time to stop the node that all goes through.
+/// Waits until every copy is in sync while two nodes communicate through a third. The cluster reports
+/// `degraded` in this state, because it depends on the relaying node.
 fn wait_in_sync(cluster: &Cluster) {
     until("every copy is in sync", LIMIT, || cluster.has_health("degraded"));
 }
 
-/// The owner of the segment and another node lose the way between them, as `cut` says. Everybody goes on: nobody is
-/// down, and what the two say goes through the third.
+/// Injects `cut` between the segment's owner and another node. I/O must continue with no node declared down,
+/// while the third node relays their traffic.
 fn check_relay(cut: Cut) {
     let mut cluster = start();
     let owner = cluster.owner(0);
@@ -111,7 +115,7 @@ fn check_relay(cut: Cut) {
     }
     assert_intact(&cluster, &reports);
 
-    // The same from the first moment of a daemon on.
+    // Relaying must also work when the fault exists before the daemon starts.
     cluster.kill(other);
     cluster.hosts().cut(other, &[owner], cut);
     cluster.start_node(other);
@@ -142,7 +146,7 @@ fn a_port_that_is_blocked_between_two_hosts_is_gone_around() {
     isolated("a_port_that_is_blocked_between_two_hosts_is_gone_around", || check_relay(Cut::DataPort));
 }
 
-/// The nodes that lose packets from one to another, by what `at` says of them.
+/// Returns the number of packet loss problems that node `at` reports and that contain `says`.
 fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
     let status = cluster.json(at, &["status"]);
     let problems = status["problems"].as_array().expect("status lists problems");
@@ -182,7 +186,8 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
         assert_eq!(cluster.events("path-lossy").len(), 2);
         record_false_positives(&cluster, directed);
 
-        // It is the other node's own cable: no way there is better than the direct one.
+        // Make all paths to `other` lossy, as if its own cable were bad. Relaying no longer avoids the loss,
+        // so the nodes must return to the direct path.
         let lossy_cable = Instant::now();
         cluster.hosts().cut(third, &[other], Cut::Loss);
         cluster.hosts().heal(other);
@@ -223,7 +228,9 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
         let cluster = start();
         let owner = cluster.owner(0);
         let others: Vec<usize> = (1..=3).filter(|n| *n != owner).collect();
-        // Its name is known at no other host: one that is, logs in again (decision 0009).
+        // Use iSCSI only on the host that will be isolated. All iSCSI writers share one initiator name. If
+        // that name also had a session on another node, the isolated host's session would be closed (decision
+        // 0009).
         let writers = writers(&cluster, &[owner]);
         wait_more(&writers, 200);
         let moment = Instant::now();
@@ -234,7 +241,7 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
         until("control knows that the owner is away", LIMIT, || {
             cluster.json(others[0], &["status"])["nodes"][owner - 1]["state"] == "down"
         });
-        // It says at once what it knows, and does not claim that all is well.
+        // The isolated node must reply promptly with its local view and must not report itself healthy.
         until("the one that is alone notices", LIMIT, || {
             cluster.json(owner, &["status"])["control_quorum"] == false
         });
@@ -252,7 +259,8 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
         cluster.wait_healthy();
         let reports = stop(writers);
         for (n, report) in &reports {
-            // Who writes on the host that is alone waits until it is not; all others find the next owner.
+            // Subtract the outage for writers on the isolated host, because they must wait until it
+            // reconnects. The other writers wait only for a new owner.
             let waited = report.longest_wait_since(moment);
             let stall = if *n == owner { waited.saturating_sub(healed - moment) } else { waited };
             let whose = if *n == owner { "there, once it is back" } else { "elsewhere" };

@@ -1,5 +1,5 @@
-//! Every host loses power at once. SIGKILL alone proves little, since the page cache survives it: one test puts
-//! the disks on a file system that drops and tears what was not flushed.
+//! Tests a simultaneous power failure of all hosts. SIGKILL alone proves little, because the page cache
+//! survives it. The power cut tests therefore use a file system that drops and tears unflushed writes.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -12,13 +12,13 @@ use holdfast_tests::{fail_run, wait_for};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The first block of bulk, behind those that are written here and there.
+/// First block for sequential bulk writes, beyond the range of the random writes.
 const BULK_FROM: u64 = 1 << 16;
 
-/// Two writers whose connections all break, as they do when every node dies: one of blocks here and there, and one of bulk that is
-/// written over soon, in part by single blocks.
+/// Runs two writers until `die` kills all nodes. The first writes random blocks. The second writes bulk data
+/// that it soon overwrites, partly with single blocks.
 fn write_until_all_die(cluster: &mut Cluster, die: impl FnOnce(&mut Cluster)) -> [Report; 2] {
-    // Much is to be under way when they die.
+    // Write without pauses, so that many requests are in flight at the crash.
     let plan = WritePlan { pause: Duration::ZERO, ..WritePlan::through_any(cluster, &[1, 2, 3]) };
     let blocks = Writer::start(WritePlan { stride: 13, ..plan.clone() });
     let bulk = Writer::start(WritePlan { first: BULK_FROM, blocks_per_write: 32, ..plan });
@@ -40,7 +40,7 @@ fn all_nodes_are_killed_at_once_and_every_acknowledged_write_is_there() {
         cluster.wait_healthy();
         reports.iter().for_each(|r| r.verify(cluster.address(1 + round)));
         cluster.assert_copies_equal();
-        // The next round starts on blocks whose versions it knows: none.
+        // Zero the volume, because the next round's writers expect unwritten blocks to read as zeros.
         wipe(&cluster);
     }
 }
@@ -52,8 +52,8 @@ fn wipe(cluster: &Cluster) {
     (0..size >> 28).for_each(|i| client.trim(i << 28, 1 << 28).expect("trim works"));
 }
 
-/// Power cuts under writers, each drawn from its number. What shows that an acknowledged write is lost, if anything does: a block that does not hold
-/// it, or a disk that its node refuses. Whatever else goes wrong fails the test.
+/// Cuts the power during writes, once for each seed in `cuts`. Returns evidence of a lost acknowledged write,
+/// if any: a wrong block or a rejected disk. Panics on any other failure.
 fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> Option<String> {
     let powered = FaultyDisks::new();
     let mut options = powered.options();
@@ -61,9 +61,11 @@ fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> O
     options.environment.extend(lies.then(|| preload::build_library("flush", powered.folder())));
     let mut cluster = Cluster::with(options);
     for seed in cuts {
-        // The writers end before there is power again: they would write over what is lost.
+        // `write_until_all_die` stops the writers before power is restored. If they kept running, they would
+        // overwrite lost blocks and hide the loss.
         let reports = write_until_all_die(&mut cluster, |cluster| {
-            // A host without power sees no error of its disk: whoever sees one tells the others that the disk has failed.
+            // Freeze the daemons before the disks lose power. Otherwise they would see I/O errors and report
+            // their disks as failed, which cannot happen in a real power cut.
             powered.cut_power(seed, || (1..=3).for_each(|n| cluster.signal(n, Signal::Stop)));
             cluster.kill_all();
         });
@@ -100,7 +102,8 @@ fn the_power_is_cut_under_the_thread_pool_and_every_acknowledged_write_is_there(
     assert_nothing_is_lost("threads", 1..=1);
 }
 
-/// The same steps as in the test before, which is thus its control.
+/// Checks that the power cut tests can detect data loss. With the daemons' flushes disabled, the same steps
+/// must find a lost write or a rejected disk.
 #[test]
 fn a_daemon_that_acknowledges_before_the_flush_is_caught_by_the_power_cut() {
     let lost = lost_by_power_cuts("threads", 1..=2, true);

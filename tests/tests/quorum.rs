@@ -1,4 +1,5 @@
-//! The quorum is gone. Nothing is refused, nothing ends: commands wait, and finish when it is back.
+//! Tests the loss of quorum. No command fails and no connection closes: commands wait and complete when the
+//! quorum returns.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::libiscsi::Session;
@@ -11,16 +12,19 @@ use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{record_measurement, succeed, until};
 use std::time::Duration;
 
-/// Longer than a copy may be away before its owner has it dropped from S.
+/// A duration longer than an owner waits before it removes an unreachable copy from the in-sync set S.
 const PAST_REMOVAL_TIMEOUT: Duration = Duration::from_secs(16);
-/// What needs no quorum is answered sooner.
+/// Time within which a request completes if it needs no quorum.
 const SHORT_WAIT: Duration = Duration::from_secs(2);
-/// The loss of control is to stall no segment: as for the loss of a replica.
+/// Goal for the longest I/O stall when the control plane loses its quorum, which should not delay I/O. It
+/// equals the goal for a replica failure in `failover.rs`.
 const GOAL: Duration = Duration::from_millis(200);
-/// Long enough that every timeout inside of the product has fired.
+/// Time for which a write is left waiting without a quorum. It exceeds Holdfast's internal timeouts, to show
+/// that none of them fails the write.
 const LONG_WAIT: Duration = Duration::from_secs(8);
 
-/// Stops two of three, sees that the third keeps everything and answers nothing, and lets them return.
+/// Stops two of three nodes, checks that the third keeps its sessions but completes no write, and resumes
+/// them.
 fn two_of_three_stop(
     cluster: &mut Cluster,
     stop: impl Fn(&mut Cluster, usize),
@@ -44,7 +48,7 @@ fn two_of_three_stop(
     let early = iscsi.end(LONG_WAIT);
     assert!(early.is_err_and(|said| said.contains("says nothing")), "a write was answered without a quorum");
     assert!(cluster.is_running(third) && cluster.pid(third) == pid, "the third node's process ended");
-    // The session with a command that waits is answered all else.
+    // A session with a pending command still gets responses to other requests.
     let waits = session.wait_response(Duration::ZERO);
     assert_eq!(waits, Err("no answer within 0ns".to_owned()), "a write was answered without a quorum");
     session.nop(LIMIT).expect("a NOP is answered while a command waits");
@@ -52,7 +56,7 @@ fn two_of_three_stop(
     assert!(answer.is_err_and(|e| e.contains("no answer")), "a write that may take effect counts as aborted");
     session.nop(LIMIT).expect("a NOP is answered while an abort waits");
     session.logout(LIMIT).expect("a logout is answered while a command waits");
-    // Ports are open, and what needs no quorum is answered: login, discovery, INQUIRY, logout.
+    // The ports stay open, and requests that need no quorum succeed: login, discovery, INQUIRY and logout.
     let listed = succeed("iscsi-ls", &[&format!("iscsi://{}:3260", cluster.address(third))]);
     assert!(listed.contains(VOLUME), "{listed}");
     succeed("iscsi-inq", &[&cluster.iscsi(third)]);
@@ -91,7 +95,8 @@ fn an_owner_that_was_frozen_through_a_takeover_answers_nothing_stale_when_it_tha
     assert_version(0, &through_owner.read(0, BLOCK).expect("a read before"), 1);
     cluster.signal(owner, Signal::Stop);
     through_other.write(0, &content(0, 2)).expect("the write ends after a takeover");
-    // The read is sent after the newer write was answered, and lies in the frozen owner's socket: only that write is right.
+    // Send a read to the frozen former owner, where it waits in the socket. Version 2 is already
+    // acknowledged, so the read must return it and not the stale version 1.
     let cookie = through_owner.send(Command::Read, 0, BLOCK as u32, &[]).expect("the socket takes the read");
     assert_ne!(cluster_owner_through(&cluster, other), owner, "nobody took over");
     cluster.signal(owner, Signal::Cont);
@@ -139,7 +144,7 @@ fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     assert!(text.contains("node 2 ") && text.contains("does not answer"), "{text}");
     let later = cluster.json(1, &["status"])["map_age_ms"].as_u64().expect("still");
     assert!(later > age, "it grows older: {age}, {later}");
-    // A daemon that starts without a majority does not invent an age.
+    // A daemon that starts without a majority reports no map age.
     cluster.kill(1);
     cluster.spawn(1);
     until("it answers", LIMIT, || cluster.try_json(1, &["status"]).is_some());
@@ -158,7 +163,8 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     let mut cluster = Cluster::with(options);
     let (copies, _) = cluster.copies();
     let owner = cluster.owner(0);
-    // Two nodes without a copy and one replica go: two of five are no control quorum, two of three copies live.
+    // Kill both nodes without a copy, and one replica. The control plane loses its quorum, but two of three
+    // copies survive.
     let replica = copies.iter().copied().find(|n| *n != owner).expect("three copies");
     let gone: Vec<usize> = (1..=5).filter(|n| !copies.contains(n)).chain([replica]).collect();
     assert_eq!(gone.len(), 3);
@@ -169,7 +175,8 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     until("the control quorum is lost", LIMIT, || {
         cluster.json(owner, &["status"])["control_quorum"] == false
     });
-    // The dead copy is to leave S after some seconds, which control cannot record: that stalls nobody either.
+    // Keep writing until the owner has tried to remove the dead copy from the in-sync set S. Without a
+    // quorum, the control plane cannot commit the removal. I/O must continue anyway.
     while moment.elapsed() < PAST_REMOVAL_TIMEOUT {
         writer.wait_more(200, LIMIT);
     }
@@ -180,7 +187,7 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     record_measurement("longest stall while the control quorum is lost", stall, GOAL);
     report.assert_intact(&cluster, &[owner]);
     assert_eq!(numbers(&status["silent"]), sorted(&gone), "{status:#}");
-    // With two nodes back there is a majority again, and then everything heals.
+    // Restarting the nodes restores the majority, and the cluster recovers.
     gone.iter().for_each(|n| cluster.spawn(*n));
     gone.iter().for_each(|n| cluster.wait_responsive(*n));
     cluster.wait_healthy();

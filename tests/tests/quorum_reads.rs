@@ -1,5 +1,5 @@
-//! `reads = "quorum"`: an owner answers a read only after a write quorum of the copies said that it still owns, and
-//! rests on no clock for that.
+//! Tests `reads = "quorum"`. The owner serves a read only after a write quorum of copies confirms its
+//! ownership, so it does not rely on clocks.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -9,7 +9,8 @@ use holdfast_tests::wait::LIMIT;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// A read that goes on by a lease is answered long before that.
+/// Time for which a read must block while both other nodes are frozen. If the owner relied on its lease, it
+/// would answer much sooner.
 const MIN_BLOCKED: Duration = Duration::from_millis(300);
 
 #[test]

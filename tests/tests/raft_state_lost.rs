@@ -1,5 +1,5 @@
-//! A node whose own record of the control plane is damaged or gone: the others let it in again, and its disks serve as
-//! before.
+//! Tests nodes whose Raft state is damaged or lost. The other nodes readmit such a node, and its disks remain
+//! in use.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 const FILES: [&str; 2] = ["control.redb", "control.copy.redb"];
 
-/// Both files of a node's control database.
+/// Returns the paths of both files of a node's control database.
 fn files(cluster: &Cluster, node: usize) -> [PathBuf; 2] {
     FILES.map(|file| cluster.dir(node).join("control").join(file))
 }
@@ -26,7 +26,7 @@ fn damage_both(cluster: &Cluster, node: usize, n: usize) {
 
 fn damage(path: &Path, n: usize) -> std::io::Result<()> {
     match n {
-        // As a file system leaves a file that was not flushed.
+        // Fill with zeros, as a crash can do to a file that was not flushed.
         0 => std::fs::metadata(path).and_then(|m| std::fs::write(path, vec![0; m.len() as usize])),
         1 => std::fs::write(path, ""),
         _ => std::fs::remove_file(path),
@@ -50,9 +50,9 @@ fn a_node_whose_control_database_is_damaged_or_gone_is_let_in_again_with_its_cop
     cluster.wait_event("control-forgotten", "takes no part until", "not there, or empty");
     let kept = cluster.dir(2).join("control").join("control.redb.damaged-1");
     assert!(kept.exists(), "what was damaged is evidence");
-    // Its disk is the one that it was, and none was made anew.
+    // The nodes kept their disks; none was reinitialised.
     assert!(cluster.events("disk-regressed").is_empty());
-    // Each of the two has its vote: with the third one away there is a majority.
+    // Both readmitted nodes are voters: either forms a majority with node 1.
     for away in [2, 3] {
         cluster.kill(away);
         cluster.cli(1, &["volume", "create", &format!("v{away}"), "--size", "64M", "--copies", "1"]);
@@ -65,7 +65,8 @@ fn a_node_whose_control_database_is_damaged_or_gone_is_let_in_again_with_its_cop
     cluster.assert_copies_equal();
 }
 
-/// Neither is a majority without the other: an operator says which of them goes on.
+/// When one of two nodes loses its Raft state, the other has no majority with which to readmit it.
+/// `holdfast recover` must restore the cluster without losing writes.
 #[test]
 fn a_two_node_cluster_recovers_manually_when_one_node_lost_its_raft_state() {
     let mut cluster = Cluster::start(2);
@@ -97,7 +98,9 @@ fn a_two_node_cluster_recovers_manually_when_one_node_lost_its_raft_state() {
     cluster.assert_copies_equal();
 }
 
-/// As after a power cut on a disk that flushes nothing, or when a host was put back to an earlier state.
+/// A follower restarts with an older version of its control database. It must catch up, and the leader must
+/// report this in an event. Real causes are a power cut on a disk that ignores flushes, or a host restored to
+/// an earlier state.
 #[test]
 fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
     let mut cluster = Cluster::start(3);
@@ -125,13 +128,14 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
     assert_eq!(cluster.leader(), leader, "it is in nobody's way");
     let what = format!("node {node}'s record of the control plane is older");
     cluster.wait_event("control-reverted", &what, "its disk lost");
-    // It votes as the others do.
+    // The restored node still counts towards the majority.
     let third = (1..=3).find(|n| *n != node && *n != cluster.leader()).expect("three nodes");
     cluster.kill(third);
     create(&cluster, "without-the-third");
 }
 
-/// Copies the leader's database, creates volumes in the same term, runs `stop`, and starts the leader from the copy.
+/// Saves the leader's control database, creates volumes in the same Raft term, and calls `stop`. Then
+/// restarts that node from the saved database, and checks that every node ends up with all volumes.
 fn restore_leader(stop: impl Fn(&mut Cluster, usize)) {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
@@ -156,7 +160,7 @@ fn restore_leader(stop: impl Fn(&mut Cluster, usize)) {
     }
     for node in 1..=3 {
         until("the node has caught up", LIMIT, || {
-            // The command fails until a leader is elected, and again once the volume exists.
+            // Ignore the result: the command fails while there is no leader, and also once the volume exists.
             let _ = cluster.try_cli(node, &["volume", "create", "last", "--size", "64M"]);
             volumes(&cluster, node).iter().any(|volume| volume["name"] == "last")
         });
@@ -181,7 +185,8 @@ fn a_restored_leader_that_starts_first_after_all_nodes_died_gets_the_same_map_as
     restore_leader(|cluster, _| cluster.kill_all());
 }
 
-/// Nobody can let it in, and a cluster that waits without a word would help nobody.
+/// If a single-node cluster loses its control database, no other node can readmit the node. The daemon must
+/// exit with an error instead of waiting silently.
 #[test]
 fn the_only_node_of_a_cluster_says_that_its_record_is_damaged_or_gone_and_ends() {
     let mut cluster = Cluster::start(1);
@@ -202,7 +207,8 @@ fn the_only_node_of_a_cluster_says_that_its_record_is_damaged_or_gone_and_ends()
     cluster.wait_healthy();
 }
 
-/// One file of two is enough, also where there is nobody to ask.
+/// The control database is stored in two files. If either is damaged or missing, the node must continue from
+/// the other, without help from other nodes.
 #[test]
 fn a_node_whose_control_database_is_damaged_in_one_file_goes_on_with_the_other() {
     let mut cluster = Cluster::start(1);

@@ -1,5 +1,6 @@
-//! A majority of the control plane is lost for good. One node goes on from its log, with everything that was
-//! acknowledged where that can be known, and says so first where it cannot; others follow it, and redundancy returns.
+//! Tests recovery after a majority of the control plane is permanently lost. A surviving node continues from
+//! its own log. Recovery keeps all acknowledged writes, or warns first if it cannot guarantee this. Other
+//! nodes then follow the survivor, and redundancy is restored.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -10,7 +11,7 @@ use holdfast_tests::writer::{WritePlan, Writer};
 use serde_json::Value;
 use std::time::Instant;
 
-/// Takes a host away, with all that it had.
+/// Kills a node and deletes all its data.
 fn destroy(cluster: &mut Cluster, node: usize) {
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.dir(node)).expect("the data folder can be removed");
@@ -62,7 +63,7 @@ fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
     writer.wait_more(1000, LIMIT);
     println!("from `recover` to 1,000 more answers to the writer: {:.1?}", began.elapsed());
     cluster.cli(1, &["volume", "create", "other", "--size", "64M", "--copies", "1"]);
-    // The next host takes what the burnt one had, at once.
+    // A new host immediately receives the copies of the destroyed one.
     cluster.add_node("1G", None);
     until("both copies are in sync, none of them on the burnt host", LIMIT, || {
         let (nodes, in_sync) = cluster.copies();
@@ -79,7 +80,7 @@ fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
         events.iter().any(|e| e["what"].as_str().is_some_and(|w| w.contains("without nodes 2"))),
         "{events:?}"
     );
-    // All of it is on the disks.
+    // Restart both remaining nodes, to check that the result of `recover` is persistent.
     cluster.kill_all();
     cluster.spawn(1);
     cluster.spawn(3);
@@ -94,7 +95,8 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     options.copies = Some(3);
     let mut cluster = Cluster::with(options);
     let (carriers, _) = cluster.copies();
-    // Two of three copies are left: every acknowledged write.
+    // Choose two nodes with a copy as the survivors (`left`). Any two of three copies together hold every
+    // acknowledged write. The node with the third copy (`found`) is declared lost but returns later.
     let (left, found) = ([carriers[0], carriers[1]], carriers[2]);
     let lost: Vec<String> = (1..=5).filter(|n| !left.contains(n)).map(|n| n.to_string()).collect();
     let writer = Writer::start(WritePlan::through_any(&cluster, &left));
@@ -119,7 +121,8 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     cluster.spawn(follower);
     left.iter().for_each(|n| cluster.wait_responsive(*n));
     writer.wait_more(1000, LIMIT);
-    // One that was taken for lost starts with what it had: it is told, and is in nobody's way.
+    // A node that was declared lost starts with its old state. It learns of the recovery and does not disturb
+    // the cluster.
     cluster.start_node(found);
     until("it says so itself", LIMIT, || problems(&cluster, found).contains("recover --follow"));
     cluster.wait_event("node-taken-for-lost", &format!("node {found} runs"), "");
@@ -127,7 +130,7 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     assert!(cluster.refused(found, &order).contains("recover --follow"));
     writer.wait_more(500, LIMIT);
     cluster.kill(found);
-    // What it alone knows, if it does, is given up.
+    // Let the node that was declared lost rejoin. `--discard` drops any state that only this node has.
     cluster.cli(found, &["recover", "--follow", &ticket, "--discard"]);
     cluster.start_node(found);
     until("three copies are in sync again", LIMIT, || {
@@ -141,7 +144,8 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     writer.wait_more(500, LIMIT);
     writer.stop().assert_intact(&cluster, &[node, follower, found]);
     cluster.assert_copies_equal();
-    // All three vote: any two of them are a majority.
+    // Check that all three remaining nodes are voters: with one killed, the other two must still commit a
+    // change.
     cluster.kill(node);
     cluster.cli(found, &["volume", "create", "other", "--size", "64M", "--copies", "1"]);
 }
@@ -154,7 +158,8 @@ fn where_acknowledged_writes_may_be_lost_it_is_said_first_and_what_is_left_is_se
         client.write(block * BLOCK as u64, &content(block, 7)).expect("a write");
     }
     drop(client);
-    // Every copy has these, which nobody can know of the last write of a cluster that dies.
+    // Make sure that every copy has these writes, so that the test can expect them on the only survivor.
+    // After a real crash, a single copy may lack the latest writes.
     cluster.assert_copies_equal();
     cluster.kill_all();
     let dry = cluster.json(1, &["recover", "--lost", "2,3", "--dry-run"]);
@@ -172,7 +177,7 @@ fn where_acknowledged_writes_may_be_lost_it_is_said_first_and_what_is_left_is_se
         let read = client.read(block * BLOCK as u64, BLOCK).expect("what is left is read");
         assert_version(block, &read, 7);
     }
-    // Of three copies two have to take a write: it waits for the next host.
+    // A write needs two of three copies, so it waits until a host is added.
     let cookie = client.send(holdfast_tests::nbd::Command::Write, 0, BLOCK as u32, &content(0, 8));
     let cookie = cookie.expect("the socket takes the write");
     cluster.add_node("1G", None);

@@ -1,4 +1,5 @@
-//! A host is gone for good; a disk died. Redundancy returns by itself under writes, and what was left behind is freed.
+//! Tests the permanent loss of hosts and disks. Redundancy is restored automatically during writes, and
+//! obsolete copies are freed.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::process::Signal;
@@ -29,11 +30,14 @@ fn a_host_that_is_gone_for_good_is_replaced_under_writes_and_frees_its_copy_when
     let (carriers, _) = cluster.copies();
     let spare = (1..=4).find(|n| !carriers.contains(n)).expect("four nodes, three copies");
     let free = |c: &Cluster, n: usize| disks(c, n)[0]["free"].as_u64().unwrap_or(0);
-    // What an empty disk has for data is less than its size. Control hears of every hundredth of a disk.
+    // Compute `empty`, the free space above which a disk counts as empty. Even an empty disk reports less
+    // than its size, so wait for the spare node's report. Allow a 2% margin, because free space is reported
+    // in steps of 1%.
     let size = disks(&cluster, spare)[0]["size"].as_u64().unwrap_or(0);
     until("control knows how much room the spare node has", LIMIT, || free(&cluster, spare) < size);
     let empty = free(&cluster, spare) - free(&cluster, spare) / 50;
-    // The owner's: its loss is the harder one.
+    // Choose the owner's node as the one to lose. This is harder than losing a replica, because ownership
+    // must move too.
     let lost = cluster.owner(0);
     let mut plan = WritePlan::through(&cluster, spare);
     plan.stride = 32;
@@ -55,7 +59,8 @@ fn a_host_that_is_gone_for_good_is_replaced_under_writes_and_frees_its_copy_when
     assert!(events.iter().any(|e| e["why"] == why.as_str()), "no event says why: {events:?}");
     writer.wait_more(500, LIMIT);
     cluster.assert_copies_equal();
-    // It comes back after all: its old copy is freed, and neither counts nor is served.
+    // Restart the lost node. Its copy has been replaced, so the node must free that copy and not use it
+    // again.
     cluster.start_node(lost);
     cluster.wait_healthy();
     until("its old copy is freed", LIMIT, || free(&cluster, lost) >= empty);
@@ -102,7 +107,7 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     assert_eq!(state(&cluster, false).0.as_deref(), Some("ok"));
     writer.wait_more(500, LIMIT);
     cluster.assert_copies_equal();
-    // The new disk is the one at that path from now on.
+    // The new disk has the same path as the dead one. After a restart, the node must not confuse the two.
     cluster.kill(lost);
     cluster.start_node(lost);
     cluster.wait_healthy();
@@ -131,16 +136,17 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
         let (nodes, in_sync) = cluster.copies();
         in_sync && !nodes.contains(&lost)
     });
-    // Any node takes the order.
+    // `node rm` now succeeds, because the node is down and holds no copies. Any node accepts the command.
     cluster.cli(others[2], &["node", "rm", &name]);
     assert!(node(&cluster, lost).is_none() && disks(&cluster, lost).is_empty());
     assert_eq!(cluster.query_any(&["status"])["health"], "healthy");
     assert_eq!(cluster.events("node-removed").len(), 1);
-    // With its vote two of four would be too few.
+    // Check that the removed node has lost its vote: kill another node and commit a change. If there were
+    // still four voters, the two running nodes would have no majority.
     cluster.kill(others[2]);
     cluster.cli(others[0], &["volume", "create", "other", "--size", "64M", "--copies", "1"]);
     writer.wait_more(500, LIMIT);
-    // It comes back: it is told, goes on running, and is in nobody's way.
+    // The removed node restarts. It learns of its removal and keeps running without disturbing the cluster.
     cluster.start_node(lost);
     until("the removed node says so itself", LIMIT, || {
         let status = cluster.json(lost, &["status"]);
@@ -156,7 +162,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     until("the others are healthy", LIMIT, || others.iter().all(|n| said_by(*n)["health"] == "healthy"));
     assert_eq!(said_by(others[0])["nodes"].as_array().map(Vec::len), Some(3));
     assert!(cluster.is_running(lost), "nothing ended the removed node's daemon");
-    // The same when it does not know any more that it was in the control plane.
+    // The removed node must learn of its removal even if it restarts without its Raft state.
     cluster.kill(lost);
     std::fs::remove_dir_all(cluster.dir(lost).join("control")).expect("it can be removed");
     cluster.start_node(lost);
@@ -166,7 +172,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
             .as_str()
             .is_some_and(|p| p.contains("this node was removed from the cluster"))
     });
-    // Its host may be used again, as another node.
+    // Stop the removed node and verify the written data. Then check that a host can still join as a new node.
     cluster.kill(lost);
     writer.wait_more(500, LIMIT);
     let report = writer.stop();
@@ -210,7 +216,7 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     until("it is said that the disk is not opened", LIMIT, || !cluster.events("disk-left-out").is_empty());
     cluster.wait_healthy();
     assert!(disks(&cluster, lost).is_empty());
-    // It is blank to nobody: only an operator's word makes a new disk of it.
+    // The disk still holds data, so reusing it requires `--wipe-disk`.
     let path = file.display().to_string();
     assert!(cluster.refused(lost, &["disk", "add", &path]).contains("holds data already"));
     cluster.cli(lost, &["disk", "add", &path, "--wipe-disk"]);
@@ -219,7 +225,9 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     cluster.assert_copies_equal();
 }
 
-/// As behind multipath or LUKS, or while the data folder is full. Nobody starts the daemon again for it.
+/// A daemon must retry opening a disk, without needing a restart, in two cases. First, the disk appears late,
+/// as with multipath or LUKS. Second, `openings.json` cannot be updated at first, as when the data directory
+/// is full.
 #[test]
 fn a_disk_that_comes_late_or_whose_opening_cannot_be_noted_yet_is_opened_when_it_can_be() {
     let mut cluster = cluster(3);
@@ -238,7 +246,8 @@ fn a_disk_that_comes_late_or_whose_opening_cannot_be_noted_yet_is_opened_when_it
     until("the disk is in use", LIMIT, || is(&cluster, "ok"));
     cluster.wait_healthy();
     assert_eq!(refused(&cluster), 1, "it is said once");
-    // Nothing replaces a file that something is mounted over.
+    // Second case: make updates of `openings.json` fail. A bind mount over the file prevents the daemon from
+    // replacing it.
     cluster.kill(late);
     let openings = cluster.dir(late).join("openings.json").display().to_string();
     holdfast_tests::succeed("mount", &["--bind", &openings, &openings]);
@@ -254,14 +263,15 @@ fn a_disk_that_comes_late_or_whose_opening_cannot_be_noted_yet_is_opened_when_it
     cluster.assert_copies_equal();
 }
 
-/// What control knows of is counted on: room for volumes, and a place for copies.
+/// The control plane uses every registered disk for capacity and placement, so a failed `disk add` must not
+/// leave one registered.
 #[test]
 fn a_disk_that_cannot_be_added_to_the_end_is_not_counted_on() {
     let cluster = cluster(3);
     let node = cluster.owner(0);
     let ids = |c: &Cluster| disks(c, node).iter().map(|d| d["id"].to_string()).collect::<Vec<_>>();
     let before = ids(&cluster);
-    // A sparse file, whose file system has no room even for the journal.
+    // `disk add` must refuse a sparse file whose file system lacks space even for the journal.
     let small = SmallFs::mount(&cluster.folder().join("small"), 64);
     let sparse = small.path().join("disk");
     File::create(&sparse).and_then(|f| f.set_len(4 << 30)).expect("the file can be made");
@@ -269,7 +279,8 @@ fn a_disk_that_cannot_be_added_to_the_end_is_not_counted_on() {
     let why = cluster.refused(node, &["disk", "add", &sparse]);
     println!("{why}");
     assert!(why.contains(&sparse) && why.contains("has only"), "{why}");
-    // Control knows of it, and then the node cannot note down that it does.
+    // Replace `openings.json` with a directory. `disk add` then fails to record the disk locally, after the
+    // control plane has registered it.
     let openings = cluster.dir(node).join("openings.json");
     let aside = openings.with_extension("aside");
     std::fs::rename(&openings, &aside)
@@ -290,7 +301,8 @@ fn a_disk_that_cannot_be_added_to_the_end_is_not_counted_on() {
     assert_eq!(disks(&cluster, node).len(), before.len() + 1);
 }
 
-/// Its daemon ended between telling control of it and noting it down.
+/// Simulates a daemon that died after registering a disk with the control plane, but before recording it
+/// locally. The disk must be reported as missing, and `disk rm` must remove it.
 #[test]
 fn a_disk_that_control_knows_and_its_node_does_not_is_said_to_be_missing() {
     let mut cluster = cluster(3);
@@ -330,7 +342,8 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
     let writer = Writer::start(WritePlan::through(&cluster, others[0]));
     writer.wait_more(1000, LIMIT);
     let report = writer.stop();
-    // Every copy has it all, which nobody can know of the last write of two hosts that die.
+    // Make sure that every copy has all writes, so that the test can expect them on the only surviving copy.
+    // After a real failure of two hosts, that copy may lack the latest writes.
     cluster.assert_copies_equal();
     let (first, second) = (carriers[0].to_string(), carriers[1].to_string());
     let [a, b] = [cluster.pid(carriers[0]), cluster.pid(carriers[1])].map(|pid| pid.to_string());
@@ -340,7 +353,8 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
         cluster.kill(n);
         until("the node is down", LIMIT, || node(&cluster, n).is_some_and(|n| n["state"] == "down"));
     }
-    // Blocks that the first writer left alone.
+    // Start a second writer, which must stall until the volume is salvaged. It uses blocks that the first
+    // writer did not touch.
     let waits = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, others[1]) });
     cluster.cli(asked, &["node", "lost", &first]);
     let said = cluster.refused(asked, &["node", "lost", &second]);
@@ -361,7 +375,7 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
         let (nodes, in_sync) = cluster.copies();
         in_sync && nodes.len() == 3 && !nodes.contains(&carriers[0]) && !nodes.contains(&carriers[1])
     });
-    // One of them is found after all: it starts empty, and in nobody's way.
+    // A lost host returns. Its disk starts empty, and it does not disturb the cluster.
     cluster.start_node(carriers[1]);
     until("its old copy is gone", LIMIT, || disks(&cluster, carriers[1])[0]["incarnation"] == 2);
     cluster.cli(asked, &["node", "rm", &first]);
@@ -397,7 +411,8 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
     assert!(said.contains("may be nowhere else") && said.contains("--accept-loss"), "{said}");
     cluster.cli(1, &["disk", "lost", &id(&cluster, 3), "--accept-loss"]);
     cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
-    // With one copy of three it is read; a write waits for a second one.
+    // The only surviving copy must serve reads. Writes need two of three copies, so they wait until a disk is
+    // added.
     report.verify(cluster.address(3));
     let writer = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, 1) });
     for n in [2, 3] {
@@ -410,8 +425,8 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
     cluster.assert_copies_equal();
 }
 
-/// The operator is wrong: the host stood still, and goes on with its disk open. What was said of it stands until its daemon
-/// starts anew; then its disk begins anew.
+/// The operator wrongly declares a frozen host lost, and the host resumes with its disk still open. The disk
+/// counts as failed until the daemon restarts, and then starts a new incarnation.
 #[test]
 fn a_host_that_was_taken_for_lost_and_goes_on_is_not_counted_on() {
     let mut cluster = Cluster::start(3);
@@ -423,14 +438,15 @@ fn a_host_that_was_taken_for_lost_and_goes_on_is_not_counted_on() {
     cluster.signal(lost, Signal::Stop);
     let number = lost.to_string();
     until("it is taken for lost", LIMIT, || cluster.try_cli(asked, &["node", "lost", &number]).is_ok());
-    // Nobody writes, so that no owner misses it.
+    // The lost node's copy must leave the in-sync set, which starts a new epoch. No writes are running, so
+    // this cannot depend on the owner noticing the missing copy.
     let segment = |c: &Cluster| c.json(asked, &["volume", "show", VOLUME])["segments"][0].clone();
     let epoch = |c: &Cluster| segment(c)["granted_epoch"].as_u64().expect("an epoch");
     until("its copy leaves the set", LIMIT, || epoch(&cluster) > 1);
     cluster.signal(lost, Signal::Cont);
     until("it is up", LIMIT, || node(&cluster, lost).is_some_and(|n| n["state"] == "up"));
     let before = epoch(&cluster);
-    // Blocks that the first writer left alone.
+    // Use blocks that the first writer did not touch.
     let writer = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, asked) });
     writer.wait_more(1000, LIMIT);
     let epochs = epoch(&cluster) - before;
@@ -469,7 +485,7 @@ fn a_disk_restored_from_an_older_image_is_detected_and_rebuilt() {
     writer.wait_more(500, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
-    // It is a disk as any other from now on.
+    // The rebuilt disk opens normally after another restart.
     cluster.kill(node);
     cluster.start_node(node);
     cluster.wait_healthy();

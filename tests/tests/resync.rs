@@ -1,4 +1,5 @@
-//! A replica was away. It gets what it missed and nothing else, under live writes, and is equal afterwards.
+//! Tests the resync of a replica that was down. It must receive only the data that it missed, during live
+//! writes, and end up identical to the others.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::disk_image::DiskImage;
@@ -9,25 +10,31 @@ use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{succeed, until};
 use std::time::Duration;
 
-/// More than the journal holds, so that images are needed.
+/// Bytes written while one replica is down. This exceeds the journal size, so the resync must copy data from
+/// extents instead of replaying journal records.
 const MISSED: u64 = 128 << 20;
-/// What was written before: a copy of everything is twice what was missed.
+/// fio option for the amount of data written before a replica goes down. It is twice `MISSED`, so a resync
+/// that copies everything exceeds `MAX_COPIED`.
 const FILLED: &str = "--size=256M";
-/// What live writes, and the blocks of one extent that were written along with missed ones, may add.
+/// Maximum bytes that a resync may copy. The margin covers live writes and blocks that share an extent with
+/// missed ones.
 const MAX_COPIED: u64 = MISSED + (48 << 20);
-/// More than the journal of a disk of 1 GiB holds, far from the blocks that are looked at.
+/// Number of blocks to write so that the journal of a 1 GiB disk wraps around. They are written from block
+/// `FAR` on, away from the blocks under test.
 const ROUND_BLOCKS: u64 = (160 << 20) / BLOCK as u64;
 const FAR: u64 = (256 << 20) / BLOCK as u64;
 const RESYNC: Duration = Duration::from_secs(300);
 
-/// Bytes that resyncs copied so far, as the events of their ends say: "done: 7 images, 4096 bytes, 0.1 s".
+/// Returns the bytes copied by all resyncs so far, parsed from events such as "done: 7 images, 4096 bytes,
+/// 0.1 s".
 fn copied(cluster: &Cluster) -> u64 {
     let bytes =
         |what: &String| what.split(", ").find_map(|part| part.strip_suffix(" bytes")?.parse::<u64>().ok());
     cluster.replication_events(" done: ").iter().filter_map(bytes).sum()
 }
 
-/// Fills a quarter of the volume, lets one replica miss what `write` writes, and returns what was copied to it.
+/// Fills a quarter of the volume and runs `write` while one replica is down. Returns the bytes that its
+/// resync copied.
 fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
@@ -39,7 +46,7 @@ fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     write(&uri);
     let before = copied(cluster);
     cluster.start_node(away);
-    // Live writes go on meanwhile, until the resync has said that it is done.
+    // Keep writing until the resync reports completion.
     let mut plan = WritePlan::through(cluster, owner);
     plan.first = (512 << 20) / BLOCK as u64;
     let writer = Writer::start(plan);
@@ -97,7 +104,8 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
     let named = format!("resync of the copy on node {away}");
-    // Away shortly, it is in the set still and gets what is newer.
+    // First case: a short outage. The copy stays in the in-sync set and receives the records that it missed,
+    // so no resync may be logged.
     let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(500, LIMIT);
     cluster.kill(away);
@@ -106,7 +114,8 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
     cluster.wait_healthy();
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     assert_eq!(cluster.replication_events(&named), [""; 0]);
-    // Away for longer, it left the set; the journal still has what it missed.
+    // Second case: an outage long enough for the copy to leave the in-sync set. The owner's journal still has
+    // the missed records, so the resync must copy no extents.
     cluster.kill(away);
     write_blocks(&cluster, owner, FAR..FAR + 64, 1);
     until("it left the set", LIMIT, || {
@@ -123,7 +132,7 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     let said = cluster.replication_events(&named);
     println!("{}", said.join("; "));
-    // Of each segment.
+    // A resync logs one event at its start and one at its end. Both must show that no extent was copied.
     let (begun, done): (Vec<&String>, Vec<&String>) = said.iter().partition(|s| !s.contains(" done: "));
     assert!(begun.iter().all(|s| s.starts_with(&format!("{named}: 0 extents newer than "))), "{said:?}");
     assert!(done.iter().all(|s| s.starts_with(&format!("{named} done: 0 images, 0 bytes, "))), "{said:?}");
@@ -166,7 +175,8 @@ fn a_check_finds_an_older_block_whose_checksum_matches() {
     cluster.start_node(node);
     cluster.wait_healthy();
     write_blocks(&cluster, node, block..block + 1, 2);
-    // The journal would bring the newer block up again: it has to go round once.
+    // Write enough to wrap the journal around, so that it no longer holds version 2 of the block. Otherwise
+    // journal replay would repair the stale block that the test plants below.
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     for block in (FAR..FAR + ROUND_BLOCKS).step_by(256) {
         client.write(block * BLOCK as u64, &run(block, 256, 1)).expect("the write ends well");
@@ -174,21 +184,21 @@ fn a_check_finds_an_older_block_whose_checksum_matches() {
     drop(client);
     write_blocks(&cluster, node, FAR..FAR + 1, 2);
     stop_cleanly(&mut cluster, node);
-    // Data and metadata of the extent as they were: every checksum is right, the content is of the past.
+    // Restore the extent's old data and metadata. All checksums are valid, but the content is stale.
     DiskImage::open(cluster.disk(node)).restore_data_area(&before);
     cluster.start_node(node);
     cluster.wait_healthy();
     finding_on(&cluster, node);
 }
 
-/// What a check that leaves no copy out finds on a node.
+/// Runs a full check and returns the first finding for `node`.
 fn finding_on(cluster: &Cluster, node: usize) -> serde_json::Value {
     let report = cluster.full_check();
     let found = report["findings"].as_array().expect("a list").iter().find(|f| f["node"] == node);
     found.unwrap_or_else(|| panic!("nothing was found on node {node}: {report:#}")).clone()
 }
 
-/// Writes blocks, and waits until the node's disk holds the last of them in its place.
+/// Writes blocks and waits until the node has written the last one back from its journal.
 fn write_blocks(cluster: &Cluster, node: usize, blocks: std::ops::Range<u64>, version: u64) {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     for block in blocks.clone() {
@@ -226,7 +236,8 @@ fn a_check_right_after_a_node_came_back_waits_for_its_copy_and_one_that_is_away_
     until("it is up again", LIMIT, || {
         cluster.json(asked, &["node", "show", &away.to_string()])["state"] == "up"
     });
-    // At this moment neither its disk nor the owner's link to it need be there.
+    // Run the check at once, when the restarted node may not yet have opened its disk or reconnected to the
+    // owner. The check must wait for that node's copy and not skip it.
     let report = cluster.check();
     assert_eq!(report["skipped"], serde_json::json!([]), "{report:#}");
     assert_eq!(report["findings"], serde_json::json!([]), "{report:#}");

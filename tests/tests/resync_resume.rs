@@ -1,14 +1,15 @@
-//! A resync is interrupted twice, by the death of the copy that it brings up to date and by that of the owner. It goes
-//! on from what is there: no extent is copied twice.
+//! Interrupts a resync twice, by killing first the learner's node and then the owner's. The resync must
+//! resume without copying completed extents again.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, wait_for};
 
 const MIB: u64 = 1 << 20;
-/// What the copy misses, all of the volume's extents but some.
+/// Number of 1 MiB extents written while one replica is down. This is most of the volume.
 const MISSED: u64 = 640;
-/// Extents that were installed, and not acknowledged or not looked at when the process died.
+/// Number of extents that a resumed resync may copy again. It covers extents that were written but not yet
+/// acknowledged or checked when a daemon was killed.
 const IN_FLIGHT_EXTENTS: u64 = 64;
 
 fn cluster() -> Cluster {
@@ -17,7 +18,8 @@ fn cluster() -> Cluster {
     Cluster::with(options)
 }
 
-/// Waits until the resync of a node's copy is that far, and says how far it is, of how much.
+/// Waits until the resync of a node's copy has completed `at_least` extents. Returns the completed and total
+/// counts.
 fn wait_resync_progress(cluster: &Cluster, node: usize, at_least: u64) -> (u64, u64) {
     wait_for(&format!("the copy on node {node} has {at_least} extents"), LIMIT, || {
         let detail = cluster.query_any(&["volume", "show", VOLUME]);

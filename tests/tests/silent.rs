@@ -1,5 +1,5 @@
-//! A disk hangs: its host answers, and what the disk is ordered to do does not come back. It is no news to the network. Whoever
-//! reads and writes goes on with the other copies, everybody is told which disk it is, and it is as before when it answers.
+//! Tests a disk that hangs while its host and the network keep working. I/O continues with the other copies,
+//! and every node reports the disk. The cluster recovers when the disk responds again.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::powered::FaultyDisks;
@@ -8,17 +8,18 @@ use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-/// As for the loss of an owner's host, and of a replica's.
+/// Goal for the longest I/O stall when the owner's disk hangs, the same as when its host fails.
+/// `REPLICA_GOAL` applies when another copy's disk hangs.
 const OWNER_GOAL: Duration = Duration::from_secs(3);
 const REPLICA_GOAL: Duration = Duration::from_millis(200);
 
-/// Whether every node says that the disk of `victim` does not answer.
+/// Returns true if every node reports the disk of `victim` as unresponsive.
 fn is_reported(cluster: &Cluster, victim: usize) -> bool {
     let line = format!("of node {victim} does not answer");
     cluster.all_report_problem(&line)
 }
 
-/// The disk of `victim` hangs under writers through every node.
+/// Hangs the disk of `victim` while writers run on every node, and checks the recovery.
 fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, role: &str, goal: Duration) {
     let writers = Writer::through_each(cluster);
     let wait_more = |count| writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
@@ -76,7 +77,8 @@ fn while_a_replicas_disk_hangs_nobody_waits() {
     hang_under_writes(replica, &powered, &cluster, "a replica", REPLICA_GOAL);
 }
 
-/// Nothing was written lately, so that no copy is behind: only a read that does not come back tells.
+/// The owner's disk hangs while nothing is being written, so only a stuck read reveals the fault. Another
+/// node must answer that read.
 #[test]
 fn a_read_of_a_disk_that_hangs_is_answered_by_another_node() {
     let (powered, cluster) = powered();
@@ -96,8 +98,8 @@ fn a_read_of_a_disk_that_hangs_is_answered_by_another_node() {
     drop(hung);
 }
 
-/// A node starts while its disk hangs: its initiators are served from the others' copies, and nothing of it waits for the
-/// disk.
+/// A node that starts with a hanging disk must not wait for it. The node serves its initiators from the other
+/// copies.
 #[test]
 fn a_node_that_starts_with_a_disk_that_hangs_serves_what_others_have() {
     let (powered, mut cluster) = powered();

@@ -1,5 +1,5 @@
-//! A disk is slow: it answers, and takes a third of a second for everything. It fails nothing and is never silent; who is served
-//! by it waits for it with each request. Others serve what it holds, and everybody is told which disk it is, until it keeps up.
+//! Tests a slow disk that takes 300 ms longer for every request but never fails or hangs. Other nodes take
+//! over its segments, and every node reports the disk until it recovers.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::powered::FaultyDisks;
@@ -9,14 +9,14 @@ use holdfast_tests::writer::Writer;
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-/// What each read, write and flush takes more.
+/// Latency added to each read, write and flush.
 const ADDED_LATENCY: Duration = Duration::from_millis(300);
-/// How soon it should be known.
+/// Goal for the time until every node reports the slow disk.
 const DETECTION_GOAL: Duration = Duration::from_secs(10);
-/// Requests of each writer of which it is watched that none waits for the disk any more.
+/// Number of requests per writer that are measured after ownership has moved.
 const MEASURED_REQUESTS: u64 = 1_000;
 
-/// Whether every node says that the disk of `victim` is slow.
+/// Returns true if every node reports the disk of `victim` as slow.
 fn is_reported(cluster: &Cluster, victim: usize) -> bool {
     let line = format!("of node {victim} is slow");
     cluster.all_report_problem(&line)
@@ -58,13 +58,15 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     record_measurement("every node names a slow disk after", named, DETECTION_GOAL);
     println!("another node owned after {moved:.1?}");
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
-        // A request that was made before the move may have waited for the disk.
+        // Find the longest wait after ownership moved. Skip requests that started within `ADDED_LATENCY` of
+        // the move, because they may still have waited for the slow disk.
         let waited = report.longest_wait_between(begun + ADDED_LATENCY, ended);
         println!(
             "a writer through node {through} waited {:.3?} until then",
             report.longest_wait_between(moment, begun)
         );
-        // Longer is as if for the disk.
+        // Use `ADDED_LATENCY` as the goal: a longer wait suggests that a request still depended on the slow
+        // disk.
         record_measurement(
             format!("longest wait beside a slow disk that owns nothing, through node {through}"),
             waited,
@@ -81,8 +83,8 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     cluster.assert_copies_equal();
 }
 
-/// One disk for everything, at the host that leads control, too: each change of what is decided would wait for it, and so would
-/// who takes over from a host that is lost.
+/// A leader whose data directory is on a slow disk must pass leadership to another node. Otherwise every
+/// control plane change would wait for that disk, including takeovers from a failed host.
 #[test]
 fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
     let powered = FaultyDisks::new();
@@ -94,7 +96,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
     flushes.slow_down(pid, ADDED_LATENCY);
     let change = || {
         let moment = Instant::now();
-        // It may come while nobody leads for a moment.
+        // Tolerate a failed command, because there is briefly no leader while leadership moves.
         let made = cluster.try_cli(asked, &["volume", "create", "other", "--size", "64M"]);
         let took = moment.elapsed();
         let _ = cluster.try_cli(asked, &["volume", "rm", "other", "--yes"]);

@@ -1,4 +1,4 @@
-//! What volumes and hosts had to do is on record, minute by minute, and outlives the daemon.
+//! Tests that per-minute statistics of volumes and hosts are recorded and survive a daemon restart.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -6,7 +6,7 @@ use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use serde_json::Value;
 
-/// The points of a line of which something is known, with their steps' times.
+/// Returns the known points of a chart line as (timestamp in milliseconds, value).
 fn points(cluster: &Cluster, object: &str, title: &str, line: &str) -> Vec<(u64, f64)> {
     let stats = cluster.json(1, &["stats", object]);
     let named = |list: &Value, field: &str, name: &str| {
@@ -28,7 +28,8 @@ fn volume_statistics_survive_a_daemon_crash() {
         let data = points(cluster, &volume, "Data", "written");
         data.iter().map(|(_, point)| point * 60.0).sum()
     };
-    // The minute has to be over, or both, if another one began between two writes.
+    // Wait until the chart's points add up to the bytes written. Each point appears only when its minute has
+    // ended, and the writes may be spread over two points.
     until("all writes are on record", LIMIT, || (written(&cluster) - 120.0 * 4096.0).abs() < 60.0);
     let before = points(&cluster, &volume, "Data", "written");
     assert!(!points(&cluster, "node:1", "Processors", "at work").is_empty());

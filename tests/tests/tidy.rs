@@ -1,17 +1,17 @@
-//! The habits of the tree as a test: arrows between floors, banned calls with what to use instead, sizes, module
-//! docs, and documents that name only what exists.
+//! Checks the repository's conventions: dependency layers, banned calls, file sizes, module docs, and
+//! references in documents.
 //!
-//! It reads text and no syntax trees: a rule that needs more belongs into clippy's configuration.
+//! The checks work on text, not on syntax trees. A rule that needs more belongs in the clippy configuration.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// A source file that is not a test may have so many lines before it has to be split.
+/// Maximum number of lines in a source file, excluding tests.
 const LINES_MAX: usize = 700;
-/// Folders that hold nothing to judge.
+/// Directories that are not checked.
 const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules", "testdata", "corpus"];
 
-/// Floors from the bottom up: a package may depend on packages of lower floors only.
+/// Dependency layers from the bottom up. A package may depend only on packages in lower layers.
 const LAYERS: &[&[&str]] = &[
     &["holdfast-types", "holdfast-checksum"],
     &[
@@ -42,7 +42,7 @@ const LAYERS: &[&[&str]] = &[
     &["holdfast-bench"],
 ];
 
-/// What the core must not call, and what takes its place.
+/// Names that are banned in the core, each with its replacement.
 const BANNED_IN_CORE: &[(&str, &str)] = &[
     ("std::time", "holdfast_types::Time, given with each input"),
     ("Instant", "holdfast_types::Time, given with each input"),
@@ -58,7 +58,7 @@ const BANNED_IN_CORE: &[(&str, &str)] = &[
     ("println!", "an event in the outputs"),
 ];
 
-/// What nothing in the tree may hold.
+/// Constructs that are banned in all source files, each with its replacement.
 const BANNED_ANYWHERE: &[(&str, &str)] = &[
     ("todo!", "finished code"),
     ("unimplemented!", "finished code"),
@@ -66,9 +66,13 @@ const BANNED_ANYWHERE: &[(&str, &str)] = &[
     ("static mut", "a type that is Sync"),
 ];
 
-/// Places that may call what is unsafe: each block says why it is sound.
+/// Paths that may contain unsafe code. Each unsafe block must explain why it is sound.
 const UNSAFE_ALLOWED: &[&str] =
     &["shell/disk/", "shell/net/src/tcp_info.rs", "tests/src/libiscsi.rs", "bench/src/interrupt.rs"];
+
+/// Words that must not begin a doc comment, because they hide its subject.
+const BANNED_OPENINGS: &[&str] =
+    &["Who", "Whoever", "Whom", "Whose", "What", "Whatever", "One", "That", "Of", "Such"];
 
 struct Source {
     path: String,
@@ -111,7 +115,7 @@ fn is_test(path: &str) -> bool {
         || path.contains("/examples/")
 }
 
-/// The code of a file without its tests and comments, as (line number, line).
+/// Returns the lines of a file without its tests and comments, as (line number, line).
 fn code(source: &Source) -> Vec<(usize, &str)> {
     let lines = source.text.lines().enumerate().map(|(i, l)| (i + 1, l));
     let body = lines.take_while(|(_, l)| !l.starts_with("#[cfg(test)]") && !l.starts_with("mod tests {"));
@@ -124,14 +128,14 @@ fn assert_no_violations(rule: &str, broken: Vec<String>) {
 
 #[test]
 fn packages_depend_only_on_lower_layers() {
-    let floor: BTreeMap<&str, usize> =
+    let layer: BTreeMap<&str, usize> =
         LAYERS.iter().enumerate().flat_map(|(i, names)| names.iter().map(move |n| (*n, i))).collect();
     let mut broken = Vec::new();
     for manifest in files(&["Cargo.toml"]) {
         let Some(name) = manifest.text.lines().find_map(|l| l.strip_prefix("name = ")) else { continue };
         let name = name.trim_matches('"');
-        let Some(own) = floor.get(name) else {
-            broken.push(format!("{}: {name} has no floor; give it one in this test", manifest.path));
+        let Some(own) = layer.get(name) else {
+            broken.push(format!("{}: {name} has no layer; give it one in this test", manifest.path));
             continue;
         };
         let mut section = "";
@@ -140,11 +144,11 @@ fn packages_depend_only_on_lower_layers() {
                 section = line;
             }
             let used = line.split(['.', ' ', '=']).next().unwrap_or_default();
-            // Tests may use more: the sections for them are not judged.
+            // Dev-dependencies are exempt.
             let judged = section == "[dependencies]" && used.starts_with("holdfast-") && used != name;
-            if judged && floor.get(used).is_none_or(|f| f >= own) {
+            if judged && layer.get(used).is_none_or(|f| f >= own) {
                 broken.push(format!(
-                    "{}: {name} depends on {used}, which is not on a lower floor",
+                    "{}: {name} depends on {used}, which is not on a lower layer",
                     manifest.path
                 ));
             }
@@ -180,7 +184,7 @@ fn the_core_is_deterministic_and_does_no_io() {
     assert_no_violations("the core is deterministic and does no I/O", broken);
 }
 
-/// Whether a line holds the word, and not as a part of a longer name.
+/// Returns true if the line contains `word` other than as part of a longer identifier.
 fn has_word(line: &str, word: &str) -> bool {
     let name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(i, _)| {
@@ -256,7 +260,8 @@ fn no_file_is_too_long_for_one_idea() {
 #[test]
 fn every_source_file_opens_with_what_it_is() {
     let mut broken = Vec::new();
-    // A sibling tests.rs is a part of the file that it tests.
+    // Skip `tests.rs` files. They count as part of the module that they test, and need no module doc of their
+    // own.
     for source in files(&[".rs"]).iter().filter(|s| !s.path.ends_with("/tests.rs")) {
         let first = source.text.lines().find(|l| !l.trim().is_empty() && !l.starts_with("#!["));
         if !first.is_some_and(|l| l.starts_with("//!")) {
@@ -264,6 +269,53 @@ fn every_source_file_opens_with_what_it_is() {
         }
     }
     assert_no_violations("module documentation", broken);
+}
+
+#[test]
+fn every_public_type_is_documented() {
+    let mut broken = Vec::new();
+    for source in files(&[".rs"]).iter().filter(|s| !is_test(&s.path)) {
+        let (mut documented, mut in_attribute) = (false, false);
+        for (number, line) in source.text.lines().enumerate() {
+            if !documented && ["pub struct ", "pub enum ", "pub trait "].iter().any(|k| line.starts_with(k)) {
+                broken.push(format!("{}:{}: {line}", source.path, number + 1));
+            }
+            // Skip attributes between the comment and the type. They may span several lines.
+            if in_attribute || line.starts_with("#[") {
+                in_attribute = !line.ends_with(']');
+            } else {
+                documented = line.starts_with("///");
+            }
+        }
+    }
+    assert_no_violations("a public type needs a doc comment", broken);
+}
+
+/// Returns the pronoun with which a line of a doc comment begins, if any.
+fn opening_pronoun(line: &str) -> Option<&str> {
+    let text = ["///", "//!", "/**"].iter().find_map(|marker| line.trim_start().strip_prefix(marker))?;
+    let word = text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '-').next()?;
+    BANNED_OPENINGS.contains(&word).then_some(word)
+}
+
+#[test]
+fn doc_comments_name_their_subject() {
+    assert_eq!(opening_pronoun("    /// Of this kind; any when not given."), Some("Of"));
+    assert_eq!(opening_pronoun("//! Who."), Some("Who"));
+    assert_eq!(opening_pronoun("/// Offset in bytes."), None);
+    assert_eq!(opening_pronoun("/// One-way delay."), None);
+    let mut broken = Vec::new();
+    for source in files(&[".rs", ".ts", ".tsx"]) {
+        for (number, line) in source.text.lines().enumerate() {
+            if let Some(word) = opening_pronoun(line) {
+                broken.push(format!("{}:{}: begins with {word:?}", source.path, number + 1));
+            }
+        }
+    }
+    assert_no_violations(
+        "begin with a noun, or with a verb for a function (CONTRIBUTING.md, Language)",
+        broken,
+    );
 }
 
 #[test]
@@ -292,7 +344,7 @@ fn documents_name_only_paths_that_exist() {
 
 #[test]
 fn no_file_names_a_registry_or_a_path_of_someones_machine() {
-    // Written in halves, so that this file does not break its own rule.
+    // The strings are split, so that this file does not violate its own rule.
     let banned = [
         concat!("crates", ".io"),
         concat!("pypi", ".org"),
@@ -305,7 +357,8 @@ fn no_file_names_a_registry_or_a_path_of_someones_machine() {
     let mut broken = Vec::new();
     for source in files(&[".rs", ".md", ".toml", ".sh", ".service", ".socket", "x", "run"]) {
         for (number, line) in source.text.lines().enumerate() {
-            // Sample logs may name what their hosts named.
+            // Allow absolute paths under `tools/`, whose sample logs contain paths from the hosts that
+            // produced them.
             let sample = source.path.starts_with("tools/");
             for word in banned.iter().filter(|b| line.contains(**b) && !(sample && b.starts_with('/'))) {
                 broken.push(format!("{}:{}: {word}", source.path, number + 1));
@@ -325,7 +378,7 @@ fn every_folder_of_the_workspace_has_its_sentence_in_the_architecture() {
     assert_no_violations("a folder without a sentence in docs/architecture.md", broken);
 }
 
-/// The rules that a text names as comments do: `H12`, `I4`, `R9`.
+/// Returns the rule citations in a text, such as `H12`, `I4` or `R9`.
 fn rules_in(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
     words.filter(|word| {
@@ -338,7 +391,8 @@ fn rules_in(text: &str) -> impl Iterator<Item = &str> {
 fn the_rules_of_replication_that_are_cited_exist() {
     let rules =
         std::fs::read_to_string(root().join("docs/replication.md")).expect("docs/replication.md is there");
-    // A rule begins its paragraph: "- **H12 …". A part that is cited by its name has a heading, or begins a bold phrase.
+    // Collect what replication.md defines. A numbered rule starts a list item: "- **H12 …". A section name
+    // starts a heading or a bold phrase.
     let begin = rules.lines().filter_map(|line| line.strip_prefix("- **"));
     let numbers: Vec<&str> = begin.filter_map(|line| rules_in(line).next()).collect();
     let text = rules.to_lowercase().replace('\n', " ");
@@ -357,7 +411,7 @@ fn the_rules_of_replication_that_are_cited_exist() {
                 broken.push(format!("{}: {rule}", source.path));
             }
         }
-        // Such as: replication.md §1, "read".
+        // Check the citations that name a section, such as: replication.md §1, "read".
         for place in source.text.split("replication.md").skip(1) {
             let name = place.trim_start_matches([' ', ',', '§', '1', '2', '3']).strip_prefix('"');
             let Some(name) = name.and_then(|name| name.split('"').next()) else { continue };
@@ -371,11 +425,13 @@ fn the_rules_of_replication_that_are_cited_exist() {
     assert_no_violations("cited, and not in docs/replication.md", broken);
 }
 
-/// The value of `NAME: type = N;`, `N << M`, or a `Duration` in milliseconds, anywhere in the tree.
+/// Returns the value of the constant `name` from any source file. Supports `N`, `N << M` and `Duration`,
+/// which is returned in milliseconds.
 fn constant(sources: &[Source], name: &str) -> Option<u64> {
     let definition = format!("const {name}: ");
     let line = sources.iter().flat_map(|s| s.text.lines()).find(|l| l.contains(&definition))?;
-    // Without the underscores of long numbers, and so of the function's name.
+    // Remove all underscores to drop the digit separators. This also turns `from_secs` into `fromsecs`, hence
+    // the odd spellings below.
     let value = line.split_once(" = ")?.1.trim_end_matches(';').replace('_', "");
     let seconds = value.strip_prefix("Duration::fromsecs(").map(|v| (v, 1000));
     let duration = seconds.or(value.strip_prefix("Duration::frommillis(").map(|v| (v, 1)));
@@ -431,13 +487,14 @@ fn the_formats_document_names_every_magic_of_the_store() {
     assert_no_violations("a structure that docs/formats.md does not draw", broken);
 }
 
-/// Whether a licence expression leaves a choice that is allowed: alternatives within groups that all apply.
+/// Returns true if every `AND` group of a licence expression has an allowed `OR` alternative.
 fn is_allowed(expression: &str, allowed: &[&str]) -> bool {
     let plain = expression.replace(['(', ')'], "").replace('/', " OR ");
     plain.split(" AND ").all(|group| group.split(" OR ").any(|licence| allowed.contains(&licence.trim())))
 }
 
-/// `./x lint` has cargo-deny, which takes minutes to build: this is what it finds most, from the same list.
+/// Every dependency must have a licence that `deny.toml` allows, and none may come from git. This is a quick
+/// substitute for cargo-deny, which takes minutes to build and runs in `./x lint`.
 #[test]
 fn every_dependency_may_be_shipped_and_comes_from_the_registry() {
     let deny = std::fs::read_to_string(root().join("deny.toml")).expect("deny.toml is there");

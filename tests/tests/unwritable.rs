@@ -1,5 +1,6 @@
-//! A node's data folder cannot be written: its file system is full, or its disk hangs. What control decides is not kept there
-//! then. The daemon and its sessions live, its initiators' I/O goes on by what the others know, and everybody is told.
+//! Tests a node that cannot persist control plane state, because its data directory is full or its disk
+//! hangs. The daemon and its sessions survive, and I/O continues using the other nodes' state. Every node
+//! reports the problem.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::powered::FaultyDisks;
@@ -12,13 +13,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// As for the loss of an owner's host.
+/// Goal for the longest I/O stall in these tests, the same as when an owner's host fails.
 const GOAL: Duration = Duration::from_secs(3);
 const PROBLEM_TEXT: &str = "cannot write what control decides";
 
-/// One through each node. A connection that breaks is an error.
+/// Starts one writer on each node. A broken connection counts as an error.
 fn writers(cluster: &Cluster, round: u64) -> [Writer; 3] {
-    // Each has blocks of its own: it knows what they held before, nothing.
+    // Give each writer unused blocks, because it expects them to start as zeros.
     [1, 2, 3].map(|n| {
         Writer::start(WritePlan { first: (3 * round + n as u64) << 14, ..WritePlan::through(cluster, n) })
     })
@@ -28,7 +29,8 @@ fn wait_more(writers: &[Writer], count: u64) {
     writers.iter().for_each(|w| w.wait_more(count, LIMIT));
 }
 
-/// No initiator saw an error; the longest wait since then.
+/// Stops the writers and asserts that they saw no errors or data loss. Returns the longest stall after
+/// `since`.
 fn stop_and_verify(cluster: &Cluster, writers: [Writer; 3], since: Instant) -> Duration {
     let reports: [Report; 3] = writers.map(Writer::stop);
     reports.iter().for_each(|report| report.assert_intact(cluster, &[1, 2, 3]));
@@ -39,13 +41,14 @@ fn reports_problem(cluster: &Cluster, asked: usize) -> bool {
     cluster.json(asked, &["status"])["problems"].to_string().contains(PROBLEM_TEXT)
 }
 
-/// A node's data folder on a small file system of its own.
+/// A node's data directory on its own small file system.
 struct SmallFolder(SmallFs);
 
 impl SmallFolder {
-    /// Moves what is in `dir` there.
+    /// Mounts a small file system at `dir` and copies the previous content into it.
     fn over(dir: &Path) -> SmallFolder {
-        // It has the size that fitted where it was made: there a new one is made.
+        // Delete the flight recorder's file, which was sized for the original file system. The daemon creates
+        // a new one that fits the small one.
         fs::remove_file(dir.join("recorder.ring")).expect("every host records");
         let aside = dir.with_extension("aside");
         fs::rename(dir, &aside).expect("the folder can be moved");
@@ -54,7 +57,7 @@ impl SmallFolder {
         SmallFolder(small)
     }
 
-    /// Leaves no room.
+    /// Fills the file system completely.
     fn fill(&self) {
         let chunk = vec![1; 4096];
         let mut file = fs::File::create(self.0.path().join("fill")).expect("the file can be made");
@@ -86,7 +89,8 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         until("what control decides finds no room", LIMIT, || {
             changes += 1;
             let name = format!("v{changes}");
-            // The leader that finds no room may have to be replaced first.
+            // Create and delete volumes to force writes to the control database. If the full node is the
+            // leader, these commands can fail until another node leads.
             let made = cluster.try_cli(asked, &["volume", "create", &name, "--size", "64M"]);
             if made.is_ok() {
                 let _ = cluster.try_cli(asked, &["volume", "rm", &name, "--yes"]);
@@ -117,11 +121,13 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
     }
     cluster.assert_copies_equal();
     cluster.kill_all();
-    // Before the cluster's own folder is deleted.
+    // Dropping `folders` unmounts the small file systems. This must happen before the cluster's directory is
+    // deleted.
     drop(folders);
 }
 
-/// One disk for everything, and it hangs: the host has its processor, its network and its machines, and nothing else.
+/// A host's only disk hangs, which blocks both its copies and its data directory. Its CPU and network keep
+/// working, so its initiators must still be served from the other nodes' copies.
 #[test]
 fn the_machines_of_a_host_whose_only_disk_hangs_go_on_with_the_others_copies() {
     let powered = FaultyDisks::new();

@@ -1,4 +1,4 @@
-//! Hosts get another version one by one, in the planned way, and whoever writes meanwhile hears nothing of it.
+//! Tests a rolling upgrade with planned stops. A concurrent writer must see no errors.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::process::binary;
@@ -15,7 +15,8 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_no_earlier_version_comes_bac
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1, 2, 3]));
     let owner = cluster.owner(0);
-    // The segment's owner last: copies of the later version serve one of the earlier, and then the other way round.
+    // Upgrade the owner last, so that the test covers upgraded replicas under an owner that still runs the
+    // earlier version.
     for n in (1..=3).filter(|n| *n != owner).chain([owner]) {
         writer.wait_more(300, LIMIT);
         cluster.cli(n, &["node", "stop"]);
@@ -23,7 +24,7 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_no_earlier_version_comes_bac
         cluster.install(n, binary());
         cluster.start_node(n);
         cluster.wait_healthy();
-        // Both versions decide on it.
+        // Commit a control plane change while the versions are mixed.
         let name = format!("made-{n}");
         cluster.cli(n, &["volume", "create", &name, "--size", "64M", "--copies", "3"]);
         println!("node {n} is upgraded");
@@ -33,7 +34,8 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_no_earlier_version_comes_bac
     cluster.wait_healthy();
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
-    // Everything that control has by now is read again, by the later version only.
+    // The persisted control plane state now has the newer format. The earlier version must refuse to start
+    // from it, and the new version must accept it.
     cluster.kill_all();
     cluster.install(1, &earlier);
     cluster.spawn(1);

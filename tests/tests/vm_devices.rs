@@ -1,4 +1,5 @@
-//! What a virtual machine has changes under its real guest: disks and interfaces come, move with it and go; the rest comes with its next start.
+//! Tests configuration changes on a running guest. Disks and interfaces can be hot-plugged, migrated and
+//! removed. Other changes apply at the next start.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::nbd::Client;
@@ -29,14 +30,16 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     });
     guest("echo ke''pt >/dev/vdb; sync");
 
-    // Its other process has the same devices at the same places, or QEMU would not take the memory.
+    // Migrate the VM with its hot-plugged devices. This succeeds only if the target QEMU gets the same
+    // devices at the same addresses.
     cluster.cli(1, &["vm", "migrate", "web"]);
     assert_eq!(cluster.wait_vm_runs("web", Some(home)), 3 - home);
     assert!(guest("head -n 1 /dev/vdb").contains("kept"));
     let said = cluster.refused(1, &["volume", "rm", "web-2", "--yes"]);
     assert!(said.contains("the disk of virtual machine web"), "{said}");
 
-    // The daemon that began it is not the one that ends it.
+    // Remove the hot-plugged devices. The VM has migrated, so this must work on a daemon that did not add
+    // them.
     cluster.cli(1, &["vm", "disk", "rm", "web", "web-2"]);
     cluster.cli(1, &["vm", "interface", "rm", "web", mac]);
     let left = guest("ls /sys/block /sys/class/net");
@@ -46,7 +49,7 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
         (vm["disks"].as_array().map(Vec::len), vm["interfaces"].as_array().map(Vec::len)),
         (Some(1), Some(1))
     );
-    // The volume is there with what is on it, for whoever comes.
+    // The detached volume keeps its data and is available to any client.
     let volume = cluster.nbd(1).replace("demo", "web-2");
     holdfast_tests::succeed(
         "qemu-io",
@@ -58,7 +61,7 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     let volumes = cluster.json(1, &["volume", "ls"]);
     assert!(volumes.as_array().expect("a list").iter().all(|v| v["name"] != "web-2"), "{volumes}");
 
-    // Its next start.
+    // Memory and CPU changes apply at the next start.
     cluster.cli(1, &["vm", "set", "web", "--memory", "192M", "--cpus", "2", "--priority", "7"]);
     let vm = cluster.vm("web");
     let mib = |value: &serde_json::Value| value.as_u64().map(|bytes| bytes >> 20);
@@ -94,7 +97,8 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     }
 }
 
-/// Makes a CD-ROM that boots the system of the image `tiny`, and says in its command line where that came from.
+/// Creates a bootable ISO of the `tiny` system, with `from=cdrom` on its kernel command line. Returns the
+/// path.
 fn make_cdrom(cluster: &Cluster) -> String {
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let (folder, iso) = (at("cd"), at("cd.iso"));
@@ -121,7 +125,6 @@ fn a_machine_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     let install =
         ["vm", "install", "new", "--cdrom", "installer", "--disk", "32M", "--memory", "128M", "--compatible"];
     cluster.cli(1, &install);
-    // Its shell calls itself by the name of its machine.
     let guest = |command: &str| cluster.type_into("new", 1, &format!("{command}\n"));
     assert!(guest("cat /proc/cmdline").contains("from=cdrom"), "its disk is empty");
     assert!(
@@ -135,7 +138,7 @@ fn a_machine_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
         cluster.cli(1, &["vm", "start", "new"]);
     };
 
-    // What an installer does.
+    // Simulate an installer by writing a bootable system to the disk.
     let tiny = target_dir().join("images/tiny.img").to_string_lossy().into_owned();
     let volume = cluster.nbd(1).replace("demo", "new");
     restart(&|| {
@@ -167,7 +170,8 @@ fn a_machine_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
 fn a_machine_with_uefi_has_its_variables_wherever_it_runs_and_its_screen_is_seen() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
-    // A UEFI needs memory for itself while it loads a kernel.
+    // Give the VM 256 MiB instead of the usual 128 MiB, because UEFI firmware needs additional memory to load
+    // a kernel.
     cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "256M", "--uefi"]);
     let home = cluster.wait_vm_runs("web", None);
     let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
@@ -183,7 +187,8 @@ fn a_machine_with_uefi_has_its_variables_wherever_it_runs_and_its_screen_is_seen
         bytes.windows(4).any(|window| window == b"kept")
     });
 
-    // With its memory, then without: the other host has to have them from the volume.
+    // The UEFI variable must survive two moves of the VM: a live migration, and then a restart after a power
+    // cut. For the restart, the new host must load the variables from the volume `web-uefi`.
     cluster.cli(1, &["vm", "migrate", "web"]);
     let other = cluster.wait_vm_runs("web", Some(home));
     let count = pulse.latest().map(|beat| beat.count);
@@ -193,7 +198,7 @@ fn a_machine_with_uefi_has_its_variables_wherever_it_runs_and_its_screen_is_seen
         Some((first.generation, 0))
     );
 
-    // By way of a node that does not run it.
+    // Open the screen through a node that does not host the VM.
     let mut viewer = Command::new(binary());
     viewer.args(["vm", "screen", "web", "--dir"]).arg(cluster.dir(home)).stdout(Stdio::piped());
     let mut viewer = ChildGuard(viewer.spawn().expect("it runs"));

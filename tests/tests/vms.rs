@@ -1,4 +1,5 @@
-//! Virtual machines with real guests, which write to their disk all the time and verify it: hosts and daemons fail under them.
+//! Tests VMs during host and daemon failures, with real guests that continuously write and verify their
+//! disks.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::{Signal, target_dir};
@@ -11,14 +12,14 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-/// For so long a process that has lost its disks has its chance to write.
+/// Time to watch for writes from a fenced QEMU process.
 const STALE_WRITE_WINDOW: Duration = Duration::from_secs(5);
-/// A dead host's machine is to run again after so long, and its guest, which QEMU emulates here, takes so long to boot.
+/// Goal for restarting the VM of a dead host. `BOOT` is the additional boot time of the emulated guest.
 const RESTART_GOAL: Duration = Duration::from_secs(20);
 const BOOT: Duration = Duration::from_secs(10);
 
-/// The host of a machine stands still, and the machine is started on another one. Then the host goes on, with the old QEMU in the midst of its
-/// writes. What the new one has written must stay.
+/// A host freezes, and its VM is restarted on another host. The first host then resumes while its old QEMU
+/// has writes in flight. The data written by the new QEMU must survive.
 #[test]
 fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
     let mut cluster = Cluster::start(3);
@@ -28,7 +29,7 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
     let watcher = home % 3 + 1;
     let mut pulse = HeartbeatReader::connect(&cluster, watcher, "web");
     let before = pulse.wait_newer_than(0);
-    // QEMU goes first: what it has sent by then is with its daemon.
+    // Stop QEMU first, so that everything it has sent reaches its daemon.
     cluster.signal_vms(home, Signal::Stop);
     cluster.signal(home, Signal::Stop);
     let frozen = Instant::now();
@@ -68,21 +69,22 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
     let first = pulse.wait_newer_than(0);
     let process = cluster.vm_pids(home);
 
-    // Its console, by way of another node.
+    // The console works through another node.
     assert!(cluster.type_into("web", home % 3 + 1, "echo generation $((6 * 7))\n").contains("generation 42"));
 
-    // Who comes over TCP is no process of a machine, whatever he says.
+    // An NBD client that connects over TCP must be refused if it requests the export name of the VM's QEMU
+    // process.
     let claimed = cluster.nbd(home).replace("demo", &format!("web@web.{}", first.generation));
     assert!(holdfast_tests::command::run("qemu-img", &["info", &claimed]).is_err());
 
-    // Only the daemon: the same process goes on.
+    // Kill only the daemon. The QEMU process keeps running.
     cluster.kill(home);
     cluster.start_node(home);
     let count = pulse.latest().map(|beat| beat.count);
     until("the guest goes on writing", LIMIT, || pulse.latest().map(|beat| beat.count) > count);
     assert_eq!((cluster.wait_vm_runs("web", None), cluster.vm_pids(home)), (home, process));
 
-    // The whole host.
+    // Cut the power of the whole host.
     let cut = Instant::now();
     cluster.cut_power(home);
     let other = cluster.wait_vm_runs("web", Some(home));
@@ -91,7 +93,7 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
     assert!(second.count >= first.count, "it goes on from the same disk: {first:?}, {second:?}");
     cluster.start_node(home);
 
-    // What the guest itself wants.
+    // A guest that shuts down stays stopped.
     cluster.cli(other, &["vm", "shutdown", "web"]);
     until("the guest has shut down", LIMIT, || cluster.vm("web")["state"] == "stopped");
     assert_eq!(cluster.vm("web")["ended"]["how"], "shut-down");
@@ -100,7 +102,7 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
     let third = pulse.wait_newer_than(second.generation);
     assert_eq!(third.corrupt_blocks, 0, "its disk is as it left it");
 
-    // Its disk grows while it runs.
+    // Grow the disk while the VM is running.
     cluster.cli(1, &["volume", "resize", "web", "--size", "256M"]);
     until("the guest sees its disk grown", LIMIT, || {
         cluster.type_into("web", 1, "cat /sys/block/vda/size\n").contains(&(256 * 2048).to_string())
@@ -129,7 +131,7 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     };
     let broken = file("broken.qcow2", b"QFI\xfb\0\0\0\x03 and nothing more");
     let empty = file("empty.img", b"");
-    // A disk whose content is another file of the host.
+    // Create a qcow2 image that refers to an external data file on the host. `image add` must refuse it.
     let part = cluster.folder().join("part.qcow2").to_string_lossy().into_owned();
     let data = format!("data_file={}", file("data.raw", b""));
     holdfast_tests::succeed("qemu-img", &["create", "-q", "-f", "qcow2", "-o", &data, &part, "1M"]);
@@ -151,7 +153,7 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     ];
     for (case, reason) in cases {
         let said = cluster.refused(1, &case);
-        // The first line is the test's own, with the command.
+        // Expect two lines: the command line, which the harness adds, and the one-line error.
         assert!(said.contains(reason) && said.trim().lines().count() == 2, "{case:?}: {said}");
     }
     assert_eq!(cluster.json(1, &["volume", "ls"]), before);
@@ -164,11 +166,11 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     assert!(cluster.refused(1, &["vm", "reset", "web"]).contains("does not run"));
 }
 
-/// Reads lines of the stream of state from a node's socket.
+/// Subscribes to `/v1/watch` on a node's API socket and returns the events.
 fn watch(cluster: &Cluster, node: usize) -> impl Iterator<Item = serde_json::Value> {
     let mut socket = UnixStream::connect(cluster.dir(node).join("run/api.sock")).expect("the API listens");
     socket.write_all(b"GET /v1/watch HTTP/1.1\r\nHost: holdfast\r\n\r\n").expect("it takes a request");
-    // What is no line of JSON is the protocol's own.
+    // Skip lines that are not JSON objects: they are HTTP headers and chunk sizes.
     let lines = BufReader::new(socket).lines().map_while(Result::ok);
     lines.filter_map(|line| serde_json::from_str(&line).ok()).filter(serde_json::Value::is_object)
 }
@@ -191,7 +193,7 @@ fn the_watch_stream_sends_the_current_state_and_then_changes() {
     next("it is gone", &|line| line["gone"]["noun"] == "vm" && line["gone"]["id"] == "web");
 }
 
-/// Serves the files of a folder over HTTP, until the test ends. Where.
+/// Serves the cluster's directory over HTTP until the test ends. Returns the base URL.
 fn serve(cluster: &Cluster) -> String {
     let listener = TcpListener::bind((cluster.address(1), 0)).expect("an address of the cluster's is ours");
     let (folder, address) = (cluster.folder().to_owned(), listener.local_addr().expect("it listens"));
@@ -208,7 +210,7 @@ fn serve(cluster: &Cluster) -> String {
                 "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
                 content.len()
             );
-            // Who only looks at the first bytes hangs up early.
+            // Ignore write errors, because a client that only probes the image format disconnects early.
             let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&content));
         }
     });

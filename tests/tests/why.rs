@@ -1,4 +1,5 @@
-//! `holdfast why` after real failures: it names the host and the cause once a record has it, and guesses nothing before.
+//! Tests `holdfast why` after real failures. It must name the host and the cause once evidence exists, and
+//! must not guess before that.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated, simulate_reboot};
@@ -7,7 +8,7 @@ use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use serde_json::Value;
 
-/// Waits until the account's conclusion has all of these words.
+/// Waits until the headline of `holdfast why` contains all of `words`, and returns the full output.
 fn wait_headline(cluster: &Cluster, object: &str, words: &[&str]) -> Value {
     let mut account = Value::Null;
     until(&format!("{object}: {words:?}"), LIMIT, || {
@@ -57,7 +58,7 @@ fn a_host_that_was_cut_off_is_told_from_one_that_lost_its_power() {
         let home = cluster.wait_vm_runs("web", None);
         let others: Vec<usize> = (1..=3).filter(|node| *node != home).collect();
         cluster.hosts().cut(home, &others, Cut::All);
-        // The host itself knows nothing of it.
+        // Query another node, because the isolated host does not see the restart.
         until("the machine runs elsewhere", LIMIT, || {
             let vm = cluster.json(others[0], &["vm", "show", "web"]);
             vm["state"] == "running" && vm["node"] != home

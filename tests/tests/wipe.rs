@@ -16,7 +16,7 @@ fn is_formatted(disk: &Path) -> bool {
     &magic == b"HOLDFAST"
 }
 
-/// Runs `init` or `join` with `--wipe-disk`, in a new data folder.
+/// Runs `init` or `join` with `--wipe-disk` in a new data directory.
 fn set_up(cluster: &Cluster, command: &[&str], disk: &Path) -> Result<String, String> {
     let dir = cluster.folder().join("new");
     let (dir, disk) = (dir.to_string_lossy(), disk.to_string_lossy());
@@ -60,7 +60,8 @@ fn a_disk_that_a_daemon_uses_is_not_wiped() {
 #[test]
 fn the_disk_of_a_stopped_node_is_wiped_only_after_it_was_given_up_and_no_volume_needs_it() {
     let mut cluster = Cluster::start(3);
-    // Three segments, so that every disk holds the only copy of one.
+    // Create a single-copy volume of three segments, so that each of the three disks holds the only copy of a
+    // segment.
     cluster.cli(1, &["volume", "create", "single", "--size", "3G", "--copies", "1"]);
     cluster.wait_healthy();
     cluster.kill(3);

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# shellcheck disable=SC2046,SC2086 # what measure prints is a list of words
-# Measures holdfast-diagnose beside grep, zgrep and lnav, on the same files in the same run; `./x bench diagnose` calls it.
+# shellcheck disable=SC2046,SC2086 # `measure` prints a list of words
+# Compares holdfast-diagnose with grep, zgrep and lnav on the same files. `./x bench diagnose` calls this script.
 #
-# usage: bench.sh TARGET_DIR [MIB]   files of MIB mebibytes (1024) are made below TARGET_DIR and removed again
+# usage: bench.sh TARGET_DIR [MIB]
+# Creates MIB mebibytes of logs (default 1024) under TARGET_DIR, and removes them afterwards.
 #
-# Up to 2048 MiB: one log, plain and as gz. Above: a bundle of five hosts with four rotated gz files each, which is never on the
-# disk unpacked (10240 MiB take about 1 GiB).
+# Up to 2048 MiB, the input is one log, both plain and gzipped. Larger input is a bundle of five hosts with four
+# rotated gz files each. It is never unpacked on disk: 10240 MiB take about 1 GiB.
 #
-# Each figure that has a goal is printed with it, and a missed goal ends the run with 1. What else runs on the machine only makes a
-# figure worse, so one that misses is measured twice more and the best of the three counts. Lines are counted by processor
-# seconds, which others' work changes least; what one waits for (the week) by the clock.
+# Figures are printed with their goals, and the script exits with 1 if a goal is missed. Other load can only worsen a
+# figure, so a miss is measured twice more and the best result counts. Line rates use CPU time, which other load
+# affects least. The analysis of a week of logs uses wall-clock time.
 set -euo pipefail
 target=$1 mib=${2:-1024}
 readonly LARGEST_PLAIN=2048 LARGEST=20480 HOSTS=5 ROTATED=4
@@ -19,15 +20,14 @@ missed=0
     { echo "bench diagnose: MIB is 16 to $LARGEST, not $mib" >&2; exit 2; }
 tool=$target/release/holdfast-diagnose
 cores=$(nproc)
-# gz -1 makes a tenth to an eighth of these lines.
+# gzip -1 compresses these lines to between a tenth and an eighth.
 if [ "$mib" -gt $LARGEST_PLAIN ]; then needed=$((mib / 6)); else needed=$((mib * 5 / 4)); fi
 free=$(df -Pm "$target" | awk 'NR == 2 { print $4 }')
 [ "$free" -gt "$needed" ] || { echo "bench diagnose: $target has $free MiB free, $needed are needed" >&2; exit 1; }
 dir=$(mktemp -d "$target/bench-diagnose.XXXXXX")
 trap 'rm -rf "$dir"' EXIT
 
-# Runs a command; prints its seconds, its processor seconds with those of its children, and its peak resident memory in MiB,
-# sampled from the kernel's own high-water mark.
+# Runs a command. Prints its elapsed seconds, its CPU seconds including children, and its peak resident memory in MiB.
 measure() {
     local shell child peak=0 now
     ( TIMEFORMAT='%R %U %S'; { time "$@" >"$dir/out" 2>"$dir/err"; } 2>"$dir/times" ) &
@@ -42,7 +42,8 @@ measure() {
     awk -v kb="$peak" '{ printf "%.3f %.3f %.0f\n", $1, $2 + $3, kb / 1024 }' "$dir/times"
 }
 
-# Measures up to three times, until a field (1: seconds, 2: processor seconds) is below a limit; prints the best.
+# Measures up to three times, until a field (1: elapsed seconds, 2: CPU seconds) is below a limit. Prints the best
+# result.
 tries() { # field, limit, command
     local field=$1 limit=$2 best="" now
     shift 2
@@ -65,15 +66,14 @@ field() { awk -v f="$1" -v a="$2" 'BEGIN { split(a, x); print x[f] }'; }
 rate() { awk -v lines="$1" -v a="$2" 'BEGIN { split(a, x); printf "%.0f\n", lines / x[2] }'; }
 of() { awk -v a="$1" -v b="$2" 'BEGIN { printf "%.2f\n", a / b }'; }
 
-# Lines a processor second say what a core does, whoever else uses the machine; lines a second say what one waits for.
+# Prints a result row. Lines per CPU second are independent of other load; lines per second show the user's wait.
 row() { # name, lines, seconds, processor seconds, MiB
     awk -v name="$1" -v lines="$2" -v s="$3" -v cpu="$4" -v mem="$5" 'BEGIN {
         printf "%-36s %7.2f s %9.0f lines/s  %7.2f processor s %9.0f lines/processor s %5.0f MiB\n", name, s, lines / s, cpu, lines / cpu, mem }'
 }
 
-# Each line has a second of its own, so that none is spared the reading of its time.
-# Writes `bytes` of a host's syslog into `files` rotated gz files below `folder`, or as one stream to standard output for 0 files;
-# the number of lines goes to `counted`.
+# Writes `bytes` of a host's syslog into `files` rotated gz files under `folder`, or to standard output if `files`
+# is 0. Writes the line count to `counted`. Each line has a different timestamp, so every timestamp must be parsed.
 make_log() { # host, bytes, files, folder, counted
     awk -v host="$1" -v bytes="$2" -v files="$3" -v folder="$4" -v counted="$5" 'BEGIN {
         left = files
@@ -129,7 +129,7 @@ one_log() {
     rm -f "$dir/syslog" "$dir/syslog.1.gz"
 }
 
-# A bundle of gz on one core and on all, beside zgrep on its files.
+# Measures a gz bundle on one core and on all cores, and compares it with zgrep.
 gz() { # lines, bundle, files
     local lines=$1 bundle=$2 one all zgrep_one limit
     shift 2

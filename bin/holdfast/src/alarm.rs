@@ -9,7 +9,7 @@ use holdfast_api::cluster::{Code, Noun, Severity, Subject};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// See what is wrong, take it up, and say who is told
+/// List and acknowledge alarms, and configure notifications
 #[derive(Subcommand)]
 pub enum Alarm {
     /// List the alarms
@@ -18,148 +18,149 @@ pub enum Alarm {
   holdfast alarm ls --all
   holdfast --json alarm ls | jq -r '.[] | select(.severity == \"critical\").summary'")]
     Ls {
-        /// Also those that are over, of the last 90 days
+        /// Include resolved alarms from the last 90 days
         #[arg(long)]
         all: bool,
     },
-    /// Show one alarm, or what a code means
+    /// Show an alarm, or explain an alarm code
     #[command(after_help = "Examples:
   holdfast alarm show 12
   holdfast alarm show disk-silent")]
     Show {
-        /// Its number, or a code such as `node-down`
+        /// Alarm ID, or a code such as `node-down`
         alarm: String,
     },
-    /// Take an alarm up: nobody is reminded of it any more
+    /// Acknowledge an alarm and stop its reminders
     #[command(after_help = "Examples:
   holdfast alarm ack 12")]
     Ack {
-        /// Its number
+        /// Alarm ID
         alarm: u64,
     },
-    /// Tell nobody of some alarms for a while
+    /// Temporarily suppress notifications for all alarms, or for those with a given code or object
     #[command(after_help = "Examples:
   holdfast alarm mute --code disk-slow --for 4h --reason 'they are being replaced'
   holdfast alarm mute --about node:2 --for 1d --reason 'a new power supply'
 
-They stay in `alarm ls` and `status`.")]
+Muted alarms still appear in `alarm ls` and `status`.")]
     Mute {
-        /// Only of this kind
+        /// Mute only alarms with this code
         #[arg(long, value_parser = code)]
         code: Option<Code>,
-        /// Only about this: node:2, disk:3fa2…, volume:web, vm:web
+        /// Mute only alarms about this object: node:2, disk:3fa2…, volume:web, vm:web
         #[arg(long, value_name = "WHAT:WHICH", value_parser = subject)]
         about: Option<Subject>,
-        /// For so long, 30d at most
+        /// Duration of the mute, at most 30d
         #[arg(long = "for", value_name = "TIME", default_value = "4h", value_parser = value::duration)]
         time: Duration,
-        /// Why: whoever comes after you reads it
+        /// Reason for the mute, shown to other operators
         #[arg(long)]
         reason: String,
     },
-    /// List what is muted
+    /// List the mutes, which temporarily suppress alarm notifications
     #[command(after_help = "Examples:
   holdfast alarm mutes")]
     Mutes,
-    /// End a mute
+    /// Remove a mute, so that it no longer suppresses notifications
     #[command(after_help = "Examples:
   holdfast alarm unmute 13")]
     Unmute {
-        /// Its number
+        /// Mute ID, as shown by `holdfast alarm mutes`
         mute: u64,
     },
-    /// Send a message that says that it is a test
+    /// Send a test notification
     #[command(after_help = "Examples:
   holdfast alarm test
   holdfast alarm test night")]
     Test {
-        /// Only to this target [default: all of them]
+        /// Send only to this notification target [default: all targets]
         target: Option<String>,
     },
-    /// Say who is told
+    /// Manage notification targets
     #[command(subcommand)]
     Target(TargetCommand),
 }
 
-/// Say who is told of alarms
+/// Manage notification targets for alarms
 #[derive(Subcommand)]
 pub enum TargetCommand {
-    /// Tell somebody by e-mail
+    /// Send notifications by e-mail
     #[command(after_help = "Examples:
   holdfast alarm target mail night --server smtp://mail.example.org:25 --from holdfast@example.org --to night@example.org
   holdfast alarm target mail ops --server smtps://mail.example.org:465 --user holdfast --password-file pw --from h@example.org --to a@example.org,b@example.org")]
     Mail {
-        /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens
+        /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens
         name: String,
-        /// smtp://HOST:PORT, or smtps:// where TLS begins at once
+        /// Mail server: smtp://HOST:PORT, or smtps://HOST:PORT for implicit TLS
         #[arg(long)]
         server: String,
-        /// Who sends it
+        /// Sender address
         #[arg(long)]
         from: String,
-        /// Who gets it
+        /// Recipient addresses, separated by commas
         #[arg(long, required = true, value_delimiter = ',')]
         to: Vec<String>,
-        /// The user that the server asks for
+        /// User name for the mail server
         #[arg(long, requires = "password_file")]
         user: Option<String>,
-        /// The file with that user's password
+        /// File with the password for the mail server
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// Only of alarms that are at least so grave: info, warning or critical
+        /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
         least: Option<Severity>,
     },
-    /// Tell a program, by a POST of JSON
+    /// Send notifications to a webhook, as an HTTP POST with JSON
     #[command(after_help = "Examples:
   holdfast alarm target webhook pager https://pager.example.org/holdfast --secret-file secret
 
-The header X-Holdfast-Signature is `sha256=` and the HMAC of the body under the secret.")]
+The header X-Holdfast-Signature contains `sha256=` and the HMAC of the body, keyed with the
+secret.")]
     Webhook {
-        /// Its name
+        /// Target name
         name: String,
-        /// Where to
+        /// URL of the webhook
         url: String,
-        /// The file with the secret that signs it
+        /// File with the secret for signing requests
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// Only of alarms that are at least so grave: info, warning or critical
+        /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
         least: Option<Severity>,
     },
-    /// Tell a chat: Slack, Mattermost, Rocket.Chat, Teams
+    /// Send notifications to Slack, Mattermost, Rocket.Chat or Teams
     #[command(after_help = "Examples:
   holdfast alarm target chat ops https://chat.example.org/hooks/abc")]
     Chat {
-        /// Its name
+        /// Target name
         name: String,
-        /// Its incoming webhook
+        /// URL of the chat service's incoming webhook
         url: String,
-        /// Only of alarms that are at least so grave: info, warning or critical
+        /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
         least: Option<Severity>,
     },
-    /// Tell an Alertmanager, which groups and routes by itself
+    /// Send alarms to an Alertmanager, which does its own grouping and routing
     #[command(after_help = "Examples:
   holdfast alarm target alertmanager prometheus http://192.0.2.9:9093")]
     Alertmanager {
-        /// Its name
+        /// Target name
         name: String,
-        /// Its address
+        /// URL of the Alertmanager
         url: String,
-        /// Only of alarms that are at least so grave: info, warning or critical
+        /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
         least: Option<Severity>,
     },
-    /// List who is told
+    /// List the notification targets
     #[command(after_help = "Examples:
   holdfast alarm target ls")]
     Ls,
-    /// Tell somebody no more
+    /// Remove a notification target
     #[command(after_help = "Examples:
   holdfast alarm target rm night")]
     Rm {
-        /// Its name
+        /// Target name
         name: String,
     },
 }
@@ -191,7 +192,6 @@ fn secret(path: Option<PathBuf>) -> Result<String, Failure> {
 }
 
 impl Alarm {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Alarm::Ls { all } => {

@@ -1,5 +1,6 @@
-//! The commands `diagnose` and `collect`. They are carried out by a program of its own, which reads archives of many formats: no
-//! daemon links that. It gets the whole command line and the place of this process, so its exit code is the command's.
+//! The `diagnose` and `collect` commands. The separate program `holdfast-diagnose` (the analyser) implements
+//! them, so that the daemon does not have to link the many archive parsers that they need. This process execs
+//! that program with the full command line, so the exit code passes through.
 
 use crate::failure::Failure;
 use holdfast_grammar::PROGRAM;
@@ -8,7 +9,8 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Goes on as the analyser, the one beside this binary before one on the PATH; returns only when that fails.
+/// Replaces this process with `holdfast-diagnose`. Searches this binary's directory first, then `PATH`.
+/// Returns only on failure.
 pub fn exec() -> Failure {
     let own = std::env::current_exe().unwrap_or_default();
     let folder = own.parent().map(PathBuf::from).unwrap_or_default();

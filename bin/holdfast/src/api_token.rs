@@ -7,15 +7,16 @@ use clap::{Subcommand, ValueEnum};
 use holdfast_api::access::{self, CreateApiToken};
 use holdfast_api::endpoint;
 
-/// What the holder of a token may do.
+/// The role that a token grants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum RoleArg {
-    /// Look at everything but tokens and the consoles of machines
+    /// View everything except tokens and virtual machine consoles
     #[default]
     Viewer,
-    /// Also start, stop, reset and move machines, use their consoles, and empty hosts for maintenance
+    /// Do everything a viewer can; also start, stop, reset and migrate virtual machines, use their consoles,
+    /// and evacuate hosts for maintenance
     Operator,
-    /// Everything
+    /// Full access
     Admin,
 }
 
@@ -29,44 +30,43 @@ impl From<RoleArg> for endpoint::Role {
     }
 }
 
-/// Give people and programs access to the API, each with a name and a role of its own
+/// Manage API tokens for users and programs, each with its own name and role
 #[derive(Subcommand)]
 pub enum ApiToken {
-    /// Make a token; it is printed this once
+    /// Create a token; it is printed only once
     #[command(after_help = "Examples:
   holdfast api-token create graphs --days 365
   holdfast api-token create night-shift --role operator --json | jq -r .token > token
   holdfast status --node 192.0.2.1 --token-file token
   curl -k -H \"Authorization: Bearer $(cat token)\" https://192.0.2.1:7402/v1/vms
 
-Events have its name as who did something.")]
+Events record the token's name as the user who acted.")]
     Create {
-        /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens
+        /// Token name: 1 to 63 characters from a-z, 0-9 and inner hyphens
         #[arg(value_parser = value::name)]
         name: String,
-        /// What its holder may do
+        /// Role that the token grants
         #[arg(long, value_enum, default_value_t)]
         role: RoleArg,
-        /// After so many days it is taken no more [default: never]
+        /// Expire the token after this many days [default: never]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: Option<u32>,
     },
-    /// List the tokens: their roles, when they end, when they were used last
+    /// List the tokens with their role, expiry and last use
     #[command(after_help = "Examples:
   holdfast api-token ls
   holdfast --json api-token ls | jq -r '.[] | select(.used_ms == null).name'")]
     Ls,
-    /// Take a token no more
+    /// Revoke a token
     #[command(after_help = "Examples:
   holdfast api-token rm graphs")]
     Rm {
-        /// Its name
+        /// Token name
         name: String,
     },
 }
 
 impl ApiToken {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             ApiToken::Create { name, role, days } => {

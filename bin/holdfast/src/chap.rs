@@ -8,22 +8,23 @@ use holdfast_api::chap::SetChap;
 use std::io::Read;
 use std::path::PathBuf;
 
-/// Ask iSCSI initiators for a name and a secret
+/// Configure CHAP authentication for iSCSI initiators
 #[derive(Subcommand)]
 pub enum Chap {
-    /// Ask every iSCSI login for this name and secret (CHAP, RFC 1994)
+    /// Require this user name and secret for every iSCSI login (CHAP, RFC 1994)
     #[command(after_help = "Examples:
   holdfast chap set --user vmhost --secret-file secret.txt
   pwgen -s 16 1 | tee secret.txt | holdfast chap set --user vmhost --secret-file -")]
     Set {
-        /// The name that initiators give
+        /// User name that initiators log in with
         #[arg(long, value_parser = user)]
         user: String,
-        /// A file with the secret, 12 to 255 characters; - reads it from standard input
+        /// File with the secret (12 to 255 characters), or - for standard input
         #[arg(long, value_name = "FILE")]
         secret_file: PathBuf,
     },
-    /// Ask for none. Nodes that serve iSCSI to other hosts then refuse every login
+    /// Disable CHAP. Remote access requires CHAP, so nodes that serve iSCSI to other hosts then reject every
+    /// login
     #[command(after_help = "Examples:
   holdfast chap clear")]
     Clear,
@@ -34,11 +35,10 @@ fn user(text: &str) -> Result<String, String> {
     if good { Ok(text.to_owned()) } else { Err("1 to 255 printable characters, without spaces".to_owned()) }
 }
 
-/// Longer than any secret: what is read of a file that is not one.
+/// Maximum number of bytes read from the secret file. Exceeds the length of any valid secret.
 const MAX_READ: u64 = 4096;
 
 impl Chap {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let (done, text) = match self {
             Chap::Set { user, secret_file } => {

@@ -13,7 +13,7 @@ pub enum ConfigCommand {
     #[command(after_help = "Examples:
   holdfast config explain")]
     Explain,
-    /// Check holdfast.toml in the data folder, and print what it comes to
+    /// Validate holdfast.toml in the data directory and print the effective configuration
     #[command(after_help = "Examples:
   holdfast config check
   holdfast config check --dir ./one")]
@@ -21,7 +21,6 @@ pub enum ConfigCommand {
 }
 
 impl ConfigCommand {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             ConfigCommand::Explain => output::raw(EXPLANATION.as_bytes()),

@@ -9,7 +9,7 @@ use holdfast_api::login::{CreateLoginLink, LINK_SECONDS};
 use qrcode::QrCode;
 use qrcode::render::unicode::Dense1x2;
 
-/// Print a link that opens the web console, once
+/// Print a single-use login link for the web console
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast console
@@ -17,22 +17,22 @@ use qrcode::render::unicode::Dense1x2;
   holdfast console --role viewer
   holdfast console --json | jq -r .url
 
-Every node serves the console, at the port of its API. Its certificate is the cluster's own: browsers ask about it once.")]
+Every node serves the console on its API port. The cluster signs the certificate itself, so a
+browser warns about it once.")]
 pub struct Console {
-    /// What may be done there [default: what you may do]
+    /// Role of the console session [default: your own role]
     #[arg(long, value_enum)]
     role: Option<RoleArg>,
-    /// Draw the link, for the camera of a phone
+    /// Also print the link as a QR code
     #[arg(long)]
     qr: bool,
 }
 
-/// Black on white, whatever the terminal's own colours are: some cameras take nothing else.
+/// Escape sequence for black on white. Some cameras cannot scan a QR code in other colours.
 const BLACK_ON_WHITE: &str = "\x1b[30;107m";
 const RESET_COLOURS: &str = "\x1b[0m";
 
 impl Console {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let request = CreateLoginLink { role: self.role.map(Into::into) };
         let link = context.call(|c| async move { c.create_login_link(&request).await })?;
@@ -51,7 +51,8 @@ impl Console {
     }
 }
 
-/// A text as a QR code (ISO/IEC 18004), two of its rows in a line. Empty: it is too long for one.
+/// Renders `text` as a QR code (ISO/IEC 18004), two rows per line. Returns an empty string if the text is too
+/// long.
 fn render_qr_code(text: &str) -> String {
     let Ok(code) = QrCode::new(text) else { return String::new() };
     let code = code.render::<Dense1x2>().build();

@@ -8,51 +8,53 @@ use holdfast_api::disks::{self, AddDisk, DiskState};
 use holdfast_api::size::show;
 use holdfast_node::setup::{DiskSpec, DiskSpecError};
 
-/// Add, remove and look at disks
+/// Add, remove and inspect disks
 #[derive(Subcommand)]
 pub enum Disk {
-    /// Take a disk of the asked node into use
+    /// Add a disk to the local node, or to the node selected with --node
     #[command(after_help = "Examples:
   holdfast disk add /dev/sdc
   holdfast disk add /srv/disk1:100G --pool default")]
     Add {
-        /// A device, or a file with the size to make it with
+        /// A block device, or a file and the size to create it with
         #[arg(value_name = "PATH[:SIZE]", value_parser = disk)]
         disk: DiskSpec,
-        /// The pool
+        /// Pool to add the disk to
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
-        /// Destroy what is on it
+        /// Destroy any existing data on the disk
         #[arg(long)]
         wipe_disk: bool,
     },
-    /// Say that a disk that does not serve is gone for good
+    /// Declare an out-of-service disk permanently lost
     #[command(after_help = "Examples:
   holdfast disk lost 3fa2
   holdfast disk lost /dev/sdb --accept-loss
 
-For a disk that is not found, is silent or slow, or whose node does not answer; one that has failed is known to be lost. Should it be found, it
-starts empty. Where too few in-sync copies of a segment would be left this is refused, for its last writes may be nowhere
-else; with --accept-loss it waits for `holdfast volume salvage`.")]
+Use this for a disk that is missing, silent or slow, or whose node does not answer. A failed disk
+already counts as lost. If the disk comes back, it starts empty.
+
+The command refuses if a segment would have too few in-sync copies left, because its last writes
+may exist nowhere else. With --accept-loss, that segment waits for `holdfast volume salvage`.")]
     Lost {
-        /// Its id, the start of it, or its path
+        /// Disk ID, ID prefix or path
         disk: String,
-        /// Also where acknowledged writes may be on this disk only
+        /// Proceed even if this disk may hold the only copy of acknowledged writes
         #[arg(long)]
         accept_loss: bool,
-        /// Only say whether it would be done
+        /// Check whether the command would succeed, without changing anything
         #[arg(long)]
         dry_run: bool,
     },
-    /// Remove a disk that is gone for good
+    /// Remove a permanently lost disk from the cluster
     #[command(after_help = "Examples:
   holdfast disk rm 3fa2
   holdfast disk rm /dev/sdb
 
-Only a disk is removed that has failed, is missing, or whose node does not answer, and whose copies have another place:
-nothing is lost by it. Should it be found again, it is not opened.")]
+The disk must be failed or missing, or its node must be down. Its copies must already be on other
+disks, so no data is lost. A removed disk is not opened if it comes back.")]
     Rm {
-        /// Its id, the start of it, or its path
+        /// Disk ID, ID prefix or path
         disk: String,
     },
     /// List the disks of all nodes
@@ -65,7 +67,7 @@ nothing is lost by it. Should it be found again, it is not opened.")]
   holdfast disk show 3fa2
   holdfast disk show /dev/sdb")]
     Show {
-        /// Its id, the start of it, or its path
+        /// Disk ID, ID prefix or path
         disk: String,
     },
 }
@@ -75,7 +77,6 @@ fn disk(text: &str) -> Result<DiskSpec, String> {
 }
 
 impl Disk {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Disk::Add { disk, pool, wipe_disk } => {
@@ -124,10 +125,8 @@ impl Disk {
     }
 }
 
-/// Columns of the table.
 pub const COLUMNS: [&str; 8] = ["DISK", "NODE", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
 
-/// Its rows.
 pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
     let row = |d: &disks::Disk| {
         let known = |text: String| output::or_dash((d.state != DiskState::Preparing).then_some(text));

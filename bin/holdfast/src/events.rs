@@ -7,7 +7,7 @@ use clap::Args;
 use futures::StreamExt;
 use holdfast_api::events::{Event, EventQuery};
 
-/// Show what happened in the cluster: who, what, when, why
+/// Show the cluster's event log
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast events
@@ -16,24 +16,23 @@ use holdfast_api::events::{Event, EventQuery};
   holdfast events --follow
   holdfast --json events --follow | jq -r 'select(.level == \"error\").what'
 
-Each node has a log of what it saw; this is all of them, in the order of their clocks.")]
+Each node keeps its own event log. This command merges them, ordered by the nodes' clocks.")]
 pub struct Events {
-    /// Go on with what happens until interrupted
+    /// Keep printing new events until interrupted
     #[arg(long, short)]
     follow: bool,
-    /// At most so many, the newest
+    /// Show only the newest N events
     #[arg(long, default_value_t = 30, value_name = "N")]
     last: usize,
-    /// Only those since then: 90s, 30m, 2h, 1d, 03:12 or '2026-12-20 03:12' in UTC
+    /// Show only events since this time: 90s, 30m, 2h, 1d, 03:12 or '2026-12-20 03:12' in UTC
     #[arg(long, value_name = "TIME", value_parser = value::since)]
     since: Option<u64>,
-    /// Only what this node saw, by its number
+    /// Show only events recorded by the node with this ID
     #[arg(long, value_name = "NODE")]
     of: Option<u16>,
 }
 
 impl Events {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = EventQuery { after: None, since_ms: self.since, last: Some(self.last), node: self.of };
         if !self.follow {

@@ -1,4 +1,4 @@
-//! How a command fails: one line that says what and what next, and an exit code.
+//! Command failures. Each has an exit code and a one-line message with the problem and the next step.
 
 use clap::error::ErrorKind as ClapKind;
 use holdfast_api::{ApiError, ErrorKind};
@@ -11,100 +11,80 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use thiserror::Error;
 
-/// The longest word of an operator's that is repeated in full.
+/// Maximum length of a word of user input in an error message. Longer words are truncated.
 const MAX_WORD: usize = 80;
 
-/// Why a command did not do what it was asked.
+/// The reason why a command failed.
 #[derive(Debug, Error)]
 pub enum Failure {
-    /// The cluster, or the way to it.
+    /// The API returned an error or was unreachable.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// Setting up a node.
+    /// Node setup failed.
     #[error(transparent)]
     Setup(#[from] SetupError),
-    /// Control without its majority.
+    /// Recovery of the control plane failed.
     #[error(transparent)]
     Recover(#[from] RecoverError),
-    /// The data folder.
+    /// The data directory or its configuration is unusable.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The daemon did not start, or ended with an error.
+    /// The daemon failed to start or exited with an error.
     #[error("{0:#}")]
     Daemon(anyhow::Error),
-    /// A filter of the log that is none.
+    /// `HOLDFAST_LOG` is not a valid log filter.
     #[error(
         "HOLDFAST_LOG: {0}; write a level (error, warn, info, debug, trace) or target=level, with commas between"
     )]
     LogFilter(tracing_subscriber::filter::ParseError),
-    /// A file that an option names.
+    /// A file named on the command line could not be used.
     #[error("{path}: {source}")]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// What the file system said.
-        source: io::Error,
-    },
-    /// The file that --token-file names holds something else.
+    File { path: PathBuf, source: io::Error },
+    /// The `--token-file` does not contain a valid token.
     #[error("{path}: {source}")]
-    TokenFile {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        source: holdfast_api::token::TokenError,
-    },
-    /// --node without --token-file.
+    TokenFile { path: PathBuf, source: holdfast_api::token::TokenError },
+    /// `--node` was given without `--token-file`.
     #[error("--node needs --token-file: a copy of admin.token from the data folder of a node")]
     NoTokenFile,
-    /// Nobody can connect with a screen.
+    /// `holdfast vm screen` could not listen or accept connections on its local VNC port.
     #[error("no VNC viewer can connect: {0}; choose another --port")]
     Port(io::Error),
-    /// A secret that is none.
+    /// The CHAP secret is invalid.
     #[error("the secret has {len} characters; CHAP needs 12 to 255 printable ones, without spaces")]
     ChapSecret {
-        /// Its length.
+        /// Length in characters.
         len: usize,
     },
-    /// The operator said no.
+    /// The operator did not confirm the operation.
     #[error("nothing was changed; give --yes to go on without being asked")]
     NotConfirmed,
-    /// A check that found something; it is printed already.
+    /// A volume check found differences. The report has already been printed.
     #[error("{count} findings in volume {volume}; what has a good copy is healed when it is read")]
-    Findings {
-        /// The volume.
-        volume: String,
-        /// How many.
-        count: u64,
-    },
-    /// A check without an end.
+    Findings { volume: String, count: u64 },
+    /// A volume check ended without a report.
     #[error("the check ended before its report; run it again")]
     NoReport,
-    /// The program of `diagnose` and `collect` is not installed.
+    /// The program that implements `diagnose` and `collect` is not installed.
     #[error(
         "{PROGRAM}, which does this, is neither in {folder} nor on the PATH; install it there, or build it: cargo build --release -p {PROGRAM}"
     )]
     NoAnalyser {
-        /// Where this binary lies.
+        /// Directory of this binary.
         folder: PathBuf,
     },
-    /// The program of `diagnose` and `collect` does not start.
+    /// The program that implements `diagnose` and `collect` failed to start.
     #[error("{program} does not start: {source}")]
-    Analyser {
-        /// The program.
-        program: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Standard output.
+    Analyser { program: PathBuf, source: io::Error },
+    /// Writing the output failed.
     #[error("cannot write the output: {0}")]
     Output(io::Error),
-    /// Neither an alarm nor a code.
+    /// The argument is neither an alarm ID nor an alarm code.
     #[error("{0:?} is neither the number of an alarm nor a code; `holdfast alarm ls` has the numbers")]
     NoCode(String),
-    /// A test without anybody to tell.
+    /// A test notification was requested, but no targets are configured.
     #[error("nobody is told of alarms; `holdfast alarm target mail` tells somebody")]
     NoTargets,
-    /// The runtime.
+    /// The async runtime failed to start.
     #[error("cannot start: {0}")]
     Runtime(io::Error),
 }
@@ -122,18 +102,20 @@ impl Failure {
             | Failure::NoTokenFile
             | Failure::NoCode(_)
             | Failure::ChapSecret { .. } => 2,
-            // With 1 the analyser says that it found nothing conclusive.
+            // Use 2 here, because for `holdfast diagnose` exit code 1 means that the analysis ran but was
+            // inconclusive.
             Failure::NoAnalyser { .. } | Failure::Analyser { .. } => 2,
             _ => 1,
         }
     }
 
-    /// Says so on stderr.
+    /// Prints the failure to stderr and returns the exit code.
     pub fn report(self, json: bool) -> ExitCode {
         if let Failure::Output(e) = &self
             && e.kind() == io::ErrorKind::BrokenPipe
         {
-            // Whoever read the output has enough of it (`holdfast events | head`).
+            // Treat a broken pipe as success: the reader closed it on purpose, as in
+            // `holdfast events | head`.
             return ExitCode::SUCCESS;
         }
         let code = self.exit_code();
@@ -156,14 +138,15 @@ impl Failure {
     }
 }
 
-/// Reports what is wrong with the command line, or prints the help that was asked for. A program that asked for JSON
-/// is told in JSON of this too, thus by the words themselves: they could not be parsed.
+/// Reports a usage error, or prints the requested help. Errors honour `--json`, which is looked up in the raw
+/// arguments because parsing failed.
 pub fn usage(error: &clap::Error) -> ExitCode {
     let json = std::env::args_os().any(|word| word == "--json");
     let text = error.render().to_string();
     match error.kind() {
         ClapKind::DisplayHelp | ClapKind::DisplayVersion => {
-            // A reader that went away is no failure.
+            // Ignore a write error, because the reader may close the pipe early, as in
+            // `holdfast --help | head`.
             let _ = io::stdout().write_all(text.as_bytes());
             return ExitCode::SUCCESS;
         }
@@ -173,7 +156,7 @@ pub fn usage(error: &clap::Error) -> ExitCode {
         }
         _ => {}
     }
-    // clap explains in paragraphs; its first says what is wrong.
+    // Keep only the first paragraph of clap's message, which describes the error, and join it into one line.
     let first = text.split("\n\n").next().unwrap_or_default();
     let words: Vec<String> = first.trim_start_matches("error: ").split_whitespace().map(shorten).collect();
     let what = format!("{}; add --help to see what is allowed", words.join(" "));
@@ -184,7 +167,7 @@ pub fn usage(error: &clap::Error) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// A word as it is, or its start when it is absurdly long.
+/// Truncates a word to `MAX_WORD` characters.
 fn shorten(word: &str) -> String {
     match word.chars().count() > MAX_WORD {
         true => word.chars().take(MAX_WORD).chain(['…']).collect(),
@@ -193,6 +176,6 @@ fn shorten(word: &str) -> String {
 }
 
 fn print_error(line: &str) {
-    // Nothing is left to do when even stderr is closed.
+    // If stderr is closed, there is nowhere left to report the error.
     let _ = writeln!(io::stderr(), "{line}");
 }

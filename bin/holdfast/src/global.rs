@@ -1,4 +1,4 @@
-//! Options of every command, and the way to a node that they choose.
+//! Global options, and the connection to the node that they select.
 
 use crate::failure::Failure;
 use clap::Args;
@@ -8,16 +8,16 @@ use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-/// Options of every command.
+/// Options shared by all commands.
 #[derive(Args)]
 pub struct Global {
-    /// The data folder of a node on this host; its socket is asked
+    /// Data directory of the local node; commands connect to its socket
     #[arg(long, global = true, default_value = DEFAULT_DIR, env = "HOLDFAST_DIR", value_name = "DIR")]
     pub dir: PathBuf,
-    /// Ask the node with this address instead, over TLS
+    /// Connect over TLS to the node at this address, instead of to the local node
     #[arg(long, global = true, value_name = "IP[:PORT]", value_parser = api_address)]
     pub node: Option<SocketAddr>,
-    /// With --node: a copy of admin.token from the data folder of a node
+    /// With --node: file with an API token, such as a copy of admin.token from a node's data directory
     #[arg(long, global = true, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Print JSON
@@ -25,25 +25,24 @@ pub struct Global {
     pub json: bool,
 }
 
-/// What a command runs in.
+/// The execution context of a command, built from the global options.
 pub struct Context {
     global: Global,
 }
 
 impl Context {
-    /// From the options.
     pub fn new(global: Global) -> Self {
         Self { global }
     }
-    /// Whether to print JSON.
+    /// Returns true if the output must be JSON.
     pub fn json(&self) -> bool {
         self.global.json
     }
-    /// The data folder.
+    /// Returns the data directory.
     pub fn dir(&self) -> DataDir {
         DataDir::new(self.global.dir.clone())
     }
-    /// The client for the node that the options choose.
+    /// Returns a client for the node that the options select.
     pub fn client(&self) -> Result<Client, Failure> {
         let Some(address) = self.global.node else {
             return Ok(Client::unix(&self.dir().api_socket()));
@@ -54,12 +53,12 @@ impl Context {
         let token = text.parse().map_err(|source| Failure::TokenFile { path, source })?;
         Ok(Client::tls(address, token))
     }
-    /// Runs what asks a node.
+    /// Runs `work` to completion on a new single-threaded runtime.
     pub fn block_on<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(Failure::Runtime)?.block_on(work)
     }
-    /// Asks a node for something, or only whether it would do it.
+    /// Makes one API call, as a dry run if `dry_run` is set.
     pub fn call_or_dry_run<T, F>(
         &self,
         dry_run: bool,
@@ -70,7 +69,7 @@ impl Context {
     {
         self.call(|client| question(if dry_run { client.dry_run() } else { client }))
     }
-    /// Asks a node one thing.
+    /// Makes one API call and blocks until it completes.
     pub fn call<T, F>(&self, question: impl FnOnce(Client) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, holdfast_api::ApiError>>,

@@ -8,39 +8,39 @@ use holdfast_api::ha::{Disarm, HaStatus};
 use holdfast_api::maintenance::VmRelocation;
 use std::time::Duration;
 
-/// See what becomes of virtual machines when a host dies
+/// Inspect and control high availability of virtual machines
 #[derive(Subcommand)]
 pub enum Ha {
-    /// Whether every machine would find a place if a host died
+    /// Check whether all virtual machines could be restarted after a host failure
     #[command(after_help = "Examples:
   holdfast ha status
   holdfast --json ha status | jq '.without_a_place | length'")]
     Status,
-    /// What would become of the machines of a node if it died now
+    /// Show what would happen to a node's virtual machines if it failed
     #[command(after_help = "Examples:
   holdfast ha what-if beta")]
     WhatIf {
-        /// Its number or name
+        /// Node ID or name
         name: String,
     },
-    /// Start no machine elsewhere for a while, whatever dies: for work on the network or the power
+    /// Temporarily stop restarting the virtual machines of failed hosts, for example during work on the
+    /// network or power supply
     #[command(after_help = "Examples:
   holdfast ha disarm --for 2h
 
-It arms itself when the time is over; `holdfast ha arm` does it before.")]
+High availability is armed again when the time is over, or earlier with `holdfast ha arm`.")]
     Disarm {
-        /// For how long: 30m, 2h
+        /// Time until automatic restarts resume, such as 30m or 2h
         #[arg(long = "for", value_name = "TIME", value_parser = value::duration)]
         time: Duration,
     },
-    /// Start the machines of a host that dies on others again
+    /// Resume restarting the virtual machines of failed hosts on other hosts
     #[command(after_help = "Examples:
   holdfast ha arm")]
     Arm,
 }
 
 impl Ha {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let disarm = |seconds| context.call(|c| async move { c.disarm(&Disarm { seconds }).await });
         let status = match self {

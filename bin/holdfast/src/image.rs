@@ -8,29 +8,31 @@ use holdfast_api::images::{self, AddImage};
 use holdfast_api::size::show;
 use std::path::PathBuf;
 
-/// Keep images that virtual machines are made from
+/// Manage disk images for virtual machines
 #[derive(Subcommand)]
 pub enum Image {
-    /// Make an image of a file, of what is behind a URL, or of a distribution's own
+    /// Import an image from a file or URL, or download a distribution's official image
     #[command(after_help = "Examples:
   holdfast image add debian-13
   holdfast image add windows server.vhdx
   holdfast image add own https://images.example/own.qcow2 --checksums https://images.example/SHA256SUMS
 
-A file is raw, qcow2, vmdk or vhdx and lies on the host of the node that is asked; behind a URL it is raw or qcow2.")]
+A file can be raw, qcow2, vmdk or vhdx, and must be on the host that receives the request. A URL
+can point to a raw or qcow2 image.")]
     Add {
-        /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens. Alone: that of a distribution's image
+        /// Image name: 1 to 63 characters from a-z, 0-9 and inner hyphens. Without SOURCE, the name selects a
+        /// distribution image to download, such as debian-13
         #[arg(value_parser = value::name)]
         name: String,
-        /// The file or URL
+        /// File or URL to import
         source: Option<String>,
-        /// What it has to sum to: sha256: or sha512: and the digits
+        /// Expected checksum: sha256: or sha512: followed by hexadecimal digits
         #[arg(long, requires = "source")]
         checksum: Option<String>,
-        /// The URL of a published list of checksums that has it
+        /// URL of a checksum file, such as SHA256SUMS, to verify SOURCE against
         #[arg(long, requires = "source", conflicts_with = "checksum", value_name = "URL")]
         checksums: Option<String>,
-        /// The pool [default: default]
+        /// Pool to store the image in [default: default]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
     },
@@ -39,22 +41,21 @@ A file is raw, qcow2, vmdk or vhdx and lies on the host of the node that is aske
   holdfast image ls
   holdfast --json image ls | jq -r '.[].name'")]
     Ls,
-    /// Delete an image; the virtual machines made from it stay
+    /// Delete an image; virtual machines created from it are not affected
     #[command(after_help = "Examples:
   holdfast image rm debian
   holdfast image rm debian --yes")]
     Rm {
-        /// Its name
+        /// Image name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Do not ask; needed where no terminal is
+        /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
     },
 }
 
 impl Image {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Image::Add { name, source, checksum, checksums, pool } => {
@@ -94,7 +95,8 @@ impl Image {
     }
 }
 
-/// A file as the daemon finds it, which works in another folder.
+/// Makes a file path absolute, because the daemon has a different working directory. URLs are returned
+/// unchanged.
 fn absolute_source(source: String) -> Result<String, Failure> {
     if images::is_url(&source) {
         return Ok(source);

@@ -13,13 +13,13 @@ use std::net::IpAddr;
 /// Options that init and join have in common.
 #[derive(Args)]
 pub struct SetupArguments {
-    /// The IP address of this host at which the other nodes reach it
+    /// IP address at which other nodes reach this host
     #[arg(long, value_name = "IP")]
     pub addr: IpAddr,
-    /// A disk to use: a device, or a file with the size to make it with. Repeat it for more
+    /// Disk to use: a block device, or a file and the size to create it with. May be repeated
     #[arg(long, value_name = "PATH[:SIZE]", value_parser = disk)]
     pub disk: Vec<DiskSpec>,
-    /// Destroy what is on the disks
+    /// Destroy any existing data on the disks
     #[arg(long)]
     pub wipe_disk: bool,
     /// The name of this node [default: the name of the host]
@@ -28,7 +28,7 @@ pub struct SetupArguments {
 }
 
 impl SetupArguments {
-    /// As the node's crate wants them.
+    /// Converts the arguments into the node crate's setup options.
     pub fn options(&self, context: &Context) -> SetupOptions {
         SetupOptions {
             dir: context.dir().path().to_owned(),
@@ -45,8 +45,8 @@ fn disk(text: &str) -> Result<DiskSpec, String> {
     text.parse().map_err(|e: setup::DiskSpecError| e.to_string())
 }
 
-/// The host's name as far as it can be one of ours; on a loopback address, where several nodes share a host,
-/// one by the address.
+/// Returns the default node name: the host name, reduced to the allowed characters. For an IPv4 loopback
+/// address, derives the name from the address instead, because several nodes may share the host.
 fn default_name(address: IpAddr) -> String {
     if let (true, IpAddr::V4(v4)) = (address.is_loopback(), address) {
         return format!("node-{}", v4.octets()[3]);
@@ -60,12 +60,12 @@ fn default_name(address: IpAddr) -> String {
     }
 }
 
-/// The line by which another host joins.
+/// Returns the command that another host runs to join.
 pub fn join_command(token: &JoinToken) -> String {
     format!("holdfast join {token} --addr ADDRESS --disk PATH")
 }
 
-/// Make a new cluster; this host becomes its first node
+/// Create a cluster with this host as its first node
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab
@@ -80,7 +80,6 @@ pub struct Init {
 }
 
 impl Init {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let options = self.setup.options(context);
         let bar = output::progress(0, context.json());

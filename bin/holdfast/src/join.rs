@@ -9,16 +9,16 @@ use holdfast_api::joining::JoinReport;
 use holdfast_api::token::{JoinToken, TokenError};
 use holdfast_node::setup;
 
-/// Make this host a node of a running cluster
+/// Add this host to a running cluster
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast join hf1… --addr 192.0.2.2 --disk /dev/sdb
   holdfast join hf1… --dir ./two --addr 127.0.0.2 --disk ./two/disk0:6G
   holdfast join - --addr 192.0.2.2 --disk /dev/sdb < token
 
-The token is what `holdfast init` or `holdfast token create` printed; it is good for one node and one day.")]
+`holdfast init` and `holdfast token create` print a token. It is valid for one node and one day.")]
 pub struct Join {
-    /// The token, or - to read it from standard input, where other users of this host do not see it
+    /// The join token, or - to read it from standard input and keep it out of the process list
     #[arg(value_parser = token)]
     token: JoinToken,
     #[command(flatten)]
@@ -34,7 +34,6 @@ fn token(text: &str) -> Result<JoinToken, String> {
 }
 
 impl Join {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let options = self.setup.options(context);
         let bar = output::progress(0, context.json());

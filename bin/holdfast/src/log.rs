@@ -1,22 +1,23 @@
-//! The daemon's log: lines on standard error, as text or as JSON, as much as `HOLDFAST_LOG` says.
+//! Daemon logging: text or JSON lines on standard error, filtered by `HOLDFAST_LOG`.
 
 use crate::failure::Failure;
 use clap::ValueEnum;
 use std::io::{self, IsTerminal};
 use tracing_subscriber::EnvFilter;
 
-/// What says how much is logged.
+/// Environment variable with the log filter.
 const FILTER_VARIABLE: &str = "HOLDFAST_LOG";
-/// How much, when nothing says so. What the consensus library does is no news to an operator, nor is each attempt of it
-/// to reach a peer that the failure detector says is dead; that it fails is.
+/// Default log filter. It keeps only errors from the consensus library `openraft`, because its other messages
+/// do not matter to operators. `openraft::replication` is off, because it logs every attempt to reach a peer
+/// already known to be down.
 const DEFAULT_FILTER: &str = "info,openraft=error,openraft::replication=off";
 
-/// How log lines look.
+/// The output format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For programs: one JSON object per line
+    /// Machine-readable, with one JSON object per line
     Json,
 }
 

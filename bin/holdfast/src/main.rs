@@ -1,6 +1,8 @@
-//! The `holdfast` command: reads arguments, asks a node or sets one up, prints what came of it. It decides
-//! nothing about the cluster. Whatever goes wrong ends as one line on stderr that says what and what next, and
-//! exit code 1 (it failed) or 2 (the input was wrong).
+//! The `holdfast` command. It parses arguments, calls or sets up a node, and prints the result. It makes no
+//! decisions about the cluster.
+//!
+//! Every failure produces one line on stderr with the problem and the next step. The exit code is 1 for a
+//! failed operation and 2 for invalid input.
 #![forbid(unsafe_code)]
 
 mod alarm;
@@ -41,7 +43,7 @@ use global::{Context, Global};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Why: docs/decisions/0012.
+/// The global allocator. mimalloc needs less CPU time per write than glibc's allocator (docs/decisions/0012).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -58,7 +60,7 @@ Start here:
   holdfast volume create demo --size 4G              a volume, served over iSCSI and NBD
   holdfast vm run IMAGE NAME --console               a virtual machine that survives its host";
 
-/// Virtual machines and replicated block storage on the hosts of a cluster
+/// Highly available virtual machines and replicated block storage for a cluster of hosts
 #[derive(Parser)]
 #[command(name = "holdfast", version, after_help = EXIT_CODES, propagate_version = true)]
 #[command(disable_help_subcommand = true)]
@@ -111,13 +113,13 @@ enum Command {
     /// Print completions for a shell
     #[command(after_help = "Examples:\n  holdfast completions bash > /etc/bash_completion.d/holdfast")]
     Completions {
-        /// Which shell
+        /// Shell to generate completions for
         shell: clap_complete::Shell,
     },
-    /// Write the manual pages, one for each command; the package has them
+    /// Generate a manual page for each command; the package already includes them
     #[command(hide = true, after_help = "Examples:\n  holdfast manual /usr/local/share/man/man1")]
     Manual {
-        /// The folder to write them to
+        /// Output directory
         folder: PathBuf,
     },
 }
@@ -141,7 +143,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Every command, those of the analyser included.
+/// Returns the full command tree, including `diagnose` and `collect`, which a separate program implements.
 fn grammar() -> clap::Command {
     let analyser = [holdfast_grammar::diagnose_command(), holdfast_grammar::collect_command()];
     Arguments::command().subcommands(analyser)

@@ -10,16 +10,16 @@ use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whether a node is to be in maintenance.
+/// The requested maintenance state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Switch {
-    /// Its machines leave it, and none is started on it.
+    /// Evacuate the node and start no virtual machines on it.
     On,
-    /// It may have machines again.
+    /// Allow virtual machines on the node again.
     Off,
 }
 
-/// Begins or ends a node's maintenance.
+/// Enters or leaves maintenance mode. When entering, waits for the evacuation.
 pub fn run(context: &Context, node: &str, switch: Switch, dry_run: bool) -> Result<(), Failure> {
     let (client, on) = (context.client()?, switch == Switch::On);
     let client = if dry_run { client.dry_run() } else { client };
@@ -29,7 +29,8 @@ pub fn run(context: &Context, node: &str, switch: Switch, dry_run: bool) -> Resu
             return print_result(&now, on, dry_run, context.json());
         }
         let bar = output::progress(now.vms.len() as u64, context.json());
-        // Those that cannot leave are for people.
+        // Wait until all VMs that can migrate have left the node. A VM with `why` set cannot migrate and
+        // needs an operator.
         while now.vms.iter().any(|vm| vm.why.is_none()) {
             let left = now.vms.iter().filter(|vm| vm.why.is_none()).map(|vm| vm.vm.as_str());
             bar.set_message(format!("{} to leave", left.collect::<Vec<_>>().join(", ")));

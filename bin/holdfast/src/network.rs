@@ -6,22 +6,23 @@ use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::networks::{self, AddNetwork};
 
-/// Keep the networks that virtual machines are on
+/// Manage networks for virtual machines
 #[derive(Subcommand)]
 pub enum Network {
-    /// Add a network: a bridge that each host has, or one that Holdfast makes on every host
+    /// Add a network, using an existing bridge or a bridge that Holdfast creates on every host
     #[command(after_help = "Examples:
   holdfast network add lan --bridge br0
   holdfast network add dmz --uplink eth1 --vlan 20
 
-A device with an address of the host's own is left alone: make a bridge of it yourself, and use --bridge; or use a VLAN on it.")]
+Holdfast does not take over a device that has one of the host's addresses. Create a bridge on it
+yourself and use --bridge, or use a VLAN on it.")]
     Add {
-        /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens
+        /// Network name: 1 to 63 characters from a-z, 0-9 and inner hyphens
         #[arg(value_parser = value::name)]
         name: String,
         #[command(flatten)]
         way: BridgeOrUplink,
-        /// The VLAN on that device: 1 to 4094
+        /// VLAN ID on the uplink device: 1 to 4094
         #[arg(long, conflicts_with = "bridge", value_parser = clap::value_parser!(u16).range(1..=4094))]
         vlan: Option<u16>,
     },
@@ -30,43 +31,42 @@ A device with an address of the host's own is left alone: make a bridge of it yo
   holdfast network ls
   holdfast --json network ls | jq -r '.[].name'")]
     Ls,
-    /// Show one network: which hosts have it, and what the others lack
+    /// Show a network, the hosts on which it is available, and why it is unavailable on the others
     #[command(after_help = "Examples:
   holdfast network show dmz
   holdfast --json network show dmz | jq .missing")]
     Show {
-        /// Its name
+        /// Network name
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Delete a network that no virtual machine is on, and the bridges that were made for it
+    /// Delete an unused network and the bridges created for it
     #[command(after_help = "Examples:
   holdfast network rm dmz
   holdfast network rm dmz --yes")]
     Rm {
-        /// Its name
+        /// Network name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Do not ask; needed where no terminal is
+        /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
     },
 }
 
-/// What a network is on each host.
+/// The bridge or uplink that backs a network on each host.
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub struct BridgeOrUplink {
-    /// A bridge that each host has already
+    /// A bridge that already exists on each host
     #[arg(long, value_name = "BRIDGE")]
     bridge: Option<String>,
-    /// The device of each host on which a bridge is made, and made again at each boot
+    /// Network device, such as eth1, on which Holdfast creates a bridge on each host at every boot
     #[arg(long, value_name = "DEVICE")]
     uplink: Option<String>,
 }
 
 impl Network {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Network::Add { name, way: BridgeOrUplink { bridge, uplink }, vlan } => {
@@ -107,7 +107,7 @@ impl Network {
     }
 }
 
-/// What a network is on each host, in words.
+/// Describes the bridge, uplink or VLAN that backs a network.
 fn describe_backing(network: &networks::Network) -> String {
     match (&network.uplink, network.vlan) {
         (None, _) => format!("bridge {}", network.bridge),

@@ -11,11 +11,13 @@ use holdfast_api::volumes::Session;
 use holdfast_node::RunOptions;
 use std::time::Duration;
 
-/// Longer than a host takes to restart, its firmware included: a copy that comes back costs only what it missed.
+/// Default delay before unavailable copies are rebuilt on other disks. It is long enough for a host to
+/// reboot, including its firmware. Waiting is cheaper than rebuilding, because a returning copy needs only
+/// the writes that it missed.
 const REPLACE_AFTER_SECONDS: u64 = 600;
 const SCRUB_EVERY_SECONDS: u64 = 7 * 24 * 3600;
 
-/// Run, stop, remove and look at nodes
+/// Run, stop, remove and inspect nodes
 #[derive(Subcommand)]
 pub enum Node {
     /// Run the daemon of this host's node, in the foreground
@@ -24,74 +26,82 @@ pub enum Node {
   holdfast node run --dir ./one
   HOLDFAST_LOG=debug holdfast node run --log-format json
 
-It logs to standard error; HOLDFAST_LOG says how much (error, warn, info, debug, trace). SIGTERM stops it as
-`holdfast node stop` does. systemd may hand over its sockets for iSCSI and NBD.")]
+The daemon logs to standard error. HOLDFAST_LOG sets the level: error, warn, info, debug or trace.
+SIGTERM has the same effect as `holdfast node stop`. systemd may pass in the iSCSI and NBD
+sockets.")]
     Run {
-        /// How log lines look
+        /// Log output format
         #[arg(long, value_enum, default_value_t = LogFormat::Text)]
         log_format: LogFormat,
-        /// After how many seconds copies are placed anew whose node stays away or whose disk stays full, while this node leads
+        /// Seconds to wait before rebuilding a copy elsewhere when its node is down or its disk is full; only
+        /// the value on the control plane's leader is used
         #[arg(long, value_name = "SECONDS", default_value_t = REPLACE_AFTER_SECONDS, env = "HOLDFAST_REPLACE_AFTER")]
         replace_after: u64,
-        /// Every segment that this node owns is read from all copies' disks and compared once in so many seconds; 0: never
+        /// Seconds between scrubs, which read and compare all copies of each segment that this node owns; 0
+        /// disables scrubbing
         #[arg(long, value_name = "SECONDS", default_value_t = SCRUB_EVERY_SECONDS, env = "HOLDFAST_SCRUB_EVERY")]
         scrub_every: u64,
     },
-    /// Hand over what a node owns and leads, then stop its daemon; nobody waits for more than a second
+    /// Hand over a node's segments and leadership to other nodes, then stop its daemon; client I/O pauses for
+    /// at most one second
     #[command(after_help = "Examples:
   holdfast node stop
   holdfast node stop beta --node 192.0.2.1 --token-file admin.token")]
     Stop {
-        /// Its number or name [default: the node that is asked]
+        /// Node ID or name [default: the local node, or the node selected with --node]
         name: Option<String>,
     },
-    /// Say that a node that does not answer is gone for good: its copies are placed anew at once
+    /// Declare an unreachable node permanently lost and immediately rebuild its data copies on other nodes
     #[command(after_help = "Examples:
   holdfast node lost gamma
   holdfast node lost 3 --accept-loss
 
-Be sure that it does not run: cut off from the others it may still take writes, and those would be lost. Its disks count as
-failed from then on: should its host be found, they start empty. Where too few in-sync copies of a segment would be left
-this is refused, for its last writes may be nowhere else; with --accept-loss it waits for `holdfast volume salvage`. With a
-majority of the nodes gone see `holdfast recover`.")]
+Make sure that the node is not running. An isolated node may still accept writes, which would be
+lost. Its disks count as failed from now on, and start empty if the host comes back.
+
+The command refuses if a segment would have too few in-sync copies left, because its last writes
+may exist nowhere else. With --accept-loss, that segment waits for `holdfast volume salvage`. If a
+majority of the nodes is lost, see `holdfast recover`.")]
     Lost {
-        /// Its number or name
+        /// Node ID or name
         name: String,
-        /// Also where acknowledged writes may be on this node only
+        /// Proceed even if this node may hold the only copy of acknowledged writes
         #[arg(long)]
         accept_loss: bool,
-        /// Only say whether it would be done
+        /// Check whether the command would succeed, without changing anything
         #[arg(long)]
         dry_run: bool,
     },
-    /// Empty a node of its virtual machines before something is done to its host: they move to others while they run
+    /// Evacuate a node for maintenance by live-migrating its virtual machines, or end maintenance
     #[command(after_help = "Examples:
   holdfast node maintenance on beta --dry-run
   holdfast node maintenance on beta
   holdfast node maintenance off beta
 
-`on` waits until the machines have left; interrupted, it goes on without being watched. Nothing is started on the node until
-`off`. Its disks go on serving: `holdfast node stop` hands over what they own.")]
+`on` waits until the virtual machines have migrated. If you interrupt it, the migrations continue.
+No machine starts on the node until `off`. Its disks keep serving; `holdfast node stop` hands over
+its segments.")]
     Maintenance {
-        /// Whether it is to be in maintenance
+        /// Enter or leave maintenance mode
         #[arg(value_enum)]
         switch: Switch,
-        /// Its number or name [default: the node that is asked]
+        /// Node ID or name [default: the local node, or the node selected with --node]
         name: Option<String>,
-        /// Only say what would happen
+        /// Show what would happen, without changing anything
         #[arg(long)]
         dry_run: bool,
     },
-    /// Remove a node that is gone for good, with its disks and its vote in the control plane
+    /// Remove a permanently lost node, including its disks and its control plane vote
     #[command(after_help = "Examples:
   holdfast node rm gamma
   holdfast node rm 3
 
-Only a node that does not answer and whose copies have another place is removed, so nothing is lost by it. Its daemon,
-should it start again, is told so; its host joins anew with a token, as another node. What its host still has is the
-admin token of the API: `holdfast token rotate` replaces it.")]
+The node must be down and its copies must already be on other nodes, so no data is lost. If its
+daemon starts again, it learns that it was removed. The host can join again as a new node.
+
+The host still has the API's admin token. Replace it with `holdfast token rotate`.")]
     Rm {
-        /// Its number or name
+        /// Node ID or name
         name: String,
     },
     /// List the nodes
@@ -104,13 +114,12 @@ admin token of the API: `holdfast token rotate` replaces it.")]
   holdfast node show
   holdfast node show beta")]
     Show {
-        /// Its number or name [default: the node that is asked]
+        /// Node ID or name [default: the local node, or the node selected with --node]
         name: Option<String>,
     },
 }
 
 impl Node {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Node::Run { log_format, replace_after, scrub_every } => {
@@ -180,10 +189,8 @@ fn name_or_connected_node(context: &Context, name: Option<String>) -> Result<Str
     }
 }
 
-/// Columns of the table.
 pub const COLUMNS: [&str; 7] = ["NODE", "NAME", "ADDRESS", "STATE", "DISKS", "OWNED", "COPIES"];
 
-/// Its rows.
 pub fn rows(nodes: &[nodes::Node]) -> Vec<[String; 7]> {
     let row = |n: &nodes::Node| {
         let leads = if n.leader { ", leader" } else { "" };
@@ -214,10 +221,8 @@ fn text(detail: &nodes::NodeDetail) -> String {
     text
 }
 
-/// Columns of the table of sessions.
 pub const SESSION_COLUMNS: [&str; 4] = ["SESSION", "NODE", "VOLUME", "INITIATOR"];
 
-/// Its rows.
 pub fn session_rows(sessions: &[Session]) -> Vec<[String; 4]> {
     let row = |s: &Session| {
         [s.protocol.clone(), s.node.to_string(), output::or_dash(s.volume.as_ref()), s.initiator.clone()]

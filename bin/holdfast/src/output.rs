@@ -1,5 +1,5 @@
-//! Printing: tables for people, JSON for programs, progress for a terminal. A reader that goes away early ends
-//! the command without noise; text from elsewhere cannot drive the terminal.
+//! Command output: tables, JSON and progress bars. If the reader closes the pipe, the command exits quietly.
+//! Untrusted text is sanitised so that it cannot control the terminal.
 
 use crate::failure::Failure;
 use comfy_table::{ContentArrangement, Table, presets};
@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Write};
 
-/// Prints bytes as they are.
+/// Writes bytes to stdout unchanged.
 pub fn raw(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(Failure::Output)
@@ -18,7 +18,7 @@ pub fn line(text: &str) -> Result<(), Failure> {
     raw(format!("{text}\n").as_bytes())
 }
 
-/// Prints that an order was carried out: the answer for programs, `text` for people.
+/// Prints the result of a successful command: `done` in JSON mode, otherwise `text`.
 pub fn done(as_json: bool, done: &impl Serialize, text: &str) -> Result<(), Failure> {
     if as_json { json(done) } else { line(text) }
 }
@@ -33,7 +33,7 @@ pub fn json_line(value: &impl Serialize) -> Result<(), Failure> {
     line(&serde_json::to_string(value).map_err(|e| Failure::Output(e.into()))?)
 }
 
-/// Prints a table; `empty` when it has no rows.
+/// Prints a table, or the message `empty` if there are no rows.
 pub fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>, empty: &str) -> Result<(), Failure> {
     if rows.is_empty() {
         return line(empty);
@@ -41,7 +41,7 @@ pub fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>, empty: &st
     line(&table_text(head, rows))
 }
 
-/// A table as text.
+/// Renders a table as text.
 pub fn table_text<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -55,38 +55,38 @@ pub fn table_text<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> St
     table.lines().map(|line| format!("{}\n", line.trim_end())).collect::<String>().trim_end().to_owned()
 }
 
-/// What there is to say of one thing: a line for each of its fields, the values in one column.
+/// Renders one line per field, with the values aligned at `column`.
 pub fn fields(column: usize, rows: &[(&str, String)]) -> String {
     let line = |(name, value): &(&str, String)| format!("{name:<column$}{}", printable(value));
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Text without what a terminal would act on.
+/// Replaces control characters, so that the text is safe to print to a terminal.
 pub fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 
-/// A bar on a terminal, nothing elsewhere.
+/// Returns a progress bar, which is hidden if `quiet` is set or stderr is not a terminal.
 pub fn progress(total: u64, quiet: bool) -> ProgressBar {
     if quiet || !io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
     let bar = ProgressBar::new(total);
-    // A constant that is a valid template; a bar without one works, too.
+    // Parsing this constant template should not fail. If it does, keep the default style.
     if let Ok(style) = ProgressStyle::with_template("{msg} {bar:32} {binary_bytes} of {binary_total_bytes}") {
         bar.set_style(style);
     }
     bar
 }
 
-/// A moment as people read it, UTC.
+/// Formats milliseconds since 1970 as an RFC 3339 time in UTC.
 pub fn time(ms: u64) -> String {
     let when = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000);
     let text = when.ok().and_then(|t| t.format(&time::format_description::well_known::Rfc3339).ok());
     text.unwrap_or_else(|| format!("{ms} ms"))
 }
 
-/// A word as the API spells it.
+/// Returns the name of an enum value as the API spells it.
 pub fn api_name(value: &impl Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(text)) => text,
@@ -94,7 +94,7 @@ pub fn api_name(value: &impl Serialize) -> String {
     }
 }
 
-/// A number when there is one.
+/// Formats the value, or returns `-` for `None`.
 pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |v| v.to_string())
 }

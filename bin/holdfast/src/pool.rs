@@ -7,7 +7,7 @@ use clap::Subcommand;
 use holdfast_api::pools;
 use holdfast_api::size::show;
 
-/// Look at pools
+/// Inspect pools, the groups of disks on which volumes are placed
 #[derive(Subcommand)]
 pub enum Pool {
     /// List pools
@@ -18,7 +18,6 @@ pub enum Pool {
 }
 
 impl Pool {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let Pool::Ls = self;
         let pools = context.call(|c| async move { c.pools().await })?;
@@ -29,10 +28,8 @@ impl Pool {
     }
 }
 
-/// Columns of the table.
 pub const COLUMNS: [&str; 6] = ["POOL", "DISKS", "SIZE", "FREE", "PROMISED", "VOLUMES"];
 
-/// Its rows.
 pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 6]> {
     let row = |p: &pools::Pool| {
         let sizes = [show(p.size), show(p.free), show(p.promised)];

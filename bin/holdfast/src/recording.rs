@@ -8,27 +8,26 @@ use holdfast_api::why::format_utc;
 use holdfast_recorder::{Record, records};
 use std::path::PathBuf;
 
-/// So much before and after a time is shown.
+/// Time span shown before and after the time given with `--at`, or around the last record by default.
 const WINDOW_MS: u64 = 60_000;
 
-/// Show what a host recorded of itself, from a copy of the file; no daemon is needed
+/// Show a flight recorder file, which records a host's state every second; no daemon is needed
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast recording /var/lib/holdfast/recorder.ring
   holdfast recording from-the-dead-host.ring --at 03:12
   holdfast --json recording recorder.ring | jq -c 'select(.what.Kernel)'
 
-It shows the last minute on record, or a minute before and after the time given.")]
+Shows the last recorded minute, or one minute before and after the given time.")]
 pub struct Recording {
-    /// The file `recorder.ring` of a node's data folder, or a copy of it
+    /// The `recorder.ring` file in a node's data directory, or a copy of it
     file: PathBuf,
-    /// Around which time, in UTC
+    /// Show records around this time, in UTC
     #[arg(long, value_name = "TIME", value_parser = value::time)]
     at: Option<u64>,
 }
 
 impl Recording {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let ring = std::fs::read(&self.file).map_err(|source| Failure::File { path: self.file, source })?;
         let Some(around) = self.at.or_else(|| records(&ring).last().map(|record| record.at_ms)) else {

@@ -9,7 +9,7 @@ use holdfast_node::recover::{
     Loss, ParseRecoveryError, RaftPosition, RecoveryPlan, RecoveryTicket, StoppedNode,
 };
 
-/// Bring the control plane back after a majority of its nodes is lost for good
+/// Recover the control plane after a majority of its nodes is permanently lost
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast recover
@@ -18,29 +18,34 @@ use holdfast_node::recover::{
   holdfast recover --survivor 2=0.0
   holdfast recover --follow 1-7.1234-00000001a5c3e2f0
 
-Only with the daemon of this node stopped. Without options it says what this node knows and changes nothing. Run that on
-every node that is left, then the second form on the one whose position is the greatest, and there only. Be sure that the
-nodes called lost do not run: two control planes of one cluster would both serve it.
+Stop this node's daemon first. Without options, the command shows this node's position and changes
+nothing. Run that on every remaining node. Then run the second example on only one node: the one
+with the highest position. Make sure that the lost nodes are not running, or two control planes
+would serve the same cluster.
 
-A node whose own record of the control plane is gone is let in again by a majority of the others. Of two nodes the other
-one is none: it goes on with the fourth form, and the one at 0.0 follows.")]
+A node that lost its control plane database is normally readmitted by a majority of the others. A
+cluster of two nodes has no such majority. Run the fourth example on the intact node, then let the
+node at position 0.0 follow it.")]
 pub struct Recover {
-    /// Nodes that are lost for good, by name or number
+    /// Permanently lost nodes, by name or ID
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<String>,
-    /// Another node that is left, and the position that `holdfast recover` says there. Repeat it for more
+    /// Another surviving node and its log position, as printed by `holdfast recover` on that node. May be
+    /// repeated
     #[arg(long, value_name = "NODE=POSITION", value_parser = survivor)]
     survivor: Vec<(String, RaftPosition)>,
-    /// Go on although acknowledged writes may be on the lost nodes only
+    /// Proceed even if the lost nodes may hold the only copy of acknowledged writes
     #[arg(long, requires = "lost")]
     accept_loss: bool,
-    /// Say what would be lost, and change nothing
+    /// Show which volumes could lose writes in the recovery, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Let this node follow the one that was recovered, with the ticket that was printed there
+    /// Rejoin a control plane that was recovered on another node, using the ticket that `holdfast recover`
+    /// printed there
     #[arg(long, value_name = "TICKET", conflicts_with_all = ["lost", "survivor"])]
     follow: Option<RecoveryTicket>,
-    /// With --follow: give up what this node knows and the one that was recovered did not
+    /// With --follow: proceed even if this node has newer control plane state than the node that printed the
+    /// ticket, and discard that state
     #[arg(long, requires = "follow")]
     discard: bool,
 }
@@ -51,7 +56,6 @@ fn survivor(text: &str) -> Result<(String, RaftPosition), String> {
 }
 
 impl Recover {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let stopped = StoppedNode::open(context.dir().path())?;
         let dir = context.dir().path().display().to_string();

@@ -7,29 +7,29 @@ use clap::Args;
 use holdfast_api::size;
 use holdfast_api::stats::{Line, Stats as Answer, StatsQuery, Unit};
 
-/// So wide a line is drawn.
+/// Maximum width of a sparkline, in characters.
 const WIDTH: usize = 30;
 const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// Show what the cluster, a node, a virtual machine or a volume had to do in the last hours
+/// Show the recent load of the cluster, a node, a virtual machine or a volume
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast stats
   holdfast stats web --hours 24
   holdfast --json stats volume:web | jq '.charts[0].lines[0].points'
 
-Each line goes from zero to its highest point. The disk of a virtual machine has its name: `volume:web` is the volume.")]
+Each line is scaled from zero to its maximum. A virtual machine and its disk have the same name;
+`volume:web` selects the volume.")]
 pub struct Stats {
-    /// Its name [default: the cluster]
+    /// Name of the node, virtual machine or volume [default: the cluster]
     #[arg(value_name = "NODE|VM|VOLUME")]
     object: Option<String>,
-    /// How far back, up to 24
+    /// Number of hours to show, up to 24
     #[arg(long, value_name = "HOURS", default_value_t = 1)]
     hours: u8,
 }
 
 impl Stats {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = StatsQuery { hours: Some(self.hours) };
         let answer = context.call(|c| async move { c.stats(self.object.as_deref(), query).await })?;
@@ -42,7 +42,8 @@ fn text(answer: &Answer) -> String {
     let rows = lines.map(|(chart, line)| {
         let known = || line.points.iter().flatten().copied();
         let show = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |v| amount(v, chart.unit));
-        // Of means that stand for many requests or few there is none.
+        // Show no mean for latencies. Each point is already a mean over a different number of requests, so an
+        // unweighted average of the points is misleading.
         let has_mean = chart.unit != Unit::Milliseconds && known().next().is_some();
         let mean = has_mean.then(|| known().sum::<f64>() / known().count() as f64);
         [
@@ -61,7 +62,7 @@ fn text(answer: &Answer) -> String {
 }
 
 fn amount(value: f64, unit: Unit) -> String {
-    // No chart has any below zero.
+    // The cast to `u64` is safe, because chart values are never negative.
     let bytes = || size::show(value.round() as u64);
     match unit {
         Unit::PerSecond => format!("{value:.1}/s"),
@@ -72,7 +73,8 @@ fn amount(value: f64, unit: Unit) -> String {
     }
 }
 
-/// The highest points of each piece of the line; a blank where nothing is known.
+/// Renders a series as a sparkline. Each character shows the maximum of its points, or a space if there is no
+/// data.
 fn sparkline(line: &Line) -> String {
     let most = line.points.iter().flatten().copied().fold(0.0, f64::max);
     let height = |piece: &[Option<f64>]| match piece.iter().flatten().copied().reduce(f64::max) {

@@ -6,22 +6,24 @@ use crate::{node, output, pool, volume};
 use clap::Args;
 use holdfast_api::cluster::{self, Severity};
 
-/// Show how the cluster does
+/// Show the status and health of the cluster
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast status
   holdfast status --node 192.0.2.1 --token-file admin.token
   holdfast --json status | jq -r .health
 
-What is wrong comes with what to do, the gravest first: !! data or machines stand still, or one more fault does it; ! act within
-days; - somebody wants it so, or it ends by itself.
+Problems are listed with advice, most severe first:
+    !!  I/O or machines have stopped, or one more fault will stop them
+    !   act within days
+    -   intended, or ends without help
 
-The exit code is 0 when a node answered, whatever it said, and 1 when none did. Without a majority of control the
-node that answers tells what it last knew, how old that is (map_age_ms) and which nodes it does not hear (silent).")]
+The exit code is 0 if a node answered, even with problems, and 1 if none did. Without a control
+plane majority, the node reports its last known state, the age of that state (map_age_ms), and the
+nodes it cannot reach (silent).")]
 pub struct Status {}
 
 impl Status {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let status = context.call(|c| async move { c.status().await })?;
         if context.json() {
@@ -31,7 +33,7 @@ impl Status {
     }
 }
 
-/// The state as people read it.
+/// Formats the status for display.
 fn text(status: &cluster::Status) -> String {
     let whole = &status.whole;
     let leader = match whole.leader {

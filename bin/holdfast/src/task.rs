@@ -1,4 +1,4 @@
-//! `holdfast task`, and the progress of what a command has begun.
+//! `holdfast task`, and progress display for tasks that other commands start.
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -7,35 +7,34 @@ use clap::Subcommand;
 use holdfast_api::tasks::{self, TaskState, Wait};
 use holdfast_api::{ApiError, Client, ErrorKind};
 
-/// Between looks at the progress.
+/// Interval between progress polls.
 const POLL_INTERVAL_MS: u64 = 300;
 
-/// See what takes longer than a moment
+/// List, wait for and cancel long-running operations
 #[derive(Subcommand)]
 pub enum Task {
-    /// List the tasks that go on, and the last ones that ended
+    /// List running and recently finished tasks
     #[command(after_help = "Examples:
   holdfast task ls
   holdfast --json task ls | jq '.[] | select(.state == \"failed\")'")]
     Ls,
-    /// Wait until a task has ended
+    /// Wait for a task to finish
     #[command(after_help = "Examples:
   holdfast task wait 7")]
     Wait {
-        /// Its number
+        /// Task ID
         id: u64,
     },
-    /// Give a task up; what it was to make is deleted, and a machine that moves stays where it is
+    /// Cancel a task; partial results are deleted, and a migrating virtual machine stays on its node
     #[command(after_help = "Examples:
   holdfast task cancel 7")]
     Cancel {
-        /// Its number
+        /// Task ID
         id: u64,
     },
 }
 
 impl Task {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Task::Ls => {
@@ -85,7 +84,7 @@ impl Task {
     }
 }
 
-/// Shows a task's progress until its end. One that fails is an error.
+/// Shows a task's progress until it finishes. Returns an error if the task fails.
 pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task, Failure> {
     let bar = output::progress(0, quiet);
     let task = loop {

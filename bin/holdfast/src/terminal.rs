@@ -1,4 +1,4 @@
-//! A console in this terminal: every key goes there as it is, and what comes back is shown as it is. Ctrl-] leaves.
+//! Attaches this terminal to a VM console. Input and output pass through unchanged, and Ctrl-] detaches.
 
 use crate::failure::Failure;
 use holdfast_api::console::Console;
@@ -6,10 +6,10 @@ use rustix::termios::{OptionalActions, Termios, isatty, tcgetattr, tcsetattr};
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Ctrl-], as in telnet and virsh.
+/// The key that detaches from the console: Ctrl-], as in telnet and virsh.
 const DETACH_KEY: u8 = 0x1d;
 
-/// The terminal as it was, to be put back however the console ends.
+/// A guard for raw terminal mode that restores the previous settings on drop.
 struct RawModeGuard(Option<Termios>);
 
 impl RawModeGuard {
@@ -30,13 +30,14 @@ impl RawModeGuard {
 impl Drop for RawModeGuard {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
-            // A terminal that is gone needs nothing put back.
+            // The terminal may have closed; ignore the error.
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
         }
     }
 }
 
-/// Carries a console until its end, or until somebody leaves.
+/// Relays between the terminal and a console until the console closes or the user detaches. Exits the process
+/// on success.
 pub async fn attach(console: Console) -> Result<(), Failure> {
     let raw = RawModeGuard::enter()?;
     let (mut shown, mut typed) = tokio::io::split(console);
@@ -59,7 +60,8 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
                 return io::Result::Ok(());
             }
         }
-        // Input that has ended, as from a pipe, leaves the output to come.
+        // Stdin has ended, for example because it was a pipe. Never complete this future, so that the
+        // `select!` below keeps showing console output.
         std::future::pending().await
     };
     let ended = tokio::select! {
@@ -67,7 +69,8 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
         ended = typing => ended,
     };
     drop(raw);
-    // A read of standard input that is under way would hold the command up until a key is pressed.
+    // End with `process::exit` instead of returning. Otherwise the runtime's shutdown would wait for the
+    // pending read of stdin until a key is pressed.
     ended.map_err(Failure::Output)?;
     crate::output::line("")?;
     std::process::exit(0)

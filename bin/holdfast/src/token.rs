@@ -5,26 +5,25 @@ use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
 
-/// Let other hosts join, and shut out those that left
+/// Create join tokens and rotate the admin token
 #[derive(Subcommand)]
 pub enum Token {
-    /// Make a token: it lets one host join, once, within a day
+    /// Create a single-use join token, valid for one day
     #[command(after_help = "Examples:
   holdfast token create
   holdfast --json token create | jq -r .token")]
     Create,
-    /// Replace the admin token on every node, and void the join tokens that were not used
+    /// Replace the admin token on every node and revoke unused join tokens
     #[command(after_help = "Examples:
   holdfast token rotate
 
-Every host that was a member, and whoever has a copy of admin.token, can ask the API for anything: to be done after a
-host was removed or a copy got lost. Tokens with a name stay; `holdfast api-token ls` has them. The new token is in the file admin.token of each node; a node that is away gets it
-when it is back.")]
+The admin token gives full access to the API. Rotate it after you remove a host or lose a copy of
+admin.token. Named tokens stay valid; `holdfast api-token ls` lists them. Each node stores the new
+token in admin.token. A node that is down receives it when it returns.")]
     Rotate,
 }
 
 impl Token {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Token::Create => {

@@ -1,4 +1,4 @@
-//! Values of options, checked before anything is sent.
+//! Parsers that validate option values before any request is sent.
 
 use holdfast_api::size;
 use holdfast_node::config::{MAX_NAME, is_valid_name};
@@ -6,14 +6,14 @@ use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The unit of a volume's size.
+/// Granularity of volume sizes, in bytes.
 const BLOCK: u64 = 4096;
-/// The unit of a virtual machine's memory.
+/// Granularity of VM memory sizes, in bytes.
 const MEBIBYTE: u64 = 1 << 20;
 /// Units of time, in seconds.
 const TIME_UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
 
-/// A name of a volume, pool, node or cluster.
+/// Validates the name of a volume, pool, node or cluster.
 pub fn name(text: &str) -> Result<String, String> {
     match is_valid_name(text) {
         true => Ok(text.to_owned()),
@@ -25,7 +25,8 @@ pub fn name(text: &str) -> Result<String, String> {
     }
 }
 
-/// A time in UTC, in milliseconds since 1970: `2026-12-20T03:12:07Z`, `2026-12-20 03:12`, or `03:12`, the last one there was.
+/// Parses a UTC time into milliseconds since 1970. Accepts `2026-12-20T03:12:07Z`, `2026-12-20 03:12` or
+/// `03:12`. A time without a date means its most recent occurrence.
 pub fn time(text: &str) -> Result<u64, String> {
     time_before(text, OffsetDateTime::now_utc())
 }
@@ -46,7 +47,7 @@ fn time_before(text: &str, now: OffsetDateTime) -> Result<u64, String> {
     ms.ok_or_else(|| "a time is 03:12, '2026-12-20 03:12' or 2026-12-20T03:12:07Z, in UTC".to_owned())
 }
 
-/// A moment in milliseconds since 1970: so long ago, or a time as [`time`] takes it.
+/// Parses an age such as `2h`, or a time in the format of [`time`], into milliseconds since 1970.
 pub fn since(text: &str) -> Result<u64, String> {
     let now = u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
     match duration(text) {
@@ -57,7 +58,7 @@ pub fn since(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The memory of a virtual machine in bytes.
+/// Parses a VM memory size into bytes.
 pub fn memory(text: &str) -> Result<u64, String> {
     let bytes = size::parse(text).map_err(|e| e.to_string())?;
     match bytes != 0 && bytes.is_multiple_of(MEBIBYTE) {
@@ -66,7 +67,7 @@ pub fn memory(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A size of a volume in bytes.
+/// Parses a volume size into bytes.
 pub fn volume_size(text: &str) -> Result<u64, String> {
     let bytes = size::parse(text).map_err(|e| e.to_string())?;
     if bytes == 0 {
@@ -81,7 +82,7 @@ pub fn volume_size(text: &str) -> Result<u64, String> {
     Ok(bytes)
 }
 
-/// A time such as `90s`, `30m`, `2h` or `1d`.
+/// Parses a duration such as `90s`, `30m`, `2h` or `1d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let unit = TIME_UNITS.iter().find_map(|(name, seconds)| Some((text.strip_suffix(*name)?, seconds)));
     let seconds = unit.and_then(|(count, seconds)| count.parse::<u64>().ok()?.checked_mul(*seconds));

@@ -20,32 +20,36 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long `run` and `start` wait until a machine runs; what takes longer is told, and goes on.
+/// Maximum time that `vm run` and `vm start` wait for a VM to run. On timeout the command prints the VM's
+/// current state, and the cluster keeps trying to start the VM.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Run virtual machines; they are started on another node when theirs fails
+/// Manage virtual machines, which restart on another node when their node fails
 #[derive(Subcommand)]
 pub enum Vm {
-    /// Make a virtual machine of an image, and start it
+    /// Create a virtual machine from an image and start it
     #[command(after_help = "Examples:
   holdfast vm run tiny web --memory 256M --console
   holdfast vm run tiny web --network lan --network dmz
   holdfast vm run debian-13 db --cpus 4 --memory 8G --disk 100G --user admin --ssh-key ~/.ssh/id_ed25519.pub")]
     Run(Run),
-    /// Make a virtual machine with an empty disk, and start it from a CD-ROM
+    /// Create a virtual machine with an empty disk and boot it from a CD-ROM
     #[command(after_help = "Examples:
   holdfast vm install files --cdrom debian-installer --disk 40G --memory 2G
   holdfast vm install erp --cdrom windows --cdrom virtio-drivers --disk 80G --cpus 4 --memory 8G --uefi
 
-`holdfast image add debian-installer debian-13-amd64-netinst.iso` makes the image, `holdfast vm screen` shows the screen. The machine boots from its disk as soon as that has a system, else from the CD-ROM. `holdfast vm set NAME --no-cdrom` takes them out.")]
+Create the image with `holdfast image add debian-installer debian-13-amd64-netinst.iso`, and watch
+the installer with `holdfast vm screen`. The machine boots from the CD-ROM until its disk is
+bootable. `holdfast vm set NAME --no-cdrom` removes the CD-ROMs.")]
     Install(Install),
-    /// Take over a virtual machine of libvirt's, with its disks; it stays off until it is started
+    /// Import a libvirt virtual machine and its disks, without starting it
     #[command(after_help = "Examples:
   holdfast vm import web.xml
   holdfast vm import web.xml --name www --network lan
 
-`virsh shutdown web && virsh dumpxml web >web.xml` makes the file. Its disks are copied, and have to be on the host of the node that is asked. Its name, addresses and UUID stay.")]
+Create the file with `virsh shutdown web && virsh dumpxml web >web.xml`. The disks are copied, and
+must be on the host that receives the request. The machine keeps its name, MAC addresses and UUID.")]
     Import(import::Import),
     /// List the virtual machines
     #[command(after_help = "Examples:
@@ -57,7 +61,7 @@ pub enum Vm {
   holdfast vm show web
   holdfast --json vm show web | jq .node")]
     Show {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
     },
@@ -65,110 +69,114 @@ pub enum Vm {
     #[command(after_help = "Examples:
   holdfast vm start web")]
     Start {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Ask the guest to shut down, as its power button does
+    /// Ask the guest to shut down, like pressing the power button
     #[command(after_help = "Examples:
   holdfast vm shutdown web
 
-The machine stays off until it is started. A guest may take its time, or not listen: `holdfast vm stop` ends it at once.")]
+The machine stays off until you start it. A guest may be slow or ignore the request;
+`holdfast vm stop` stops it immediately.")]
     Shutdown {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// End a virtual machine at once, as a power cut does
+    /// Stop a virtual machine immediately, like cutting the power
     #[command(after_help = "Examples:
   holdfast vm stop web")]
     Stop {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Ask the guest of one process to shut down, and wait until it has; its unit does that, as it needs no daemon
+    /// Ask the guest in a QEMU process to shut down, and wait until it has; called by the process's systemd
+    /// unit, and works without the daemon
     #[command(
         hide = true,
         after_help = "Examples:
   holdfast vm power-button /var/lib/holdfast/vms/7"
     )]
     PowerButton {
-        /// The folder of the process
+        /// Directory in which Holdfast keeps the files of the QEMU process
         folder: PathBuf,
     },
-    /// Begin anew at once, as with the reset button
+    /// Restart a virtual machine immediately, like pressing the reset button
     #[command(after_help = "Examples:
   holdfast vm reset web")]
     Reset {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Have a running machine go on on another node, with its memory; its guest stands still for a moment at most
+    /// Live-migrate a running virtual machine to another node; the guest pauses only briefly
     #[command(after_help = "Examples:
   holdfast vm migrate web
   holdfast vm migrate web --to beta
 
-Whatever fails on the way, the machine goes on where it was. `holdfast task cancel` gives it up.")]
+If the migration fails, the machine keeps running on its old node. `holdfast task cancel` cancels
+the migration.")]
     Migrate {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// The node's number or name [default: the best one]
+        /// Destination node, by ID or name [default: the most suitable node]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
     },
-    /// Change what a virtual machine is like; one that runs has other processors, memory and CD-ROMs from its next start on
+    /// Change a virtual machine's settings; CPU, memory, CD-ROM and boot order changes take effect at the
+    /// next start
     #[command(after_help = "Examples:
   holdfast vm set web --cpus 4 --memory 8G
   holdfast vm set web --cdrom rescue --boot cdrom,disk
   holdfast vm set web --no-cdrom --priority 10")]
     Set(devices::Set),
-    /// Give a virtual machine disks, or take them away, also while it runs
+    /// Attach or detach disks, even while the virtual machine is running
     #[command(subcommand)]
     Disk(devices::Disk),
-    /// Give a virtual machine network interfaces, or take them away, also while it runs
+    /// Attach or detach network interfaces, even while the virtual machine is running
     #[command(subcommand)]
     Interface(devices::Interface),
-    /// Have the guest's file systems stand still for a moment, so that a copy of its disks is whole
+    /// Briefly freeze the guest's file systems, so that its disks can be copied consistently
     #[command(after_help = "Examples:
   holdfast vm freeze db --for 10s && copy-its-disk; holdfast vm thaw db
 
-The guest needs qemu-guest-agent. Its file systems go on after that time in any case.")]
+The guest needs qemu-guest-agent. Its file systems thaw automatically when the time is over.")]
     Freeze {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// For so long at most, up to 60s
+        /// Thaw automatically after this time, at most 60s
         #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = value::duration)]
         time: Duration,
     },
-    /// Let the guest's file systems go on
+    /// Thaw the guest's file systems after `holdfast vm freeze`
     #[command(after_help = "Examples:
   holdfast vm thaw db")]
     Thaw {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Let a VNC viewer on this computer see the screen, until Ctrl-C
+    /// Make a virtual machine's screen available to a VNC viewer on this computer, until you press Ctrl-C
     #[command(after_help = "Examples:
   holdfast vm screen web
   holdfast vm screen web --port 5905")]
     Screen {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// The port of this computer for the viewer [default: 5900, or the next one that is free]
+        /// Local port for the viewer [default: 5900, or the next free port]
         #[arg(long)]
         port: Option<u16>,
     },
-    /// Open the serial console in this terminal; Ctrl-] leaves it
+    /// Open the serial console in this terminal; press Ctrl-] to detach
     #[command(after_help = "Examples:
   holdfast vm console web")]
     Console {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
     },
@@ -177,94 +185,96 @@ The guest needs qemu-guest-agent. Its file systems go on after that time in any 
   holdfast vm rm web
   holdfast vm rm web --force --yes")]
     Rm {
-        /// Its name
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// Do not ask; needed where no terminal is
+        /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
-        /// Also one that runs: it is stopped at once
+        /// Delete the virtual machine even if it is running; it is stopped immediately
         #[arg(long)]
         force: bool,
     },
 }
 
-/// What any new machine is like.
+/// Options shared by the commands that create a virtual machine.
 #[derive(Args)]
 pub struct NewVmOptions {
-    /// Processors
+    /// Number of CPUs
     #[arg(long, default_value_t = 1)]
     cpus: u16,
-    /// Memory
+    /// Memory size
     #[arg(long, default_value = "1G", value_parser = value::memory)]
     memory: u64,
-    /// How many copies of its disks to keep, each on another node [default: 3, or as many as there are nodes]
+    /// Number of copies of each disk, on separate nodes [default: 3, or the number of nodes if smaller]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
-    /// The pool of its disks [default: default]
+    /// Pool for the disks [default: default]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
-    /// A network that it is on, one of `holdfast network ls`; may be given several times [default: user, behind its host's address]
+    /// Network to attach, from `holdfast network ls`; may be repeated [default: `user`, the built-in NAT
+    /// network]
     #[arg(long, value_name = "NETWORK", value_parser = value::name)]
     network: Vec<String>,
-    /// Boot with UEFI, not with a BIOS
+    /// Boot with UEFI instead of BIOS
     #[arg(long)]
     uefi: bool,
-    /// Do not start it on another node when its own one fails
+    /// Do not restart the virtual machine on another node when its node fails
     #[arg(long)]
     no_ha: bool,
-    /// Where not all machines can run, those with a higher number do; they are also started first
+    /// Start priority; if the cluster cannot run all virtual machines, those with higher values are started
+    /// first
     #[arg(long, default_value_t = 0)]
     priority: u8,
-    /// Also where not all machines would find a place any more if a host died
+    /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure
     #[arg(long)]
     overcommit: bool,
-    /// Make it, and do not start it
+    /// Create the virtual machine without starting it
     #[arg(long, conflicts_with = "console")]
     stopped: bool,
-    /// Open its serial console in this terminal
+    /// Open the serial console in this terminal
     #[arg(long)]
     console: bool,
 }
 
-/// A new machine of an image.
+/// Arguments of `holdfast vm run`.
 #[derive(Args)]
 pub struct Run {
-    /// The image: one of `holdfast image ls`, or a distribution's (debian-13, ubuntu-2404 ...), which is fetched
+    /// An image from `holdfast image ls`, or a distribution image to download (debian-13, ubuntu-2404 ...)
     #[arg(value_parser = value::name)]
     image: String,
-    /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens
+    /// Name of the virtual machine: 1 to 63 characters from a-z, 0-9 and inner hyphens
     #[arg(value_parser = value::name)]
     name: String,
-    /// The size of its disk [default: that of the image]
+    /// Disk size [default: the size of the image]
     #[arg(long, value_parser = value::volume_size)]
     disk: Option<u64>,
-    /// Who may log in: the guest is told when it boots first, if it has cloud-init, as cloud images have
+    /// Login user to create at first boot; requires cloud-init, which cloud images include
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// A file with that user's public SSH keys; may be given several times
+    /// File with public SSH keys for the user given with --user; may be repeated
     #[arg(long, value_name = "FILE", requires = "user")]
     ssh_key: Vec<PathBuf>,
-    /// A file with own user-data for cloud-init
+    /// File with custom user-data for cloud-init
     #[arg(long, value_name = "FILE", conflicts_with = "user")]
     user_data: Option<PathBuf>,
     #[command(flatten)]
     like: NewVmOptions,
 }
 
-/// A new machine that is installed from a CD-ROM.
+/// Arguments of `holdfast vm install`.
 #[derive(Args)]
 pub struct Install {
-    /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens
+    /// Name of the virtual machine: 1 to 63 characters from a-z, 0-9 and inner hyphens
     #[arg(value_parser = value::name)]
     name: String,
-    /// The image of a CD-ROM, one of `holdfast image ls`; given twice, the second is for drivers
+    /// CD-ROM image from `holdfast image ls`; repeat to add a second CD-ROM with drivers
     #[arg(long, value_name = "IMAGE", required = true, value_parser = value::name)]
     cdrom: Vec<String>,
-    /// The size of its disk
+    /// Disk size
     #[arg(long, value_parser = value::volume_size)]
     disk: u64,
-    /// Give it a disk and a network interface for which every system has drivers; they are slower
+    /// Use SATA and e1000e devices, which are slower than virtio but need no extra drivers
     #[arg(long)]
     compatible: bool,
     #[command(flatten)]
@@ -272,7 +282,6 @@ pub struct Install {
 }
 
 impl Vm {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let client = context.client()?;
         match self {
@@ -342,7 +351,7 @@ impl Vm {
 }
 
 impl Run {
-    /// What the guest is told, if anything.
+    /// Builds the cloud-init configuration. Returns `None` if no cloud-init option was given.
     fn cloud_init(&self) -> Result<Option<CloudInit>, Failure> {
         let read = |path: &PathBuf| {
             std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.clone(), source })
@@ -362,7 +371,7 @@ impl Run {
         let cloud_init = self.cloud_init()?;
         let Self { image, name, disk, like, .. } = self;
         if !client.images().await?.iter().any(|known| known.name == image) {
-            // It may be a distribution's.
+            // The cluster has no image of this name, so try to download a distribution image with that name.
             let image = AddImage { name: image.clone(), ..AddImage::default() };
             task::follow(&client, client.add_image(&image).await?.id, json).await?;
         }
@@ -395,7 +404,7 @@ impl Install {
 }
 
 impl NewVmOptions {
-    /// A request for a machine like that.
+    /// Builds a creation request from these options.
     fn request(&self) -> CreateVm {
         CreateVm {
             cpus: Some(self.cpus),
@@ -412,7 +421,8 @@ impl NewVmOptions {
         }
     }
 
-    /// Makes a machine, waits until it runs, and shows it.
+    /// Creates a VM and waits for it to run, unless `stopped` is set. Then prints its state or opens its
+    /// console.
     async fn create(&self, client: &Client, request: &CreateVm, json: bool) -> Result<(), Failure> {
         let making = client.create_vm(request).await?;
         task::follow(client, making.id, json).await?;
@@ -432,7 +442,7 @@ fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
     print_state(&vm, context.json())
 }
 
-/// Waits until a machine runs, or is known to wait for something.
+/// Polls until the VM runs or `START_TIMEOUT` elapses, and returns its latest state.
 async fn until_running(client: &Client, name: &str) -> Result<vms::Vm, ApiError> {
     let until = Instant::now() + START_TIMEOUT;
     loop {
@@ -449,7 +459,8 @@ async fn open_console(client: &Client, name: &str) -> Result<(), Failure> {
     let console = loop {
         match client.vm_console(name).await {
             Ok(console) => break console,
-            // The machine may be about to start.
+            // Give up at the timeout or on any error other than `Unreachable`. An unreachable console is
+            // retried, because the VM may be about to start.
             Err(error) if error.kind != holdfast_api::ErrorKind::Unreachable || Instant::now() >= until => {
                 return Err(error.into());
             }
@@ -472,7 +483,7 @@ fn print_state(vm: &vms::Vm, json: bool) -> Result<(), Failure> {
     output::line(&format!("Virtual machine {} is {}{on}{why}.", vm.name, state_text(vm.state)))
 }
 
-/// A state as people say it.
+/// Formats a VM state for display.
 fn state_text(state: VmState) -> String {
     output::api_name(&state).replace('-', " ")
 }
@@ -491,12 +502,12 @@ fn row(vm: &vms::Vm) -> [String; 6] {
     ]
 }
 
-/// What is booted from, in its order.
+/// Formats a boot order for display.
 fn boot_order_text(boot: &[BootDevice]) -> String {
     boot.iter().map(output::api_name).collect::<Vec<_>>().join(", ")
 }
 
-/// What changes with the next start.
+/// Describes the changes that take effect at the next start.
 fn pending_changes_text(vm: &vms::Vm, next: &vms::VmNext) -> String {
     let mut all = Vec::new();
     if next.cpus != vm.cpus {

@@ -10,24 +10,24 @@ use holdfast_api::size::show;
 use holdfast_api::volumes::{self, CreateVolume};
 use std::io::{self, BufRead, IsTerminal, Write};
 
-/// Make, resize, check and delete volumes
+/// Create, resize, check and delete volumes
 #[derive(Subcommand)]
 pub enum Volume {
-    /// Make a thin volume; every node serves it over iSCSI and NBD at once
+    /// Create a thin volume; every node immediately serves it over iSCSI and NBD
     #[command(after_help = "Examples:
   holdfast volume create demo --size 4G
   holdfast volume create scratch --size 512MiB --copies 2")]
     Create {
-        /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens
+        /// Volume name: 1 to 63 characters from a-z, 0-9 and inner hyphens
         #[arg(value_parser = value::name)]
         name: String,
-        /// Its size: a whole number with K, M, G, T or P, or KiB …
+        /// Volume size: a whole number with K, M, G, T or P (or KiB, MiB …)
         #[arg(long, value_parser = value::volume_size)]
         size: u64,
-        /// How many copies to keep, each on another node [default: 3, or as many as there are nodes]
+        /// Number of copies, on separate nodes [default: 3, or the number of nodes if smaller]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
-        /// The pool [default: default]
+        /// Pool to store the volume in [default: default]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
     },
@@ -41,7 +41,7 @@ pub enum Volume {
   holdfast volume show demo
   holdfast --json volume show demo | jq '.segments[].owner'")]
     Show {
-        /// Its name
+        /// Volume name
         #[arg(value_parser = value::name)]
         name: String,
     },
@@ -49,62 +49,63 @@ pub enum Volume {
     #[command(after_help = "Examples:
   holdfast volume resize demo --size 8G")]
     Resize {
-        /// Its name
+        /// Volume name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Its new size
+        /// New size of the volume; a volume can only grow
         #[arg(long, value_parser = value::volume_size)]
         size: u64,
     },
-    /// Compare all copies of a volume, read from their disks; also while it is written to
+    /// Read all copies of a volume from disk and compare them; the volume may be in use
     #[command(after_help = "Examples:
   holdfast volume check demo
   holdfast --json volume check demo | jq '.findings | length'
 
 Exit code 1 when copies differ or a checksum is wrong.")]
     Check {
-        /// Its name
+        /// Volume name
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Go on with the copies that are left of a volume whose other ones are lost with their disks
+    /// Resume I/O on a volume that lost too many in-sync copies, using the remaining copies; recent writes
+    /// may be lost
     #[command(after_help = "Examples:
   holdfast volume salvage demo
   holdfast volume salvage demo --yes
 
-For segments that wait because too few of their in-sync copies are left, the others being on disks that have failed or
-nodes that are lost. What was written last may be missing, as after a crash without a journal: check file systems, or
-restore. Copies that are merely away are waited for; see `holdfast node lost`.")]
+Use this for segments that wait because too many of their in-sync copies were on failed disks or
+lost nodes. The last writes may be missing afterwards: check the file systems, or restore a
+backup. Holdfast keeps waiting for copies that are only unreachable; see `holdfast node lost`.")]
     Salvage {
-        /// Its name
+        /// Volume name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Do not ask; needed where no terminal is
+        /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
     },
-    /// Delete a volume and what it holds
+    /// Delete a volume and its data
     #[command(after_help = "Examples:
   holdfast volume rm scratch
   holdfast volume rm scratch --yes
 
-Refused while initiators are connected to it, with who they are; `holdfast volume show` lists them, too.
-Also refused while a node is down or does not answer, because its clients may be waiting for it.")]
+The command refuses while initiators are connected, and lists them, as `holdfast volume show`
+does. It also refuses while a node is down or does not answer, because that node may have clients.")]
     Rm {
-        /// Its name
+        /// Volume name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Do not ask; needed where no terminal is
+        /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
-        /// Delete it even if initiators are connected or a node does not answer: all sessions end
+        /// Delete the volume even if initiators are connected or a node does not respond; all its sessions
+        /// are closed
         #[arg(long)]
         disconnect: bool,
     },
 }
 
 impl Volume {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Volume::Create { name, size, copies, pool } => {
@@ -163,9 +164,9 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
     ))
 }
 
-/// Whether the operator means it.
+/// Requires confirmation, either by `--yes` or by typing `name` at a prompt.
 pub fn require_confirmation(yes: bool, name: &str, what: &str) -> Result<(), Failure> {
-    // A script that does not say so did not mean it: nobody is there to be asked.
+    // Without a terminal there is nobody to prompt, so scripts must pass `--yes`.
     match yes || io::stdin().is_terminal() && confirm(name, what)? {
         true => Ok(()),
         false => Err(Failure::NotConfirmed),
@@ -181,10 +182,8 @@ fn confirm(name: &str, what: &str) -> Result<bool, Failure> {
     Ok(line.trim() == name)
 }
 
-/// Columns of the table.
 pub const COLUMNS: [&str; 5] = ["VOLUME", "SIZE", "COPIES", "POOL", "HEALTH"];
 
-/// Its rows.
 pub fn rows(volumes: &[volumes::Volume]) -> Vec<[String; 5]> {
     let row = |v: &volumes::Volume| {
         [v.name.clone(), show(v.size), v.copies.to_string(), v.pool.clone(), output::api_name(&v.health)]

@@ -6,7 +6,7 @@ use crate::{output, value};
 use clap::Args;
 use holdfast_api::why::{Account, Claim, Evidence, WhyQuery, format_utc};
 
-/// Tell what happened to a virtual machine, a node or a volume, and why
+/// Explain what happened to a virtual machine, a node or a volume, and why
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast why web
@@ -14,18 +14,18 @@ use holdfast_api::why::{Account, Claim, Evidence, WhyQuery, format_utc};
   holdfast why node:2 --at '2026-12-20 03:12'
   holdfast --json why volume:web | jq -r .headline
 
-The disk of a virtual machine has its name: `volume:web` is the volume. Times are in UTC.")]
+A virtual machine and its disk have the same name; `volume:web` selects the volume. Times are in
+UTC.")]
 pub struct Why {
-    /// Its name
+    /// Name of the node, virtual machine or volume
     #[arg(value_name = "NODE|VM|VOLUME")]
     object: String,
-    /// About which time [default: the latest event of importance]
+    /// Time of the incident [default: the latest significant event]
     #[arg(long, value_name = "TIME", value_parser = value::time)]
     at: Option<u64>,
 }
 
 impl Why {
-    /// Runs it.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = WhyQuery { at_ms: self.at };
         let account = context.call(|c| async move { c.why(&self.object, query).await })?;
@@ -33,7 +33,7 @@ impl Why {
     }
 }
 
-/// The conclusion on the first line, then what carries it.
+/// Formats the report: the conclusion on the first line, followed by the evidence.
 fn text(account: &Account) -> String {
     let mut text = format!("{}\n", output::printable(&account.headline));
     let missing = account.missing_evidence.iter().map(|m| format!("{}: {}", m.what, m.decides));
@@ -50,7 +50,8 @@ fn text(account: &Account) -> String {
     text
 }
 
-/// Each claim, and below it the evidence that does not stand above already.
+/// Formats each claim with its evidence. Omits evidence that was already printed for the earlier claims in
+/// `above`.
 fn claims(claims: &[Claim], above: &[Claim]) -> Vec<String> {
     let evidence = |e: &Evidence| {
         format!("    [node {}, {}, {}] {}", e.node, output::api_name(&e.source), format_utc(e.at_ms), e.text)

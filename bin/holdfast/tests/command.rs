@@ -1,5 +1,5 @@
-//! The command as a process: what it prints, against a served API with a made-up cluster behind it, and what it
-//! says to every kind of bad input.
+//! Runs the `holdfast` binary against an API server with a fake cluster. The tests check its output and its
+//! messages for invalid input.
 
 use holdfast_api::event_log::{EventLog, NewEvent};
 use holdfast_api::fake::Fake;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// A served cluster and its data folder.
+/// A fake cluster with a running API server and a data directory.
 struct Cluster {
     folder: TempDir,
     fake: Arc<Fake>,
@@ -43,7 +43,7 @@ fn cluster() -> Cluster {
         let tls = identity.api_acceptor().unwrap();
         tokio::join!(serve_unix(socket, open), serve_tls(listener, tls, guarded));
     };
-    // It ends with the test process.
+    // The server thread runs until the test process exits.
     std::thread::spawn(move || runtime.block_on(serve));
     let (fake, address) = receiver.recv().unwrap();
     std::fs::write(folder.path().join("admin.token"), fake.admin_token.to_string()).unwrap();
@@ -64,7 +64,7 @@ impl Cluster {
     fn dir(&self) -> PathBuf {
         self.folder.path().to_owned()
     }
-    /// Runs a command that is to succeed, and returns what it prints.
+    /// Runs a command that must succeed and returns its stdout.
     fn ok(&self, line: &str) -> String {
         let output = run(&self.dir(), line);
         let err = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -73,7 +73,7 @@ impl Cluster {
     }
 }
 
-/// Runs a command that is to fail, and returns its code and its line.
+/// Runs a command that must fail and returns its exit code and error line.
 fn fails(dir: &Path, line: &str) -> (i32, String) {
     let output = run(dir, line);
     let err = String::from_utf8(output.stderr).unwrap();
@@ -369,10 +369,10 @@ fn events_are_followed_and_cannot_drive_the_terminal() {
     assert!(first.contains("operator: one \u{fffd}[2J"), "{first:?}");
     log(&cluster, "two");
     assert!(lines.next().unwrap().unwrap().ends_with("operator: two"));
-    // The reader goes away: the command ends at its next line, without a word and with code 0.
+    // Close the pipe. The command must exit silently with code 0 on its next write.
     drop(lines);
-    // Not at the first line for certain: a process that another test starts just now may hold the pipe until it
-    // is itself.
+    // Keep logging events until the command exits. Its first write to the closed pipe may still succeed,
+    // because a child forked by another test holds the pipe open until it calls exec.
     let deadline = Instant::now() + Duration::from_secs(60);
     let status = loop {
         log(&cluster, "more");
@@ -422,7 +422,8 @@ fn diagnose_and_collect_go_on_as_the_program_beside_the_command_or_on_the_path()
         assert_eq!((missing.status.code(), err.lines().count()), (Some(2), 1), "{err}");
         assert!(err.contains("holdfast-diagnose") && err.contains("install it there"), "{err}");
     }
-    // A shell in its place takes the command for the name of a script, and gives it the rest of the line.
+    // Use `/bin/sh` as a stand-in for `holdfast-diagnose`. The shell treats the argument `diagnose` as the
+    // name of this script. The script's output and exit code must reach the caller.
     std::fs::write(own.path().join("diagnose"), "echo \"$@\"\nexit 7\n").unwrap();
     for folder in [&path, &own] {
         let program = folder.path().join("holdfast-diagnose");

@@ -1,13 +1,15 @@
-//! Clients: each speaks NBD or iSCSI to one gateway and keeps a few requests under way: over NBD reads, writes, zeroes
-//! and flushes on the cells, over iSCSI reads, and writes of sectors under the condition that they hold what was read. A
-//! client whose connection is lost connects again, to the same node or to another; what was under way stays open in the
-//! history for good.
+//! Simulated clients. Each client keeps a few requests in flight to one gateway. Requests address cells: the
+//! blocks and sectors that [`crate::layout`] selects for testing. NBD clients read, write, zero and flush.
+//! iSCSI clients read, and send COMPARE AND WRITE for sectors that they have read.
 //!
-//! Where initiators move, each writes without a condition, too, and has one port, or another one for each session, all under
-//! one name. What it left under way over an earlier
-//! session must not happen any more once something was done over the next one (replication.md R9).
+//! After losing its connection, a client reconnects to the same or another node. The requests that it had in
+//! flight stay unanswered in [`crate::history`], so they may or may not take effect.
 //!
-//! Clients of a virtual machine's disk are in [`crate::machine`].
+//! With the `move` fault, iSCSI clients also write unconditionally and switch sessions. They share one
+//! initiator name, and use either a fixed initiator port (ISID) or a new one per session. Requests of an
+//! earlier session must not take effect once a request has completed on the next session (replication.md R9).
+//!
+//! See [`crate::machine`] for the clients of a VM's disk.
 
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
@@ -26,69 +28,73 @@ use holdfast_types::{
 };
 use std::collections::BTreeMap;
 
-/// Requests that a client has under way at most.
+/// Maximum number of requests in flight per client.
 const DEPTH: usize = 3;
-/// After one request in so many somebody compares the copies of a segment, whatever is going on.
+/// After one in this many requests, the copies of a random segment are compared, even during faults.
 const CHECK_ONE_IN: u64 = 40;
-/// An initiator that waited longer goes on over another session, if initiators do; at most twice as long.
+/// Minimum time that an initiator waits for a reply before switching sessions. The actual timeout is random,
+/// up to twice this value.
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(300);
 /// NBD's "operation not permitted".
 const NOT_PERMITTED: u32 = 1;
 /// NBD's "no space left on device".
 pub(crate) const NO_SPACE: u32 = 28;
-/// A client that discards does so with one request in so many.
+/// With discards enabled, one in this many requests is a discard.
 const DISCARD_ONE_IN: u64 = 12;
-/// An initiator that aborts does so with one request in so many.
+/// With aborts enabled, one in this many requests is aborted.
 const ABORT_ONE_IN: u64 = 4;
-/// Cells of one request at most.
+/// Maximum number of cells (blocks or sectors under test) that one read or write covers.
 const MAX_REQUEST_CELLS: u64 = 4;
-/// Requests that a virtual machine has under way at most, and how much more often it does something than others do.
+/// Maximum number of requests in flight for a VM. A VM also acts `GUEST_RATE_FACTOR` times as often as other
+/// clients.
 const GUEST_DEPTH: usize = 8;
 const GUEST_RATE_FACTOR: u64 = 20;
-/// A process that lost its machine is ended when it thinks of something, one time in so many.
+/// Odds of exiting for a VM process that a newer process has replaced: one in this many, each time its client
+/// acts.
 const GUEST_ENDS_ONE_IN: u64 = 400;
 
 #[derive(Debug)]
 struct Request {
     tickets: Vec<Ticket>,
     sent: Time,
-    /// It lies in one extent, so that it takes effect as a whole or not at all.
+    /// True if the request is within one extent and therefore takes effect atomically.
     whole: bool,
     size: usize,
-    /// The cell that it reads alone, or compares and writes; what it writes then.
+    /// Index of the cell (block or sector under test) for a single-cell read or a COMPARE AND WRITE. The
+    /// latter also stores the value to write. `None` for other requests.
     cell: Option<(usize, Option<Value>)>,
     writes: bool,
-    /// As it was sent.
+    /// The encoded request, stored for retransmission.
     bytes: Bytes,
-    /// What it has to do with the virtual machine.
+    /// Data for checking that a replaced VM process is not served. Set only for requests to the VM's disk.
     stake: Option<VmAccess>,
 }
 
-/// Whose volume a client uses, and as whom.
+/// The volume that a client uses and the identity under which it connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientRole {
-    /// The one that is always there.
+    /// A client of the main volume, which exists for the whole run.
     User,
-    /// What the operator has.
+    /// A client of the volume that the simulated operator created last.
     OfOperator,
-    /// The virtual machine's disk, as this process of it.
+    /// A VM process that uses the VM's disk.
     Process(ProcessId),
-    /// The virtual machine's disk, without a name.
+    /// A client that uses the VM's disk without identifying itself as a VM process.
     Bystander,
-    /// It was a process of the virtual machine.
+    /// A VM process that has exited.
     Ended,
 }
 
-/// The initiator port under which a client that moves logs in.
+/// The initiator port with which a client logs in when it switches sessions.
 #[derive(Clone, Copy, Debug)]
 pub enum InitiatorPort {
-    /// The same each time.
+    /// A fixed port for all logins.
     Fixed(u64),
-    /// Another one each time.
+    /// A new port for each login.
     PerLogin,
 }
 
-/// Drawn ports begin here.
+/// Lowest initiator port ID (ISID) for clients that use a new port for each login.
 const FIRST_PER_LOGIN_PORT: u64 = 1 << 32;
 
 #[derive(Debug)]
@@ -97,25 +103,26 @@ enum Protocol {
     Iscsi(Iscsi),
 }
 
-/// See the module's text.
+/// A simulated NBD or iSCSI client.
 #[derive(Debug)]
 pub struct Client {
     home: NodeId,
-    /// Where initiators move.
+    /// The initiator port, or `None` if this client does not switch sessions.
     port: Option<InitiatorPort>,
     connection: Option<ConnectionId>,
     kind: FrontEndKind,
     protocol: Protocol,
-    /// What cells held when they were last looked at, over iSCSI.
+    /// The last value seen in each cell, used as the expected value for COMPARE AND WRITE.
     known: BTreeMap<usize, Value>,
-    /// What was under way over earlier sessions of its port.
+    /// Operations that were still in flight on this client's earlier sessions.
     abandoned: Vec<Ticket>,
-    /// What a bystander had under way when its connection broke.
+    /// Requests that were in flight when a connection broke. Kept only for [`ClientRole::Bystander`].
     given_up: Vec<Request>,
-    /// The number of its volume.
+    /// The simulator's ID of the client's volume.
     volume: u64,
     role: ClientRole,
-    /// The next cell that a guest reads before it does anything else.
+    /// Index of the next cell (block or sector under test) to read. To simulate booting, a VM process reads
+    /// all cells before it sends other requests.
     next_boot_cell: usize,
     ready: bool,
     requests: BTreeMap<u64, Request>,
@@ -123,7 +130,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that uses this node's gateway as a rule, and moves if it has a port.
+    /// Creates a client that usually connects to `home`. The client switches sessions if `port` is set.
     pub fn new(home: NodeId, kind: FrontEndKind, port: Option<InitiatorPort>) -> Self {
         Self {
             home,
@@ -143,12 +150,11 @@ impl Client {
         }
     }
 
-    /// It uses the volume of that number from now on.
+    /// Sets the client's role and volume.
     pub(crate) fn assign(&mut self, role: ClientRole, volume: u64) {
         (self.role, self.volume) = (role, volume);
     }
 
-    /// Whose volume it uses, and as whom.
     pub(crate) fn role(&self) -> ClientRole {
         self.role
     }
@@ -157,42 +163,39 @@ impl Client {
         matches!(self.role, ClientRole::Process(_))
     }
 
-    /// The number of its volume.
     pub(crate) fn volume(&self) -> u64 {
         self.volume
     }
 
-    /// What it speaks.
     pub fn kind(&self) -> FrontEndKind {
         self.kind
     }
 
-    /// Requests under way.
+    /// Returns the number of requests in flight.
     pub fn outstanding(&self) -> usize {
         self.requests.len()
     }
 
-    /// Whether its sessions are told from each other by their ports, so that none of them takes another one's place.
+    /// Returns true if the client uses a new port for each login, so that no session replaces another.
     pub(crate) fn has_per_login_port(&self) -> bool {
         matches!(self.port, Some(InitiatorPort::PerLogin))
     }
 
-    /// Whether it uses that connection.
     pub(crate) fn uses(&self, connection: ConnectionId) -> bool {
         self.connection == Some(connection)
     }
 
-    /// Whether it can send requests.
+    /// Returns true if the client is connected and can send requests.
     pub fn is_ready(&self) -> bool {
         self.ready
     }
 
-    /// How long it has waited for an answer.
+    /// Returns the age of the oldest request in flight.
     fn waited(&self, now: Time) -> Duration {
         self.requests.values().map(|r| now.since(r.sent)).max().unwrap_or_default()
     }
 
-    /// Forgets its connection, if it has one.
+    /// Drops the client's connection state and returns the connection, if any.
     fn disconnect(&mut self) -> Option<ConnectionId> {
         self.ready = false;
         if !self.is_guest() {
@@ -206,14 +209,15 @@ impl Client {
         self.connection.take()
     }
 
-    /// A request came to its gateway, which passes it on under that generation.
+    /// Records the writer generation of the VM's disk that the gateway knew when request `cookie` arrived.
     pub(crate) fn reached_gateway(&mut self, cookie: u64, generation: Generation) {
         let given_up = self.given_up.iter_mut().filter(|r| nbd::cookie(&r.bytes) == Some(cookie));
         let asked = self.requests.get_mut(&cookie).into_iter().chain(given_up);
         asked.filter_map(|r| r.stake.as_mut()).for_each(|stake| stake.generation = Some(generation));
     }
 
-    /// Everything that it asked for under an earlier generation, and had no answer to.
+    /// Returns the client's unanswered operations on the VM's disk whose writer generation is older than
+    /// `generation`.
     pub(crate) fn pending_before(&self, generation: Generation) -> impl Iterator<Item = Ticket> {
         let asked = self.requests.values().chain(&self.given_up);
         let is_before = move |r: &&Request| {
@@ -222,7 +226,7 @@ impl Client {
         asked.filter(is_before).flat_map(|r| r.tickets.iter().copied())
     }
 
-    /// Whether one of these cells is being written.
+    /// Returns true if a write to any of these cells is in flight.
     fn is_writing(&self, cells: &[usize]) -> bool {
         let tickets = self.requests.values().filter(|r| r.writes).flat_map(|r| &r.tickets);
         tickets.into_iter().any(|ticket| cells.contains(&ticket.cell()))
@@ -230,7 +234,7 @@ impl Client {
 }
 
 impl World {
-    /// A client does what it wants next.
+    /// Performs a client's next action and schedules its next turn.
     pub(crate) fn step_client(&mut self, client: usize) -> Result<(), Failure> {
         if self.clients[client].role == ClientRole::Ended {
             return Ok(());
@@ -301,7 +305,8 @@ impl World {
         Ok(())
     }
 
-    /// A client that follows the operator uses the volume that there is. False: there is none.
+    /// Points a [`ClientRole::OfOperator`] client at the simulated operator's current volume, and returns
+    /// false if there is none. Returns true for all other clients.
     fn select_volume(&mut self, client: usize) -> bool {
         let this = &mut self.clients[client];
         if this.role == ClientRole::OfOperator {
@@ -322,7 +327,8 @@ impl World {
         }
     }
 
-    /// The number under which the history knows a cell of a client's volume.
+    /// Converts a cell index within the client's volume to an ID for `history`, which is unique across
+    /// volumes.
     fn history_cell(&self, client: usize, cell: usize) -> usize {
         self.clients[client].volume as usize * self.layout.len() + cell
     }
@@ -360,7 +366,8 @@ impl World {
         self.request(client, verb, first, count, false);
     }
 
-    /// A client sends a request for `count` cells from `first` on. `last`: everything has healed.
+    /// Sends a request for `count` cells starting at `first`. `last` marks the final reads after all faults
+    /// have healed.
     pub fn request(&mut self, client: usize, verb: Verb, first: usize, count: usize, last: bool) {
         let (offset, size) = self.layout.cell(first);
         let len = (count * size) as u32;
@@ -408,7 +415,7 @@ impl World {
         self.send_to_server(connection, bytes);
     }
 
-    /// An initiator aborts what it sent last.
+    /// Aborts the most recent request of an iSCSI client.
     fn abort_last(&mut self, client: usize) {
         let this = &mut self.clients[client];
         let (Some(connection), Protocol::Iscsi(iscsi)) = (this.connection, &mut this.protocol) else {
@@ -420,7 +427,7 @@ impl World {
         self.send_to_server(connection, bytes);
     }
 
-    /// A client zeroes everything from one cell to another.
+    /// Zeroes the whole range between cell `one` and another random cell.
     fn discard(&mut self, client: usize, one: usize) {
         let other = self.rng.below(self.layout.len() as u64) as usize;
         let (offset, len, cells) = self.layout.between(one, other);
@@ -447,7 +454,7 @@ impl World {
         self.send_to_server(connection, bytes);
     }
 
-    /// A client writes a sector if it holds what it expects.
+    /// Sends a COMPARE AND WRITE that writes a new value if the cell contains `expect`.
     fn compare_and_write(&mut self, client: usize, cell: usize, expect: Value) {
         let (offset, size) = self.layout.cell(cell);
         self.watch.values += 1;
@@ -485,7 +492,7 @@ impl World {
         self.queue.at(at, Event::ToServer { connection, bytes });
     }
 
-    /// A gateway's bytes are on their way to a client; None: the end of the connection.
+    /// Schedules the delivery of a gateway's bytes to its client. `None` closes the connection.
     pub(crate) fn send_to_client(&mut self, connection: ConnectionId, bytes: Option<Bytes>) {
         let at = self.byte_time(connection, true);
         let event = bytes.map_or(Event::Hangup(connection), |bytes| Event::ToClient { connection, bytes });
@@ -543,7 +550,8 @@ impl World {
         if error == NO_SPACE && self.options.small_disks {
             self.note(|| format!("client {client}: no space for {cookie}"));
             self.watch.refused += 1;
-            // Of one that is not whole, a part may have taken effect: it stays open.
+            // Record the request as refused only if it lies within one extent (`whole`). A request that spans
+            // extents may have partly taken effect, so its outcome stays unknown.
             let refused = if request.whole { request.tickets } else { Vec::new() };
             refused.into_iter().for_each(|ticket| self.history.refused(ticket));
             return Ok(());
@@ -551,7 +559,8 @@ impl World {
         if error == NOT_PERMITTED && self.clients[client].role == ClientRole::Bystander && request.writes {
             self.note(|| format!("client {client}: the machine runs, {cookie} is refused"));
             self.watch.kept_out += 1;
-            // Of one that is not whole, a part may have taken effect by now.
+            // A rejected request within one extent (`whole`) had no effect. A request that spans extents may
+            // have partly taken effect, so record only that it can have no further effect.
             for ticket in request.tickets {
                 if request.whole {
                     self.history.refused(ticket);
@@ -593,7 +602,7 @@ impl World {
         Ok(())
     }
 
-    /// What a guest has under way is sent again over a new connection.
+    /// Retransmits a guest's requests in flight over a new connection.
     fn send_again(&mut self, client: usize, connection: ConnectionId) {
         let this = &mut self.clients[client];
         let machine = &self.machine;
@@ -602,7 +611,8 @@ impl World {
         again.into_iter().for_each(|bytes| self.send_to_server(connection, bytes));
     }
 
-    /// What was aborted happens no more. If it was answered before, there is nothing left of it.
+    /// Records that an aborted request can no longer take effect. Does nothing if the request has already
+    /// completed.
     fn aborted(&mut self, client: usize, cookie: u64) {
         if let Some(request) = self.clients[client].requests.remove(&cookie) {
             self.note(|| format!("client {client} hears that {cookie} is aborted"));
@@ -613,7 +623,7 @@ impl World {
         }
     }
 
-    /// A compare and write is answered: with what it wrote, or that it found something else.
+    /// Handles a COMPARE AND WRITE reply. `wrote` is the written value, or `None` after a miscompare.
     fn compared(
         &mut self,
         client: usize,
@@ -636,7 +646,8 @@ impl World {
         Ok(())
     }
 
-    /// Something was done over a client's session: what its earlier ones left under way happens no more.
+    /// Marks the pending operations of earlier sessions as superseded. Called when a request completes on the
+    /// current session.
     fn earlier_sessions_ended(&mut self, client: usize) {
         let left = core::mem::take(&mut self.clients[client].abandoned);
         self.watch.superseded += left.len() as u64;
@@ -645,7 +656,8 @@ impl World {
         }
     }
 
-    /// An initiator leaves its session as it is, to go on over another one.
+    /// Makes an initiator abandon its session without closing it. The initiator logs in again on its next
+    /// turn.
     pub fn client_moves(&mut self, client: usize) {
         if self.clients[client].port.is_none() {
             return;
@@ -655,7 +667,7 @@ impl World {
         }
     }
 
-    /// The connection is gone. What was under way may have happened or not.
+    /// Handles a lost connection. The outcome of the requests in flight is unknown.
     pub(crate) fn client_hangup(&mut self, connection: ConnectionId) {
         let Some((client, _)) = self.connections.remove(&connection) else { return };
         if self.clients[client].connection == Some(connection) {
@@ -663,7 +675,7 @@ impl World {
         }
     }
 
-    /// A client leaves without a word.
+    /// Closes a client's connection without a logout.
     pub(crate) fn client_leaves(&mut self, client: usize) {
         let Some(connection) = self.clients[client].disconnect() else { return };
         self.note(|| format!("client {client} leaves connection {}", connection.0));

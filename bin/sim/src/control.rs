@@ -1,6 +1,6 @@
-//! A stand-in for control: one agreed map, changed by `holdfast_cluster::apply`. Calls reach it after a while if the
-//! caller reaches a majority; answers may be lost; followers may be late; for a while there may be no majority at
-//! all. Beside it the leader's judgement, which is the daemon's own (holdfast-director); what is simulated is whom it hears.
+//! A simulated control plane: a single cluster map, changed by `holdfast_cluster::apply`. A call arrives
+//! after a delay if the caller can reach a majority. Replies can be lost, followers can lag, and the majority
+//! can be lost temporarily. Leader decisions use the real `holdfast-director` with simulated node liveness.
 
 use crate::disk::Openings;
 use crate::event::Event;
@@ -18,76 +18,75 @@ use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, SegmentCommandResul
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Between looks of the director.
+/// Interval between director runs.
 const DIRECT_EVERY: Duration = Duration::from_millis(100);
-/// Before a call that found no majority is made again.
+/// Delay before retrying a call whose outcome is unknown.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What a node asks of control.
+/// A request from a node to the control plane.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// Which node.
+    /// The calling node.
     pub node: NodeId,
-    /// In which of its runs.
+    /// The caller's daemon incarnation, as counted by `Node::run`.
     pub process: u64,
-    /// What is proposed.
     pub command: Command,
-    /// What the answer is for.
+    /// The action to take on the reply.
     pub then: OnReply,
-    /// It was made before, and no answer came.
+    /// True if an earlier attempt got no reply.
     pub is_retry: bool,
 }
 
-/// What an answer is for.
+/// The action that a node takes when the control plane replies.
 #[derive(Clone, Debug)]
 pub enum OnReply {
-    /// The run's number.
+    /// Finish starting the daemon with the assigned incarnation.
     Start,
-    /// An owner's proposal.
+    /// Return the result of the proposal with this ID to the owner.
     Proposed(u64),
-    /// The gateway's new number.
+    /// Give the gateway its new incarnation.
     Renew,
-    /// Whether a disk is the one that it was.
+    /// Accept the opened disk, or reformat it if it has regressed to an older state.
     Open(DiskIdentity),
-    /// A disk is wiped and starts anew.
+    /// Format the disk with a new incarnation and this boot nonce.
     Wipe(DiskId, u64),
-    /// Whether a session may write.
+    /// Fence earlier sessions, if any, before the new session may write.
     Register(ConnectionId, Registration),
-    /// Control knows that the earlier sessions are fenced.
+    /// Let the session write, because the control plane has recorded the fences.
     Fenced(ConnectionId, Registration),
-    /// Nobody waits.
+    /// Ignore the reply.
     Nothing,
 }
 
-/// What control answers.
+/// The control plane's reply to a [`Call`].
 #[derive(Clone, Debug)]
 pub enum CallReply {
-    /// This.
+    /// The result of applying the command.
     Result(Result<CommandResult, holdfast_cluster::CommandError>),
-    /// There is no majority, or the answer was lost.
+    /// There was no majority, or the reply was lost.
     Unknown,
 }
 
-/// See the module's text.
+/// State of the simulated control plane.
 #[derive(Debug, Default)]
 pub struct Control {
-    /// The agreed map.
+    /// The committed cluster map.
     pub map: Arc<ClusterMap>,
-    /// There is no majority until it is back.
+    /// True while the control plane has no majority.
     pub unavailable: bool,
-    /// Followers are late, and answers get lost.
+    /// True while followers lag and replies get lost.
     pub flaky: bool,
-    /// A node that does not answer for so long is down.
+    /// Time without a response after which a node is declared down.
     pub down_after: Duration,
     answered: BTreeMap<NodeId, Time>,
-    /// When the disks told last how much room they have.
+    /// The time of the last disk status report.
     pub(crate) last_disk_report: Time,
-    /// What decides.
+    /// The director's state.
     pub leader: Leader,
 }
 
 impl Control {
-    /// Changes the map at once.
+    /// Applies a command to the cluster map immediately.
     pub fn apply<B: Into<Vec<SingleCommand>>>(
         &mut self,
         command: CommandOf<B>,
@@ -97,21 +96,22 @@ impl Control {
 }
 
 impl World {
-    /// Whether a node reaches control: it and those that it reaches are a majority.
+    /// Returns true if the control plane is available and the node can reach a majority, counting itself.
     pub fn reaches_control(&self, node: NodeId) -> bool {
         let running = |n: &NodeId| self.nodes[n].is_running() && self.net.open(node, *n);
         let reached = self.nodes.keys().filter(|n| running(n)).count();
         !self.control.unavailable && self.nodes[&node].is_running() && reached * 2 > self.nodes.len()
     }
 
-    /// Makes a call.
+    /// Sends a command to the control plane with a random delay.
     pub fn call(&mut self, node: NodeId, command: Command, then: OnReply) {
         let process = self.nodes[&node].run;
         let delay = Duration::from_micros(300 + self.rng.below(5000));
         self.queue.after(delay, Event::Call(Call { node, process, command, then, is_retry: false }));
     }
 
-    /// A call reaches control, or finds no majority. One that is made again is not if its daemon died meanwhile.
+    /// Applies a call if the caller has a majority, and schedules the reply. A retry is dropped if its daemon
+    /// has died.
     pub(crate) fn handle_call(&mut self, call: Call) {
         let lives = self.nodes[&call.node].run == call.process && self.nodes[&call.node].process.is_some();
         if call.is_retry && !lives {
@@ -134,7 +134,7 @@ impl World {
         self.queue.after(delay, Event::Answer(call, answer));
     }
 
-    /// An answer reaches its caller.
+    /// Delivers a control plane reply to the caller.
     pub(crate) fn handle_call_reply(&mut self, call: Call, answer: CallReply) -> Result<(), Failure> {
         let node = call.node;
         if self.nodes[&node].run != call.process || self.nodes[&node].process.is_none() {
@@ -195,7 +195,8 @@ impl World {
         self.disk(disk).openings = Openings { accepted, tried: Vec::new() };
     }
 
-    /// The run has a number: as the daemon does, the map first, then the number, then the disks.
+    /// Finishes a daemon's start once it has an incarnation. Uses the real daemon's order: map, incarnation,
+    /// disks.
     fn start_up(&mut self, node: NodeId, run: holdfast_types::ProcessIncarnation) -> Result<(), Failure> {
         self.note(|| format!("node {node} started as run {}", run.0));
         let map = self.control.map.clone();
@@ -234,7 +235,7 @@ impl World {
         self.input(node, Input::DiskAttached { disk, size, open: DiskOpen::Format(identity) })
     }
 
-    /// A store opened its disk.
+    /// Reports to the control plane that a store has opened its disk.
     pub(crate) fn disk_opened(&mut self, node: NodeId, report: &OpenReport) {
         let identity = report.identity;
         let known = self.control.map.disks.get(&identity.disk).map(|d| d.boot_nonce).unwrap_or_default();
@@ -249,7 +250,7 @@ impl World {
         self.call(node, command, OnReply::Open(identity));
     }
 
-    /// A store refused its disk: an operator wipes it, after the copies of others.
+    /// Wipes a disk that its store rejected, as an operator would. The data is rebuilt from other copies.
     pub(crate) fn wipe(&mut self, node: NodeId, disk: DiskId) {
         let nonce = self.rng.draw().max(1);
         let Some(expect) = self.control.map.disks.get(&disk).map(|d| d.incarnation) else { return };
@@ -260,7 +261,7 @@ impl World {
         );
     }
 
-    /// What the leader's node does ten times a second.
+    /// Runs the director once, as the leader does ten times per second.
     pub(crate) fn run_director(&mut self) {
         self.queue.after(DIRECT_EVERY, Event::RunDirector);
         let now = self.queue.now();
@@ -270,7 +271,8 @@ impl World {
             self.control.answered.insert(*node, now);
         }
         if answers.is_empty() {
-            // Nobody leads. The next leader gives everybody a full term.
+            // No node reaches a majority, so there is no leader. Restart every node's failure timeout, as a
+            // newly elected leader does.
             self.control.answered.extend(nodes.iter().map(|n| (*n, now)));
             return;
         }
@@ -291,7 +293,7 @@ impl World {
             replaced.iter().filter(|r| r.reason == ReplacementReason::NoRoom).count() as u64;
     }
 
-    /// What the leader's node knows of a node.
+    /// Returns the leader's view of a node.
     fn seen(&self, node: NodeId, answers: &[NodeId]) -> NodeObservation {
         let silence = self.control.answered.get(&node).map(|at| self.queue.now().since(*at));
         let liveness = match silence {
@@ -303,7 +305,7 @@ impl World {
         NodeObservation { liveness, run, max_format: Format::KNOWN }
     }
 
-    /// A node's follower looks for a newer map.
+    /// Gives a node the cluster map if it has changed, and schedules the next poll.
     pub(crate) fn poll_map(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
         if self.nodes[&node].run != process {
             return Ok(());
@@ -315,7 +317,8 @@ impl World {
             return Ok(());
         }
         let map = self.control.map.clone();
-        // Before it is registered a run knows no map worth having.
+        // Deliver maps only after the daemon has registered with the control plane and received its
+        // incarnation.
         let started = self.nodes[&node].process.as_ref().is_some_and(|p| p.incarnation.is_some());
         if started && self.reaches_control(node) && self.seen.insert(node, map.version) != Some(map.version) {
             return self.input(node, Input::Map(map));
@@ -323,7 +326,7 @@ impl World {
         Ok(())
     }
 
-    /// A node looks for the newest map.
+    /// Serves the engine's request for the latest map, and reports whether the control plane was reachable.
     pub(crate) fn fetch_latest_map(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
         if self.nodes[&node].run != process {
             return Ok(());

@@ -1,5 +1,6 @@
-//! A disk of a node: the store's simulated one, and optionally one that lies about stable storage, which is what the
-//! durability checker must catch. With it what its node's data folder says of it, and what is wrong with it.
+//! A node's disk, built on the store's `SimDisk`. The wrapper adds injected faults, and the boot nonces that
+//! a real daemon keeps in its data directory. It can also fake flushes, which the durability checker must
+//! detect.
 
 use crate::event::Event;
 use bytes::Bytes;
@@ -8,55 +9,58 @@ use holdfast_store::testing::{Cut, Rng, SimDisk};
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, NodeId};
 use std::collections::VecDeque;
 
-/// How an extent's page begins.
+/// Magic bytes at the start of an extent page.
 const PAGE_MAGIC: &[u8] = b"HFEXTENT";
 
-/// The id of a node's disk by its number there.
+/// Returns the ID of the disk with the given index on a node.
 pub fn disk_id(node: NodeId, number: u16) -> DiskId {
     DiskId(u128::from(node.0) << 96 | u128::from(number) << 16 | 0xD)
 }
 
-/// The node that a disk is in: disks do not move.
+/// Returns the node that contains a disk. Simulated disks never move.
 pub fn node_of(disk: DiskId) -> NodeId {
     NodeId((disk.0 >> 96) as u16)
 }
 
-/// What the data folder says of the disk's openings, as the daemon keeps it.
+/// The boot nonces of a disk, which the real daemon stores in its data directory. Each opening writes a new
+/// nonce to the disk, so that a disk restored to an older state can be detected.
 #[derive(Clone, Debug, Default)]
 pub struct Openings {
-    /// The last nonce that control is known to have taken.
+    /// The last nonce that the control plane is known to have accepted.
     pub accepted: u64,
-    /// Those since that a store may have written.
+    /// Nonces of the attempts to open the disk since `accepted`. Each may or may not have reached the disk.
     pub tried: Vec<u64>,
 }
 
 impl Openings {
-    /// The nonce that control is asked to swap for the new one.
+    /// Returns the boot nonce to expect in the control plane's compare-and-swap. This is `on_disk`, unless
+    /// this node's own interrupted openings explain why the control plane has a different nonce.
     pub fn expected(&self, on_disk: u64, at_control: u64) -> u64 {
         let ours = |nonce| nonce == self.accepted || self.tried.contains(&nonce);
         if self.tried.contains(&on_disk) && ours(at_control) { at_control } else { on_disk }
     }
 }
 
-/// See the module's text.
+/// A simulated disk and its fault state.
 #[derive(Debug)]
 pub struct Disk {
     disk: SimDisk,
     lies: bool,
-    /// Flushes that a lying disk has not answered yet.
+    /// Completions still to be delivered for flushes that the disk only pretended to execute (see
+    /// `fake_flushes`).
     ignored: VecDeque<DiskDone>,
-    /// Its openings.
     pub openings: Openings,
-    /// Set while it is to be formatted: a crash before that is done starts it over.
+    /// The identity with which the disk must be formatted. It stays set until formatting completes, so that
+    /// formatting restarts after a crash.
     pub format: Option<DiskIdentity>,
-    /// It hangs; what it is to do waits here.
+    /// Events held back while the disk hangs. `None` if it is not hanging.
     pub hung: Option<Vec<Event>>,
-    /// It takes long for everything.
+    /// True if every operation has added latency.
     pub slow: bool,
 }
 
 impl Disk {
-    /// A blank disk that is to be formatted.
+    /// Creates a blank disk that still has to be formatted.
     pub fn new(size: u64, seed: u64, format: DiskIdentity) -> Self {
         Self {
             disk: SimDisk::new(size, seed),
@@ -69,15 +73,15 @@ impl Disk {
         }
     }
 
-    /// Its size in bytes.
+    /// Returns the size in bytes.
     pub fn size(&self) -> u64 {
         self.disk.size()
     }
 
-    /// Takes an order. Each is carried out by one `step`.
+    /// Queues a disk order. Each call to `step` executes one.
     pub fn order(&mut self, mut order: DiskOrder) {
         if let DiskOrderKind::Write { offset, data, .. } = &order.kind {
-            // As a disk does that has sectors to spare.
+            // A write makes unreadable blocks readable again, like sector remapping on a real disk.
             let bytes = data.iter().map(Bytes::len).sum::<usize>() as u64;
             let written = offset / BLOCK_BYTES as u64..(offset + bytes) / BLOCK_BYTES as u64;
             self.disk.faults.reads.retain(|block| !written.contains(block));
@@ -94,28 +98,28 @@ impl Disk {
         self.disk.order(order);
     }
 
-    /// Carries out one order.
+    /// Executes one queued disk order.
     pub fn step(&mut self) -> Option<DiskDone> {
         self.disk.step().or_else(|| self.ignored.pop_front())
     }
 
-    /// The power fails, or only the daemon dies (`Cut::KeepAll`).
+    /// Simulates a power cut, or only a daemon crash with `Cut::KeepAll`.
     pub fn power_cut(&mut self, cut: Cut) {
         self.ignored.clear();
         self.disk.power_cut(cut);
     }
 
-    /// From now on it fails writes, or flushes only, or neither.
+    /// Sets whether subsequent writes and flushes fail.
     pub fn fail(&mut self, writes: bool, flushes: bool) {
         (self.disk.faults.writes, self.disk.faults.flushes) = (writes, flushes);
     }
 
-    /// From now on it says "on stable storage" of what is only in its cache.
+    /// Makes the disk report data as durable while it is only in the cache.
     pub fn fake_flushes(&mut self) {
         self.lies = true;
     }
 
-    /// Flips a bit of a block that holds something, durably. Which block.
+    /// Durably flips a bit in a random non-zero block, and returns the block number.
     pub fn flip_bit(&mut self, rng: &mut Rng) -> Option<u64> {
         let block = self.some_block(rng)?;
         let bit = rng.below(8 * BLOCK_BYTES as u64);
@@ -123,14 +127,15 @@ impl Disk {
         Some(block)
     }
 
-    /// A block that holds something cannot be read any more until it is written. Which block.
+    /// Makes a random non-zero block unreadable until it is rewritten, and returns the block number.
     pub fn lose_block(&mut self, rng: &mut Rng) -> Option<u64> {
         let block = self.some_block(rng)?;
         self.disk.faults.reads.insert(block);
         Some(block)
     }
 
-    /// A block that holds something: half of the time an extent's page, of which there are few.
+    /// Picks a random non-zero block. Half of the picks are restricted to the metadata pages of extents,
+    /// because a uniform choice rarely hits them.
     fn some_block(&self, rng: &mut Rng) -> Option<u64> {
         let blocks = self.disk.size() / BLOCK_BYTES as u64;
         let mut used: Vec<u64> = (0..blocks).filter(|n| self.disk.peek(*n).iter().any(|b| *b != 0)).collect();

@@ -1,5 +1,5 @@
-//! The simulated clock: what happens when. Events of the same moment happen in the order in which they were
-//! planned, so that a run is a function of its seed.
+//! The simulated clock and event queue. Simultaneous events run in the order in which they were scheduled,
+//! which makes a run deterministic.
 
 use crate::control::{Call, CallReply};
 use crate::faults::Healing;
@@ -8,122 +8,105 @@ use bytes::Bytes;
 use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, Time};
 use std::collections::BTreeMap;
 
-/// Something that is going to happen.
+/// A scheduled simulation event.
 #[derive(Debug)]
 pub enum Event {
-    /// A frame reaches its peer, if its link has not broken meanwhile.
+    /// A frame reaches its peer, unless the link has broken in the meantime.
     Frame {
-        /// Who sent it.
         from: NodeId,
-        /// To whom.
         to: NodeId,
-        /// The link's generation when it was sent.
+        /// The link's generation when the frame was sent. Each reconnection starts a new generation.
         generation: u64,
-        /// See the engine's input.
         header: Bytes,
-        /// See the engine's input.
         payload: Bytes,
     },
     /// The sender notices that its link is broken.
     LinkLost {
-        /// Who dialled.
+        /// The node that opened the link.
         from: NodeId,
-        /// To whom.
         to: NodeId,
-        /// The generation that broke.
+        /// The link's generation when it broke. The event is ignored if the link has reconnected since.
         generation: u64,
     },
     /// A node dials a peer.
     Dial {
-        /// Who.
         from: NodeId,
-        /// In which run.
+        /// The daemon incarnation of `from`.
         process: u64,
-        /// Whom.
         to: NodeId,
     },
-    /// A disk does one of its orders.
+    /// A disk executes one queued order.
     Disk {
-        /// Which.
         disk: DiskId,
-        /// Ordered by which run.
+        /// The daemon incarnation that issued the order.
         process: u64,
     },
-    /// The engine's timer, unless it was planned anew since.
+    /// The engine's timer fires, unless it has been rescheduled.
     Timer {
-        /// Whose.
         node: NodeId,
-        /// Which plan.
+        /// Timer ID, used to ignore outdated timers.
         number: u64,
     },
-    /// A node's follower of control looks for a newer map.
+    /// A node polls the control plane for a newer map.
     PollMap {
-        /// Whose.
         node: NodeId,
-        /// In which run.
+        /// The daemon incarnation that polls.
         process: u64,
     },
-    /// What a node asked for comes to it: the newest map, if it reaches control.
+    /// A node receives the latest map that its engine requested, if it can reach the control plane.
     FetchMap {
-        /// Which.
         node: NodeId,
-        /// In which run.
+        /// The daemon incarnation that made the request.
         process: u64,
     },
-    /// A call reaches control, or finds no way to it.
+    /// A call arrives at the control plane, or fails for lack of a majority.
     Call(Call),
-    /// Control's answer reaches the caller.
+    /// The control plane's reply reaches the caller.
     Answer(Call, CallReply),
-    /// A node asks an owner to fence a session, or has waited long enough for the answer.
+    /// A node asks an owner to fence a session, or retries after a timeout.
     Fence(u64),
-    /// An owner's answer to that.
+    /// An owner's reply to a fence request arrives.
     Fenced {
-        /// To which asking.
+        /// ID of the fence request.
         number: u64,
-        /// Whether it is done.
+        /// True if the session was fenced.
         done: bool,
     },
-    /// The director looks at the nodes and the map.
+    /// The director evaluates the nodes and the cluster map.
     RunDirector,
     /// A client's bytes reach its gateway.
     ToServer {
-        /// Over which connection.
         connection: ConnectionId,
-        /// Any piece of the stream.
+        /// An arbitrary part of the byte stream.
         bytes: Bytes,
     },
     /// A gateway's bytes reach its client.
     ToClient {
-        /// Over which connection.
         connection: ConnectionId,
-        /// Any piece of the stream.
+        /// An arbitrary part of the byte stream.
         bytes: Bytes,
     },
-    /// The client notices that its connection is gone.
+    /// The client notices that its connection is closed.
     Hangup(ConnectionId),
-    /// The gateway notices that the client's connection is gone.
+    /// The gateway notices that the client's connection is closed.
     ClientGone(ConnectionId),
-    /// A client does what it wants next.
-    ClientTurn {
-        /// Which.
-        client: usize,
-    },
-    /// A planned stop goes on.
+    /// A client performs its next action.
+    ClientTurn { client: usize },
+    /// A planned stop checks its progress.
     Stopping(Stop),
-    /// A node's stores write back what they have.
+    /// A node's stores write back their dirty data.
     Checkpoint {
-        /// Whose.
         node: NodeId,
-        /// In which run.
+        /// The daemon incarnation that requested the checkpoint.
         process: u64,
     },
-    /// A random fault.
+    /// A random fault is injected.
     Fault,
     /// A fault ends.
     Heal(Healing),
 }
 
-/// The events to come.
+/// Pending events ordered by time, together with the simulated clock.
 #[derive(Debug, Default)]
 pub struct Queue {
     events: BTreeMap<(Time, u64), Event>,
@@ -132,23 +115,24 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// The time.
+    /// Returns the current simulated time.
     pub fn now(&self) -> Time {
         self.now
     }
 
-    /// Plans an event.
+    /// Schedules an event. A time in the past is treated as the current time.
     pub fn at(&mut self, at: Time, event: Event) {
         self.next += 1;
         self.events.insert((at.max(self.now), self.next), event);
     }
 
-    /// Plans an event after some time.
+    /// Schedules an event after a delay.
     pub fn after(&mut self, delay: Duration, event: Event) {
         self.at(self.now + delay, event);
     }
 
-    /// The next event, not after `until`; the time is then its time. None: the time is then `until`.
+    /// Removes the next event and advances the clock to it. If no event is due by `until`, advances the clock
+    /// to `until` and returns `None`.
     pub fn next(&mut self, until: Time) -> Option<Event> {
         match self.events.first_entry() {
             Some(first) if first.key().0 <= until => {

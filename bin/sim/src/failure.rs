@@ -1,31 +1,30 @@
-//! What the checkers find: the property that does not hold, by its name, with the seed and the last lines of the
-//! trace.
+//! Failure reports: the violated property, the seed and the last lines of the trace.
 
 use std::collections::VecDeque;
 use std::fmt;
 use thiserror::Error;
 
-/// How many lines of the trace are kept.
+/// Number of trace lines to retain.
 const TRACE_LINES: usize = 200;
 
 /// A property that every run must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checker {
-    /// Each block is a register: a read returns what was written last, or what is being written.
+    /// Each block behaves as a register: a read returns the latest completed write or a concurrent one.
     Linearizability,
-    /// After everything healed, what was acknowledged is still there.
+    /// After all faults have healed, every acknowledged write is still present.
     Durability,
-    /// After everything healed, every request is answered and every copy is back in S.
+    /// After all faults have healed, every request completes and every copy returns to the in-sync set S.
     Progress,
-    /// At the end all copies hold the same.
+    /// All copies are identical at the end of a run.
     EqualCopies,
-    /// What an engine keeps in memory stays within its limits.
+    /// Each engine's memory usage stays within its limits.
     BoundedMemory,
-    /// One owner activates an epoch (I3).
+    /// At most one owner activates each epoch (invariant I3).
     OneOwner,
-    /// Of the processes of a virtual machine only the latest is served.
+    /// A segment that has served a newer process of a VM no longer serves that VM's older processes.
     OneProcess,
-    /// No request fails, and nothing happens that only a fault which was not injected explains.
+    /// No request fails and no error is reported, unless an injected fault explains it.
     NoError,
     /// The engine does not panic.
     NoPanic,
@@ -51,47 +50,42 @@ impl fmt::Display for Checker {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{checker}: {detail}")]
 pub struct Failure {
-    /// Which.
     pub checker: Checker,
-    /// What was seen, for people.
+    /// Human-readable description of the violation.
     pub detail: String,
 }
 
 impl Failure {
-    /// A failure of this checker.
     pub fn new(checker: Checker, detail: impl Into<String>) -> Self {
         Self { checker, detail: detail.into() }
     }
 }
 
-/// A failure with what is needed to bring it back.
+/// A failure with the information needed to reproduce it.
 #[derive(Clone, Debug, Error)]
 #[error("seed {seed}: {failure}")]
 pub struct Report {
-    /// The run's seed.
     pub seed: u64,
-    /// What did not hold.
     #[source]
     pub failure: Failure,
     /// The last lines of the trace, oldest first.
     pub trace: Vec<String>,
 }
 
-/// The last lines of what happened.
+/// A ring buffer of the most recent trace lines.
 #[derive(Debug)]
 pub struct Trace {
     lines: VecDeque<String>,
-    /// Print each line as well.
+    /// True to also print each line immediately.
     pub echo: bool,
 }
 
 impl Trace {
-    /// An empty trace.
     pub fn new(echo: bool) -> Self {
         Self { lines: VecDeque::new(), echo }
     }
 
-    /// Adds a line.
+    /// Appends a line, dropping the oldest one if the buffer is full.
     pub fn note(&mut self, line: String) {
         if self.echo {
             println!("{line}");
@@ -102,7 +96,7 @@ impl Trace {
         self.lines.push_back(line);
     }
 
-    /// The lines, oldest first.
+    /// Returns the lines, oldest first.
     pub fn lines(&self) -> Vec<String> {
         self.lines.iter().cloned().collect()
     }

@@ -1,16 +1,18 @@
-//! Faults drawn from the seed, and their ends. What is fair:
+//! Injects and heals random faults. The faults stay within these limits:
 //!
-//! - Any number of nodes may lose power, be stopped or be cut off, at once and in any order: nothing acknowledged may
-//!   be lost by it. A disk that loses power keeps what it said was on stable storage.
-//! - The disks of one node of a run only are damaged, and then only that node has other faults: else the only good copy
-//!   could be the one that left S, and losing it would be right.
-//! - What a client left under way over a session of a port may happen until something was done over the next one.
-//! - A virtual machine may have a new process at any time, and the one before may live on; what that left under way may happen until
-//!   something was done for the new one.
-//! - An operator may take one disk of a run for lost, and control refuses it where that would cost anything.
-//! - One disk of a run fails, and only while every copy is in S.
-//! - One node of a run, or one disk, is lost for ever, and only while every copy is in S: else it could be the only one
-//!   that is, and the data would be lost by right.
+//! - Any number of nodes may lose power, pause or be isolated, simultaneously and in any order. No
+//!   acknowledged write may be lost. A disk that loses power keeps all data that it reported as durable.
+//! - Only one node per run has its disks corrupted, and no other node has faults in that run. Otherwise the
+//!   only good copy could leave the in-sync set S, and data loss would be legitimate.
+//! - Requests in flight on an abandoned session may take effect until a request completes on the port's next
+//!   session.
+//! - A VM may get a new process at any time while the old one keeps running. The old process's requests may
+//!   take effect until a request of the new process completes.
+//! - An operator may declare one disk or node lost per run. The control plane refuses if that could lose
+//!   data.
+//! - At most one disk fails per run, and only while every copy is in S.
+//! - At most one node or disk is permanently lost per run, and only while every copy is in S. Otherwise it
+//!   could hold the only in-sync copy, and data loss would be legitimate.
 
 use crate::disk::{Disk, disk_id, node_of};
 use crate::event::Event;
@@ -22,65 +24,67 @@ use holdfast_store::testing::{Cut, Rng};
 use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef};
 use std::collections::BTreeSet;
 
-/// Between two faults at most.
+/// Maximum interval between two faults.
 const MAX_FAULT_INTERVAL_MS: u64 = 1500;
-/// How long a fault lasts at most.
+/// Maximum duration of a fault.
 const MAX_FAULT_DURATION_MS: u64 = 6000;
-/// A slow disk is for longer, at most by so many times: it is known by what many seconds have in common.
+/// Factor by which a slow-disk fault lasts longer than other faults, because detecting a slow disk takes many
+/// seconds.
 const SLOW_DURATION_FACTOR: u64 = 5;
 
-/// What ends.
+/// An action that ends a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Healing {
     /// The node starts.
     Start(NodeId),
-    /// The daemon goes on.
+    /// The paused daemon resumes.
     Resume(NodeId),
-    /// The disk answers.
+    /// The hanging disk responds again.
     ResumeDisk(DiskId),
-    /// The disk keeps up.
+    /// The slow disk returns to normal speed.
     RestoreDiskSpeed(DiskId),
-    /// The way is open.
+    /// The path between two nodes is restored.
     RestorePath(NodeId, NodeId),
-    /// Control has a majority and is sure of itself.
+    /// The control plane regains its majority and replies reliably.
     Control,
 }
 
-/// How faults are injected.
+/// State of the fault injection.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// Whether they are.
+    /// True while random faults are being injected.
     pub active: bool,
-    /// The one node whose disks are damaged; the only one with faults then.
+    /// The node whose disks are corrupted. If set, no other node has faults.
     pub victim: Option<NodeId>,
-    /// Blocks that were damaged.
+    /// Number of blocks damaged so far.
     pub damaged: u64,
-    /// A disk hung or was slow, or a daemon was stopped, to which its disk is like one that hung.
+    /// True once a disk has hung or been slow, or a daemon has been paused. Reports of silent or slow disks
+    /// are then no longer errors. Pauses count because, to a resumed daemon, its disk appears to have hung.
     pub delayed_io: bool,
-    /// What is lost for ever.
+    /// The permanently lost node or disk, if any.
     pub gone: Option<PermanentLoss>,
-    /// The disk that failed, or those that an operator took for lost.
+    /// The disk that failed, or the disks that an operator declared lost.
     pub declared_lost: BTreeSet<DiskId>,
 }
 
-/// What is lost for ever.
+/// A permanently lost node or disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermanentLoss {
-    /// The node with everything on it.
+    /// A node with all its disks.
     Node(NodeId),
-    /// The disk; its node's daemon runs without it.
+    /// A single disk. The node's daemon runs without it.
     Disk(DiskId),
 }
 
 impl Faults {
-    /// Whether something is lost, or said to be, already: one thing is in a run.
+    /// Returns true if a node or disk is already lost or declared lost. A run allows only one loss.
     pub fn has_lost_one(&self) -> bool {
         self.gone.is_some() || !self.declared_lost.is_empty()
     }
 }
 
 impl World {
-    /// Whether the copies on that disk are lost for ever, or until it begins anew.
+    /// Returns true if the copies on this disk are lost, either permanently or until the disk is reformatted.
     pub fn lost_copies(&self, disk: DiskId) -> bool {
         let is_failed = self.control.map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
         let is_gone = match self.faults.gone {
@@ -91,7 +95,7 @@ impl World {
         is_gone || self.faults.declared_lost.contains(&disk) && is_failed
     }
 
-    /// Begins to inject faults at random.
+    /// Starts injecting random faults.
     pub fn inject_faults(&mut self) {
         if self.options.has_any(&[FaultKind::BitFlip, FaultKind::Unreadable]) {
             self.faults.victim = Some(NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16));
@@ -116,7 +120,7 @@ impl World {
         disk_id(node, if count > 1 { self.rng.below(count) as u16 } else { 0 })
     }
 
-    /// Injects one fault and plans the next.
+    /// Injects one fault and schedules the next.
     pub(crate) fn inject(&mut self) -> Result<(), Failure> {
         if !self.faults.active {
             return Ok(());
@@ -127,7 +131,7 @@ impl World {
         let lasts = Duration::from_millis(self.rng.below(MAX_FAULT_DURATION_MS));
         let kind = kinds[self.rng.below(kinds.len() as u64) as usize];
         if kind != FaultKind::Vms && kinds.contains(&FaultKind::Vms) && self.rng.one_in(2) {
-            // Hosts lose their machines when something happens to them.
+            // Also give the VM a new process, because in practice VM takeovers coincide with host faults.
             self.reassign_vm();
         }
         match kind {
@@ -177,7 +181,8 @@ impl World {
             FaultKind::Fail => self.fail_some_disk(),
             FaultKind::Add => self.add_disk()?,
             FaultKind::Vms => self.reassign_vm(),
-            // Clients do it all the time.
+            // There is nothing to inject here: with this fault enabled, `step_client` aborts requests at
+            // random.
             FaultKind::Abort => {}
             FaultKind::Stop => {
                 let node = self.any_node();
@@ -191,7 +196,7 @@ impl World {
         Ok(())
     }
 
-    /// Cuts one node off from all, or from one other.
+    /// Isolates a random node from all other nodes or from just one.
     fn partition(&mut self, lasts: Duration) {
         let node = self.any_node();
         let one = self.rng.one_in(2).then(|| NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16));
@@ -202,19 +207,19 @@ impl World {
         }
     }
 
-    /// Cuts the way between two nodes.
+    /// Blocks the path between two nodes.
     pub fn cut(&mut self, a: NodeId, b: NodeId) {
         self.note(|| format!("fault: nodes {a} and {b} are cut off from each other"));
         self.net.cut(&mut self.queue, &mut self.rng, a, b);
     }
 
-    /// They reach each other again.
+    /// Restores the path between two nodes.
     pub fn restore_path(&mut self, a: NodeId, b: NodeId) {
         self.note(|| format!("nodes {a} and {b} reach each other"));
         self.net.restore_path(&mut self.queue, a, b);
     }
 
-    /// Loses a node or a disk for ever, once in a run.
+    /// Permanently loses a random node or disk, at most once per run.
     fn lose_something(&mut self) {
         let copies = self.map().volumes.values().map(|v| usize::from(v.copies)).max().unwrap_or_default();
         let spare_node = self.nodes.len() > copies;
@@ -223,7 +228,7 @@ impl World {
         if !spare || !free || !self.all_copies_in_set() {
             return;
         }
-        // One that matters.
+        // Choose a node or disk that holds a copy.
         let carries: Vec<ReplicaRef> = self.map().segments.values().flat_map(|s| s.members.clone()).collect();
         let copy = carries[self.rng.below(carries.len() as u64) as usize];
         let gone = if spare_node && self.rng.one_in(2) {
@@ -234,7 +239,7 @@ impl World {
         self.lose(gone);
     }
 
-    /// A disk fails, once in a run.
+    /// Makes a random disk fail, at most once per run.
     fn fail_some_disk(&mut self) {
         let free = !self.faults.has_lost_one() && self.faults.victim.is_none();
         if !free || self.nodes.len() == 1 || !self.all_copies_in_set() {
@@ -246,7 +251,7 @@ impl World {
         self.disk(disk).fail(writes, true);
     }
 
-    /// Loses a node or a disk for ever.
+    /// Permanently loses the given node or disk.
     pub fn lose(&mut self, gone: PermanentLoss) {
         self.note(|| format!("fault: {gone:?} is lost for ever"));
         self.faults.gone = Some(gone);
@@ -255,12 +260,12 @@ impl World {
             PermanentLoss::Disk(disk) => node_of(disk),
         };
         self.crash(node, Cut::LoseAll);
-        // A node that is gone does not start.
+        // Restart the daemon without its lost disk. If the whole node is lost, `start` does nothing.
         self.start(node);
     }
 
     fn damage(&mut self, how: fn(&mut Disk, &mut Rng) -> Option<u64>, what: &str) {
-        // A copy that no other one can replace must not be damaged.
+        // Damage a copy only if other copies can replace it.
         let Some(victim) = self.faults.victim.filter(|_| self.nodes.len() > 1 && self.all_copies_in_set())
         else {
             return;
@@ -272,7 +277,7 @@ impl World {
         self.note(|| format!("fault: block {block:?} of disk {disk} {what}"));
     }
 
-    /// Something ends.
+    /// Ends one fault.
     pub fn heal(&mut self, healing: Healing) {
         match healing {
             Healing::Start(node) => self.start(node),
@@ -287,7 +292,7 @@ impl World {
         }
     }
 
-    /// Every fault ends.
+    /// Ends all faults and stops injecting new ones.
     pub fn heal_all(&mut self) {
         self.note(|| "everything heals".to_owned());
         self.faults.active = false;
@@ -303,7 +308,8 @@ impl World {
                 self.disk(disk).fail(false, false);
             }
             if self.nodes[&node].stopping {
-                // It would end later, and be missed.
+                // Finish the planned stop immediately. Otherwise the daemon would exit during the final
+                // checks.
                 self.crash(node, Cut::KeepAll);
             }
             self.start(node);

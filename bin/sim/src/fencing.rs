@@ -1,6 +1,7 @@
-//! A session is registered: the earlier ones of its initiator port, and those of the initiator's other ports that nobody uses
-//! any more, are fenced in the log of each segment of the volume, asked of one owner after the other until each has done
-//! it, as the daemon does (its `control/sessions.rs`); then control hears of it, and only then may the session write.
+//! Simulates the registration of iSCSI sessions, mirroring the daemon's `control/sessions.rs`. A new session
+//! fences the earlier sessions of its initiator port, and the abandoned sessions of the initiator's other
+//! ports. The new session's node asks each segment's owner in turn to log the fences, then reports to the
+//! control plane. Only then may the session write.
 
 use crate::control::OnReply;
 use crate::event::Event;
@@ -11,12 +12,12 @@ use holdfast_engine::{Input, Registration};
 use holdfast_types::{ConnectionId, Duration, NodeId, SegmentKey, Time};
 use std::collections::BTreeMap;
 
-/// An owner that does not answer for so long is asked again, or its successor; so is a node about a session of its.
+/// Retry interval for fence requests to a segment's current owner, and for queries about a node's sessions.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// A session of which nobody says for so long that its initiator is there counts as left.
+/// Time after which a session counts as abandoned if no node confirms that it is in use.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
-/// What was asked of owners, by number.
+/// Session registrations that are waiting for fences, keyed by request ID.
 #[derive(Debug, Default)]
 pub(crate) struct Fencing {
     pending: BTreeMap<u64, PendingRegistration>,
@@ -25,26 +26,28 @@ pub(crate) struct Fencing {
 
 #[derive(Debug)]
 struct PendingRegistration {
-    /// Who asks, in which of its runs.
+    /// The registering node. `process` is its daemon incarnation.
     node: NodeId,
     process: u64,
     connection: ConnectionId,
     registration: Registration,
     since: Time,
-    /// The initiator may have gone on since it logged in.
+    /// True if the initiator may have switched to a newer session since this login.
     is_overtaken: bool,
-    /// Its other sessions, as far as it is not known whether it uses them.
+    /// The initiator's other sessions for which it is still unknown whether they are in use.
     other_sessions: BTreeMap<SessionKey, Vec<FenceTarget>>,
-    /// What is left to be fenced; the last is next.
+    /// The remaining fences, processed from the end.
     remaining: Vec<(SegmentKey, FenceTarget)>,
-    /// Control is to hear that what was registered before this session is fenced.
+    /// True if the new session replaces earlier sessions of its initiator port. The control plane must then
+    /// be notified once they are fenced.
     supersedes: bool,
-    /// Sessions that are over when everything is fenced.
+    /// Sessions to end once all fences are complete.
     to_end: Vec<(SessionKey, FenceTarget)>,
 }
 
 impl World {
-    /// Control took a registration, and says what is to be fenced before its session may write.
+    /// Handles an accepted registration. `targets` are the sessions to fence before the new session may
+    /// write.
     pub(crate) fn registered(
         &mut self,
         node: NodeId,
@@ -80,7 +83,7 @@ impl World {
         Ok(())
     }
 
-    /// These sessions in each segment of the volume.
+    /// Pairs each target with each segment of the volume.
     fn targets_per_segment(
         &self,
         of: &Registration,
@@ -91,7 +94,9 @@ impl World {
         segments.flat_map(|key| targets.iter().map(move |target| (key, *target))).collect()
     }
 
-    /// Finds out which sessions the initiator still uses. False: that is not known yet, or it has left this one.
+    /// Finds out, for pending registration `number`, which of the initiator's other sessions are abandoned,
+    /// and queues fences for them. Returns false if some are still undecided, or if the initiator has
+    /// abandoned the registering session itself.
     fn resolve_sessions_in_use(&mut self, number: u64) -> Result<bool, Failure> {
         let Some(mut asked) = self.fencing.pending.remove(&number) else { return Ok(false) };
         let (gateway, session) = (asked.registration.gateway, asked.registration.session);
@@ -122,8 +127,9 @@ impl World {
         Ok(knows)
     }
 
-    /// A node is asked whether the initiator of a session of its is there. One that went on elsewhere has hung up, or its
-    /// host does not answer any more.
+    /// Simulates node `asks` asking the gateway of session `of` whether the initiator still uses that
+    /// session. Returns `None` if there is no reply yet. An abandoned session randomly appears either
+    /// disconnected or unresponsive.
     fn is_in_use(&mut self, asks: NodeId, of: FenceTarget) -> Result<Option<bool>, Failure> {
         let (node, connection) = (of.gateway.node, ConnectionId(of.session.0));
         let map = self.map();
@@ -151,7 +157,7 @@ impl World {
         Ok(Some(false))
     }
 
-    /// Asks the next owner, soon.
+    /// Schedules the next fence request after a short delay.
     fn schedule_fence(&mut self, asked: PendingRegistration) {
         self.fencing.next += 1;
         let number = self.fencing.next;
@@ -160,7 +166,7 @@ impl World {
         self.queue.after(delay, Event::Fence(number));
     }
 
-    /// A question reaches an owner; it is asked again if no answer comes.
+    /// Delivers a fence request to the owner, and schedules a retry in case no reply arrives.
     pub(crate) fn fence(&mut self, number: u64) -> Result<(), Failure> {
         let Some(asked) = self.fencing.pending.get(&number) else { return Ok(()) };
         let (node, process) = (asked.node, asked.process);
@@ -179,7 +185,7 @@ impl World {
         let Some((segment, target)) = next else { return self.all_fenced(number) };
         let map = self.map();
         let Some(info) = map.segments.get(&segment.segment).filter(|s| s.key == segment) else {
-            // Its volume was deleted.
+            // The segment's volume was deleted, so count the fence as done.
             return self.fenced(number, true);
         };
         let owner = info.granted.owner;
@@ -190,7 +196,7 @@ impl World {
         self.input(owner, Input::FenceSession { number, segment, gateway, session })
     }
 
-    /// An owner answers.
+    /// Sends an owner's fence reply to the requesting node, if that node is reachable.
     pub(crate) fn fence_answered(&mut self, owner: NodeId, number: u64, done: bool) {
         let Some(asked) = self.fencing.pending.get(&number) else { return };
         if owner == asked.node || self.net.open(owner, asked.node) {
@@ -199,7 +205,7 @@ impl World {
         }
     }
 
-    /// The answer reaches who asked. One that was not done is asked again in time.
+    /// Handles a fence reply at the requesting node. A failed fence is retried by its timer.
     pub(crate) fn fenced(&mut self, number: u64, done: bool) -> Result<(), Failure> {
         if done && let Some(mut asked) = self.fencing.pending.remove(&number) {
             asked.remaining.pop();

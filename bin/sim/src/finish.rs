@@ -1,5 +1,5 @@
-//! The end of a run: everything heals, every request must be answered and every copy come back; then everything is
-//! read through every gateway, the history is judged, and the copies are compared.
+//! The final phase of a run. All faults heal, every request must complete, and every copy must resync. The
+//! simulator then reads all cells through every gateway, checks the history and compares the copies.
 
 use crate::failure::{Checker, Failure};
 use crate::nbd::Verb;
@@ -8,26 +8,29 @@ use holdfast_engine::Input;
 use holdfast_replication::{CheckReport, DifferenceKind};
 use holdfast_types::{Duration, NodeId, SegmentKey};
 
-/// Requests that waited must be answered so soon after everything healed.
+/// Timeout for pending requests to complete after all faults have healed.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
-/// Every copy must be back in S so soon.
+/// Timeout for every copy to return to the in-sync set S.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(60);
 const COMPLETE: &str = "every copy that some disk has room for is in its set, and what was replaced is freed";
-/// Longer than a store waits until it writes back.
+/// Time to wait for stores to write back recent changes. It exceeds their idle writeback delay.
 const WRITTEN_BACK_WITHIN: Duration = Duration::from_secs(2);
-/// Longer than control waits until it places a copy anew that lacks room.
+/// Time to wait for the relocation of a copy whose disk is too full for it. It exceeds the control plane's
+/// delay before such a move.
 const RELOCATED_WITHIN: Duration = Duration::from_secs(12);
-/// A comparison of all copies of a segment may take so long.
+/// Timeout for comparing all copies of a segment.
 const CHECKED_WITHIN: Duration = Duration::from_secs(60);
-/// Comparisons of a segment before it is a failure that a copy takes no part.
+/// Number of attempts to compare a segment before a skipped copy counts as a failure.
 const ATTEMPTS: u64 = 6;
-/// The number of comparisons that nobody waits for.
+/// The `Input::Check` number for comparisons of copies that run alongside the workload. The simulator does
+/// not wait for these to complete.
 pub(crate) const BACKGROUND_CHECK: u64 = u64::MAX;
-/// Longer than a link takes to break late and come back.
+/// Delay between attempts to compare a segment's copies. A link can still break shortly after a partition has
+/// healed, and needs this time to reconnect.
 const BETWEEN_ATTEMPTS: Duration = Duration::from_secs(1);
 
 impl World {
-    /// See the module's text.
+    /// Heals all faults, waits for recovery and runs the final checks.
     pub fn finish(&mut self) -> Result<(), Failure> {
         self.watch.requests_left = 0;
         self.heal_all();
@@ -35,12 +38,13 @@ impl World {
         let idle =
             |w: &World| w.clients.iter().all(|c| c.is_ready() && c.outstanding() == 0 || !w.has_volume(c));
         self.run_until(ANSWERED_WITHIN, "every request is answered", idle)?;
-        // What was discarded last is given back: only then is it known what has no room.
+        // Wait until recent discards have freed their space. Only then is it clear which copies lack space.
         self.run_for(WRITTEN_BACK_WITHIN)?;
         let complete = |w: &World| w.all_placeable_copies_in_set() && w.all_replaced_freed();
         self.run_until(COMPLETE_WITHIN, COMPLETE, complete)?;
         if self.count_unplaceable_copies() > 0 {
-            // What has no room now is not merely late: nothing changes any more, however long control is given.
+            // Some copies seem to fit on no disk. Give the control plane time to relocate them before
+            // accepting that.
             self.run_for(RELOCATED_WITHIN)?;
             self.run_until(COMPLETE_WITHIN, COMPLETE, complete)?;
         }
@@ -63,7 +67,7 @@ impl World {
         self.run_until(ANSWERED_WITHIN, "every last read is answered", idle)
     }
 
-    /// Whether the history so far is one of registers.
+    /// Checks that the history so far is linearizable.
     pub fn check_history(&self) -> Result<(), Failure> {
         self.history.check().map_err(|violation| {
             let checker = if violation.last { Checker::Durability } else { Checker::Linearizability };
@@ -71,8 +75,8 @@ impl World {
         })
     }
 
-    /// Compares the copies of every segment, as an operator would: again when ownership moved meanwhile, or a copy was
-    /// not reached because a link broke late.
+    /// Compares the copies of every segment, as an operator would. Retries if ownership moved or a delayed
+    /// link failure made a copy unreachable.
     pub fn compare_copies(&mut self) -> Result<(), Failure> {
         let segments: Vec<SegmentKey> = self.map().segments.values().map(|s| s.key).collect();
         for key in segments {
@@ -90,7 +94,8 @@ impl World {
         Ok(())
     }
 
-    /// One attempt. The inner error is one that may pass.
+    /// Compares a segment's copies once. An outer error fails the run. An inner error means that ownership
+    /// moved or a copy was skipped, so the caller can retry.
     fn compare(&mut self, key: SegmentKey, number: u64) -> Result<Result<(), Failure>, Failure> {
         let owner = self.owner_of(key);
         self.input(owner, Input::Check { number, segment: key, pace: Duration::ZERO })?;
@@ -110,8 +115,8 @@ impl World {
         Ok(Ok(()))
     }
 
-    /// Begins a comparison of the copies of a segment while everything goes on; whatever it finds is judged when it ends.
-    /// It may end without an outcome, by the end of its owner.
+    /// Starts a background comparison of a random segment's copies. The result is checked on completion.
+    /// There is no result if the owner stops first.
     pub(crate) fn check_some_segment(&mut self) -> Result<(), Failure> {
         let segments: Vec<SegmentKey> = self.map().segments.values().map(|s| s.key).collect();
         let Some(key) = segments.get(self.rng.below(segments.len().max(1) as u64) as usize) else {
@@ -124,7 +129,8 @@ impl World {
         self.input(owner, Input::Check { number: BACKGROUND_CHECK, segment: *key, pace: Duration::ZERO })
     }
 
-    /// Whether what a comparison found is explained: copies that pass their checksums never differ.
+    /// Fails if a comparison found a difference other than an injected checksum error. Copies with valid
+    /// checksums must never differ.
     pub(crate) fn verify_check_report(&self, report: &CheckReport) -> Result<(), Failure> {
         let right = |kind| kind == DifferenceKind::WrongChecksum && self.faults.damaged > 0;
         match report.differences.iter().find(|d| !right(d.kind)) {
@@ -133,14 +139,14 @@ impl World {
         }
     }
 
-    /// Whether no copy that was placed anew is left on a disk, but for disks that are lost for ever.
+    /// Returns true if every replaced copy has been freed, except on lost disks.
     fn all_replaced_freed(&self) -> bool {
         let map = self.map();
         let mut unfreed = map.tombstones.values().flat_map(|t| &t.copies);
         unfreed.all(|c| self.lost_copies(c.disk))
     }
 
-    /// The node that a segment is granted to.
+    /// Returns the node that holds the segment's grant.
     pub fn owner_of(&self, key: SegmentKey) -> NodeId {
         self.map().segments.get(&key.segment).map(|s| s.granted.owner).unwrap_or_default()
     }

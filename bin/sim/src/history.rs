@@ -1,36 +1,38 @@
-//! What clients saw, and whether a register would have shown it: linearizability, cell by cell.
+//! Records client operations and checks each cell's history for linearizability.
 //!
-//! A compare and write takes effect, or finds something else, at one moment between its sending and its answer.
+//! A cell is the unit of atomicity: a block, or a sector in a block that is written by sectors. A COMPARE AND
+//! WRITE succeeds or miscompares at a single instant between request and reply.
 //!
-//! A cell is the unit of atomicity that is checked: a block, or a sector of a block that is written in sectors. A
-//! write that was never answered may have happened at any moment after it was sent, or never; once a read showed it,
-//! it has happened. If its session was superseded, it has happened by then or never will. The check is complete: it follows every order of the open operations that explains what was
-//! returned so far (Wing and Gong 1993, kept small by dropping what was returned).
+//! An unanswered write may take effect at any time after it was sent, or never. Once a read has returned its
+//! value, it has taken effect. If its session is superseded, it takes effect before that point or never.
+//!
+//! The check is complete: it explores every order of the open operations that explains the results so far
+//! (Wing and Gong 1993). Completed operations are dropped to keep the state small.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A cell's content: zero, or the number of the write that filled it.
 pub type Value = u64;
 
-/// More explanations at once than this are not followed.
+/// Maximum number of candidate states (`Explanation`s) that the linearizability check tracks before it gives
+/// up.
 const MAX_EXPLANATIONS: usize = 1_000_000;
-/// Stands for every value that nobody read or expected: no answer tells one of them from another.
+/// Placeholder for every written value that no read returned and no COMPARE AND WRITE expected. No reply
+/// distinguishes these values, so merging them shrinks the search.
 const UNOBSERVED: Value = Value::MAX;
 
-/// What a client did to a cell.
+/// The kind of an operation, with its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It wrote.
     Write(Value),
-    /// It read; None: not answered yet.
+    /// A read and its result, which is `None` until the reply arrives.
     Read(Option<Value>),
-    /// It wrote if the cell held what it expected; whether it did, once that is answered.
+    /// A write that takes effect only if the cell contains `expect`.
     CompareAndWrite {
-        /// What it expected.
         expect: Value,
-        /// What it wrote in that case.
+        /// The value to write if the comparison succeeds.
         write: Value,
-        /// The answer.
+        /// True if the comparison succeeded. `None` until the reply arrives.
         done: Option<bool>,
     },
 }
@@ -38,39 +40,36 @@ pub enum Action {
 /// An operation on one cell.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
-    /// Which client.
     pub client: usize,
-    /// What.
     pub action: Action,
-    /// When it was sent, in the order of all sendings and answers.
+    /// Logical time of the request. All requests and replies share one counter.
     pub sent: u64,
-    /// When it was answered.
+    /// Logical time of the reply, if any.
     pub answered: Option<u64>,
-    /// When it was certain, without an answer, that it does not take effect any more if it has not yet. A write that is answered
-    /// later has taken effect by then.
+    /// Logical time from which the operation could no longer take effect, for example because its session was
+    /// replaced. A write that is acknowledged later must have taken effect by this time.
     pub superseded: Option<u64>,
-    /// It was refused: it never took effect and never will.
+    /// True if the operation was rejected and so never takes effect.
     pub refused: bool,
-    /// It was made after everything healed.
+    /// True if the operation was sent after all faults had healed.
     pub last: bool,
 }
 
-/// Why no order explains a cell's history, or none was found.
+/// A linearizability failure: no valid order was found for the operations on one cell (block or sector).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which cell.
     pub cell: usize,
-    /// The answer that nothing explains.
+    /// Logical time of the reply that no order explains.
     pub answered: u64,
-    /// There were too many explanations to follow: it may well have one.
+    /// True if the search exceeded its limits. The history may still be valid.
     pub gave_up: bool,
-    /// It came after everything healed.
+    /// True if the offending operation was sent after all faults had healed.
     pub last: bool,
-    /// The operations around it, for people.
+    /// Human-readable descriptions of the surrounding operations.
     pub around: Vec<String>,
 }
 
-/// Names an operation until it is answered.
+/// A handle for recording the outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     cell: usize,
@@ -84,21 +83,21 @@ pub struct History {
     moments: u64,
 }
 
-/// A set of open operations, each with its own bit while it is open.
+/// A bit set of operations in flight. Each operation is assigned a bit until it ends.
 type Set = u128;
 
-/// How a history may be explained so far: the cell's value, and which open operations took effect.
+/// A candidate state that is consistent with all replies so far. It consists of the cell's value and the
+/// operations in flight that have already taken effect.
 type Explanation = (Value, Set);
 
 impl Ticket {
-    /// On which cell.
     pub fn cell(&self) -> usize {
         self.cell
     }
 }
 
 impl History {
-    /// A client sends an operation.
+    /// Records that a client has sent an operation.
     pub fn sent(&mut self, client: usize, cell: usize, action: Action, last: bool) -> Ticket {
         let sent = self.moment();
         let operations = self.cells.entry(cell).or_default();
@@ -114,7 +113,7 @@ impl History {
         Ticket { cell, index: operations.len() - 1 }
     }
 
-    /// The next moment, in the order of all that happens.
+    /// Advances the logical clock and returns the new time.
     fn moment(&mut self) -> u64 {
         self.moments += 1;
         self.moments
@@ -124,7 +123,7 @@ impl History {
         self.cells.get_mut(&ticket.cell)?.get_mut(ticket.index)
     }
 
-    /// An operation is answered; a read with what it read.
+    /// Records the reply to an operation. `read` is the value that a read returned.
     pub fn answered(&mut self, ticket: Ticket, read: Option<Value>) {
         let now = self.moment();
         if let Some(operation) = self.operation(ticket) {
@@ -135,7 +134,7 @@ impl History {
         }
     }
 
-    /// A compare and write is answered.
+    /// Records the reply to a COMPARE AND WRITE.
     pub fn compared(&mut self, ticket: Ticket, equal: bool) {
         self.answered(ticket, None);
         if let Some(Operation { action: Action::CompareAndWrite { done, .. }, .. }) = self.operation(ticket) {
@@ -143,20 +142,20 @@ impl History {
         }
     }
 
-    /// An operation that was not answered does not take effect from here on. Its answer may still be on its way. Whether that is
-    /// news.
+    /// Records that an unanswered operation can no longer take effect, although its reply may still arrive.
+    /// Returns false if it was already superseded.
     pub fn superseded(&mut self, ticket: Ticket) -> bool {
         let now = self.moment();
         let operation = self.operation(ticket).filter(|o| o.superseded.is_none());
         operation.map(|o| o.superseded = Some(now)).is_some()
     }
 
-    /// An operation is refused.
+    /// Records that an operation was rejected.
     pub fn refused(&mut self, ticket: Ticket) {
         self.operation(ticket).into_iter().for_each(|o| o.refused = true);
     }
 
-    /// Whether every cell behaved as a register that held zero at first.
+    /// Checks that every cell behaved as a register with the initial value zero.
     pub fn check(&self) -> Result<(), Violation> {
         self.cells.iter().try_for_each(|(cell, operations)| check_cell(*cell, operations))
     }
@@ -169,7 +168,8 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         _ => None,
     };
     let seen: BTreeSet<Value> = operations.iter().filter_map(shown).collect();
-    // One that found something else may have found anything.
+    // Note whether any COMPARE AND WRITE miscompared. A miscompare does not reveal the value that it saw, so
+    // every write then counts as possibly observed.
     let unequal = |o: &Operation| matches!(o.action, Action::CompareAndWrite { done: Some(false), .. });
     let any_unequal = operations.iter().any(unequal);
     let expected = |o: &Operation| match o.action {
@@ -185,7 +185,8 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         }
         read => read,
     };
-    // An unanswered read says nothing; an unanswered write that nobody saw need not have happened.
+    // Decide which unanswered operations the search must include. It can skip reads, which returned nothing.
+    // It can also skip writes that were never observed, by assuming that they never happened.
     let may_matter = |o: &Operation| match o.action {
         Action::Write(value) | Action::CompareAndWrite { write: value, .. } => {
             any_unequal || seen.contains(&value)
@@ -208,15 +209,17 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
     for (moment, (index, kind)) in moments {
         if kind == Moment::Sent {
             let free = !open.values().fold(0, |used, o| used | o.bit);
-            // More open operations than bits would have more explanations than are followed.
+            // Assign the operation a free bit in `Set`, and give up if there is none. With that many
+            // operations in flight, the search would exceed `MAX_EXPLANATIONS` anyway.
             let Some(bit) = Set::checked_shl(1, free.trailing_zeros()) else {
                 return Err(violation(cell, operations, index, moment, true));
             };
             let Operation { action, answered, superseded, .. } = operations[index];
             let (action, is_answered) = (named(action), answered.is_some());
             let until = superseded.unwrap_or(u64::MAX);
-            // Those that are never answered and do the same are one as good as the other, but that one may no longer happen
-            // when the other still may: they happen in this order.
+            // Prune the search by fixing an order among identical operations that are never answered. They
+            // differ only in their deadline (`until`), so this one may take effect only after those with no
+            // later deadline.
             let same = open.values().filter(|o| !is_answered && !o.is_answered && o.action == action);
             let after = same.filter(|o| o.until <= until).fold(0, |bits, o| bits | o.bit);
             open.insert(index, Open { action, bit, after, until, is_answered });
@@ -236,7 +239,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What happens to an operation.
+/// A point in the life of an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Moment {
     Sent,
@@ -244,20 +247,20 @@ enum Moment {
     Superseded,
 }
 
-/// An operation that was sent and is not answered.
+/// An operation that is in flight at the current point of the search.
 struct Open {
     action: Action,
     bit: Set,
-    /// Those that happen before it.
+    /// Operations that must take effect before this one.
     after: Set,
-    /// It does not happen later.
+    /// The latest logical time at which the operation can take effect.
     until: u64,
     is_answered: bool,
 }
 
-/// Every explanation that some open operations in some order lead to. What changes nothing, a read or a comparison that
-/// fails, takes effect as soon as it can: whatever could follow without it can follow after it, so that explanations that
-/// put it off need not be followed. None: there are too many.
+/// Returns all states reachable by applying open operations in any order, or `None` if there are too many.
+/// Reads and failed comparisons are applied as early as possible. They change nothing, so delaying them
+/// cannot allow additional histories.
 fn reachable_states(
     from: BTreeSet<Explanation>,
     open: &BTreeMap<usize, Open>,

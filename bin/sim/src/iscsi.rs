@@ -1,5 +1,6 @@
-//! A tiny iSCSI initiator: bytes in, answers out. It logs in to one target, without digests, and then reads, writes,
-//! compares and writes one sector, or aborts that.
+//! A minimal iSCSI initiator that performs no I/O itself. It logs in to one target without digests, and
+//! supports reads, writes, single-sector COMPARE AND WRITE, and aborts.
+//!
 //! Source: RFC 7143 11 (PDUs), SBC-4 5.3 (COMPARE AND WRITE), SPC-4 4.5 (sense data).
 
 use crate::client::NO_SPACE;
@@ -8,26 +9,26 @@ use bytes::{Buf, Bytes, BytesMut};
 use holdfast_types::SECTOR_BYTES;
 use std::collections::BTreeMap;
 
-/// What [`Said::Reply`] says of a COMPARE AND WRITE that found something else.
+/// Error code in [`ServerMessage::Reply`] for a COMPARE AND WRITE whose comparison failed.
 pub const MISCOMPARE: u32 = u32::MAX;
-/// What it says of a command that was not begun.
+/// Error code for a command that the target rejected without starting it.
 pub const NOT_BEGUN: u32 = u32::MAX - 1;
 
 const HEADER_LEN: usize = 48;
 const NO_TAG: u32 = u32::MAX;
-/// The tag of the first command, which only hears that the unit was powered on.
+/// Tag of the first command, which only clears the power-on unit attention.
 const FIRST: u32 = u32::MAX - 1;
 const FINAL: u8 = 0x80;
 const READS: u8 = 0x40;
 const WRITES: u8 = 0x20;
-/// From the operational stage to the full feature phase.
+/// Login flags for the transition from the operational stage to the full feature phase.
 const LOGIN_FLAGS: u8 = FINAL | 1 << 2 | 3;
 const LOGIN: u8 = 0x43;
 const SCSI_COMMAND: u8 = 0x01;
 const NOP_OUT: u8 = 0x40;
 const TASK_MANAGEMENT: u8 = 0x42;
 const ABORT_TASK: u8 = 1;
-/// In the tag of a request to abort the command of that tag.
+/// Tag bit that marks an abort request. The other bits are the tag of the command to abort.
 const ABORTS: u32 = 1 << 31;
 const LOGIN_RESPONSE: u8 = 0x23;
 const SCSI_RESPONSE: u8 = 0x21;
@@ -48,12 +49,13 @@ pub struct Iscsi {
     input: BytesMut,
     command_sn: u32,
     last_stat_sn: u32,
-    /// What came for each read so far.
+    /// The data received so far for each read, keyed by tag.
     reads: BTreeMap<u32, BytesMut>,
 }
 
 impl Iscsi {
-    /// A connection that was just made, and its login. It takes the place of an earlier one of the same `port`.
+    /// Creates a connection and returns its login request. The session replaces any earlier one with the same
+    /// `port`.
     pub fn login(target: &str, port: u64) -> (Self, Bytes) {
         let mut this =
             Self { input: BytesMut::new(), command_sn: 1, last_stat_sn: 0, reads: BTreeMap::new() };
@@ -87,19 +89,19 @@ impl Iscsi {
         bytes
     }
 
-    /// READ (16)
+    /// Encodes a READ (16).
     pub fn read(&mut self, tag: u64, offset: u64, len: u32) -> Bytes {
         self.reads.insert(tag as u32, BytesMut::new());
         self.command(tag as u32, READS, &cdb_16(READ_16, offset, len), len, &[])
     }
 
-    /// WRITE (16), its data at once.
+    /// Encodes a WRITE (16) with immediate data.
     pub fn write(&mut self, tag: u64, offset: u64, data: &[u8]) -> Bytes {
         let len = data.len() as u32;
         self.command(tag as u32, WRITES, &cdb_16(WRITE_16, offset, len), len, data)
     }
 
-    /// COMPARE AND WRITE of one sector.
+    /// Encodes a COMPARE AND WRITE for one sector.
     pub fn compare_and_write(&mut self, tag: u64, offset: u64, compare: &[u8], write: &[u8]) -> Bytes {
         let mut cdb = [0; 16];
         (cdb[0], cdb[13]) = (COMPARE_AND_WRITE, 1);
@@ -108,7 +110,7 @@ impl Iscsi {
         self.command(tag as u32, WRITES, &cdb, data.len() as u32, &data)
     }
 
-    /// ABORT TASK
+    /// Encodes an ABORT TASK.
     pub fn abort(&mut self, tag: u64) -> Bytes {
         let mut header = [0; HEADER_LEN];
         (header[0], header[1]) = (TASK_MANAGEMENT, FINAL | ABORT_TASK);
@@ -117,7 +119,7 @@ impl Iscsi {
         self.pdu(header, &[])
     }
 
-    /// Takes what the target sent; `send` gets what is to be sent back.
+    /// Parses bytes from the target. Appends any PDUs to send back to `send`.
     pub fn received(&mut self, bytes: &[u8], send: &mut Vec<Bytes>) -> Vec<ServerMessage> {
         self.input.extend_from_slice(bytes);
         let mut said = Vec::new();

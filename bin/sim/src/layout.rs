@@ -1,16 +1,18 @@
-//! Where the cells are on a volume: what clients read and write, and what the history is judged by.
+//! The positions of the cells on a volume. A cell is a block or sector that the simulated clients read and
+//! write. Each cell is checked separately for linearizability.
 
 use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SECTOR_BYTES, SEGMENT_BYTES};
 
-/// Where the cells are on the volume: runs of neighbours, of one size each.
+/// The offset and size of each cell. Cells form groups of adjacent, equally sized cells.
 #[derive(Clone, Debug)]
 pub struct Layout {
     cells: Vec<(u64, usize)>,
 }
 
 impl Default for Layout {
-    /// Blocks at the start, over a border of extents, in a far extent and over the border of segments; the sectors of
-    /// one block, and those around a border of blocks, of extents, and of segments.
+    /// Places groups of block-sized cells at the volume's start, across an extent boundary, in a distant
+    /// extent and across a segment boundary. Sector-sized cells fill one block, and straddle one extent
+    /// boundary and two block boundaries (one per segment).
     fn default() -> Self {
         let block = BLOCK_BYTES as u64;
         let runs = [0, EXTENT_BYTES as u64 - 2 * block, 9 * EXTENT_BYTES as u64, SEGMENT_BYTES - 2 * block];
@@ -26,22 +28,22 @@ impl Default for Layout {
 }
 
 impl Layout {
-    /// Where a cell begins, and how long it is.
+    /// Returns a cell's offset and size in bytes.
     pub(crate) fn cell(&self, cell: usize) -> (u64, usize) {
         self.cells[cell]
     }
 
-    /// How many cells there are.
+    /// Returns the number of cells.
     pub fn len(&self) -> usize {
         self.cells.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.cells.is_empty()
     }
 
-    /// From the start of one of two cells to the end of the other, and the cells in there.
+    /// Returns the offset and length of the smallest range that covers both cells, and all cells in that
+    /// range.
     pub(crate) fn between(&self, one: usize, other: usize) -> (u64, u32, Vec<usize>) {
         let ((a, a_size), (b, b_size)) = (self.cells[one], self.cells[other]);
         let (from, to) = (a.min(b), (a + a_size as u64).max(b + b_size as u64));
@@ -49,7 +51,7 @@ impl Layout {
         (from, (to - from) as u32, (0..self.cells.len()).filter(inside).collect())
     }
 
-    /// How many cells from this one on lie one after the other, at most `most`.
+    /// Returns the number of contiguous cells starting at `first`, up to `most`.
     pub(crate) fn contiguous(&self, first: usize, most: u64) -> usize {
         let (at, size) = self.cells[first];
         let follows = |n: &usize| self.cells.get(first + n) == Some(&(at + (*n * size) as u64, size));

@@ -1,12 +1,16 @@
-//! A whole cluster in one thread: the very engine that the daemon runs, over simulated disks, network, clock and
-//! control, under faults drawn from a seed.
+//! A deterministic, single-threaded cluster simulator. It runs the daemon's real engine on simulated disks,
+//! network, clock and control plane, and injects faults chosen by a seed.
 //!
-//! It promises that a run is a function of its options: the same seed gives the same events, and a failure names
-//! the seed that brings it back. It checks what clients see and what the copies hold ([`failure::Checker`] names
-//! each property). It does not simulate consensus, sockets or TLS: control is one agreed map ([`control`]) that may
-//! be late, away or unsure, and a link is a queue in order that loses everything in flight when it breaks.
+//! A run depends only on its options: the same seed produces the same events, and a failure reports its seed.
+//! The simulator checks the results that clients see and the content of the copies. [`failure::Checker`]
+//! lists the properties.
 //!
-//! Which faults are fair is written in [`faults`]: a run must not lose more than the rules of replication allow.
+//! Consensus, sockets and TLS are not simulated. The control plane ([`control`]) is a single cluster map that
+//! can be slow, unavailable or lose replies. A link is a FIFO queue that loses all frames in flight when it
+//! breaks.
+//!
+//! [`faults`] describes the limits on injected faults, which stay within the tolerance of the replication
+//! rules.
 #![forbid(unsafe_code)]
 
 pub mod client;

@@ -1,11 +1,13 @@
-//! A virtual machine whose disk is a volume. Control gives it to one process after the other, and an earlier one lives on: it has reads
-//! and writes under way, learns of nothing, and is ended later or never. A client without a name beside it reads the disk, and
-//! writes to it while the machine does not run.
+//! A simulated VM whose disk is a volume. The control plane assigns the VM to one process after another. A
+//! superseded process is not notified: it keeps reading and writing, and exits later or never. Anonymous
+//! clients (bystanders) also read the disk, and may write to it while the VM is not running.
 //!
-//! Two copies of a guest must never write (docs/replication.md, V1 to V4). Once something was done for a later process on a segment, what the
-//! earlier ones sent there has taken effect by then or never does, which the history judges, and nothing that they send after that is
-//! answered. A process is QEMU's: what was under way when its connection broke is sent again over the next one, and no write
-//! overlaps another one under way.
+//! Two instances of a guest must never both write (docs/replication.md, V1 to V4). Once a segment has served
+//! a newer process, pending requests of older processes there have taken effect or never will.
+//! [`crate::history`] checks this. Requests that older processes send afterwards must not be served.
+//!
+//! A process behaves like QEMU. It retransmits requests after reconnecting, and never has overlapping writes
+//! in flight.
 
 use crate::client::{Client, ClientRole};
 use crate::event::Event;
@@ -25,63 +27,69 @@ use holdfast_types::{
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// The disk's name.
+/// Volume name of the VM's disk.
 const DISK: &str = "root";
-/// The disk's number among the volumes of the history: an operator makes fewer.
+/// The simulator's volume ID for the VM's disk. It is higher than the ID of any volume that the simulated
+/// operator creates.
 const DISK_NUMBER: u64 = 1 << 20;
-/// Clients without a name.
+/// Number of anonymous clients of the VM's disk.
 const BYSTANDERS: usize = 2;
-/// When a machine that runs is given away, its process has ended, and control knows it, one time in so many.
+/// Odds that the VM's old process exits, and is reported to the control plane, before a new one starts: one
+/// in this many.
 const ENDS_ONE_IN: u64 = 4;
-/// How long, at most, a host that loses the machine stands still, or does not hear of it.
+/// Maximum time for which the VM's previous host is paused or receives no map updates.
 const MAX_LAG_MS: u64 = 600;
 
-/// See the module's text.
+/// State of the simulated VM.
 #[derive(Debug, Default)]
 pub(crate) struct SimVm {
     vm: Option<(VmId, VolumeId)>,
-    /// Every generation of the disk's writers, the latest last.
+    /// All writer generations of the VM's disk, oldest first. A generation begins whenever a VM process
+    /// starts or is reported to have ended.
     generations: Vec<Generation>,
-    /// The latest one for which something was done, by segment.
+    /// The latest generation that each segment has served.
     served: BTreeMap<u64, Generation>,
-    /// A node that has heard nothing of control until then.
+    /// A node that receives no map updates until the given time.
     lagging: Option<(NodeId, Time)>,
 }
 
-/// On which segments something is asked for, and as whom.
+/// The writer generation and the segments of a request to the VM's disk, used to check that replaced VM
+/// processes are fenced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VmAccess {
-    /// None: its gateway will know.
+    /// The writer generation under which the request is made. For an anonymous client's write, it is `None`
+    /// until the request reaches the gateway.
     pub(crate) generation: Option<Generation>,
     segments: RangeInclusive<u64>,
-    /// Something was done for a later process before it was sent.
+    /// True if a newer process had already been served when the request was sent.
     is_late: bool,
 }
 
 impl SimVm {
-    /// The generation that somebody knows whose map is of that version.
+    /// Returns the writer generation that the VM's disk had in the given version of the cluster map.
     fn generation_at(&self, version: u64) -> Generation {
         self.generations.iter().copied().rfind(|g| g.0 <= version).unwrap_or_default()
     }
 
-    /// Whether a node that lost the machine does not hear of that yet.
+    /// Returns true if map updates to this node are currently withheld.
     pub(crate) fn is_lagging(&self, now: Time, node: NodeId) -> bool {
         self.lagging.is_some_and(|(late, until)| late == node && now < until)
     }
 
-    /// It is sent once more.
+    /// Recomputes `is_late` for a request that is being retransmitted.
     pub(crate) fn on_retransmit(&self, stake: &mut VmAccess) {
         stake.is_late = stake.generation.is_some_and(|generation| self.is_late(generation, &stake.segments));
     }
 
-    /// Whether something was done for a later process.
+    /// Returns true if any of these segments has served a newer generation.
     fn is_late(&self, generation: Generation, segments: &RangeInclusive<u64>) -> bool {
         self.served.range(segments.clone()).any(|(_, served)| *served > generation)
     }
 }
 
 impl World {
-    /// The machine, which runs, and the clients beside it. Full disks have no room for it.
+    /// Creates and starts the VM, and adds anonymous clients of its disk, if the `vms` fault is enabled.
+    /// Creates nothing if the disks lack space.
     pub(crate) fn create_vm(&mut self) {
         if !self.options.faults.contains(&FaultKind::Vms) {
             return;
@@ -118,7 +126,7 @@ impl World {
         self.queue.after(Duration::ZERO, Event::ClientTurn { client });
     }
 
-    /// The export that a client of the machine's disk asks for.
+    /// Returns the NBD export name that a client of the VM's disk requests.
     pub(crate) fn export_of_machine(&self, role: ClientRole) -> String {
         match (role, self.machine.vm) {
             (ClientRole::Process(process), Some((vm, _))) => format!("{DISK}@{vm}.{process}"),
@@ -126,7 +134,7 @@ impl World {
         }
     }
 
-    /// Whether control names that process as the machine's.
+    /// Returns true if the cluster map lists this process as the VM's current one.
     pub(crate) fn is_current_process(&self, process: ProcessId) -> bool {
         self.run().is_some_and(|run| run.process == process)
     }
@@ -135,8 +143,8 @@ impl World {
         self.control.map.vms.get(&self.machine.vm?.0)?.run
     }
 
-    /// The machine gets a new process, whatever became of the one that it has; or that has ended, and nobody may have the machine for
-    /// a while.
+    /// Assigns the VM to a new process, even if the old one is still running. Sometimes the old process exits
+    /// first, and the VM may then stay stopped for a while.
     pub(crate) fn reassign_vm(&mut self) {
         if self.control.unavailable {
             return;
@@ -159,12 +167,12 @@ impl World {
         self.start_machine();
     }
 
-    /// A node hears nothing of control for so long, but goes on otherwise.
+    /// Withholds map updates from a node for the given time, while the node keeps running.
     pub fn delay_map_updates(&mut self, node: NodeId, lasts: Duration) {
         self.machine.lagging = Some((node, self.queue.now() + lasts));
     }
 
-    /// The first segment of the machine's disk.
+    /// Returns the first segment of the VM's disk.
     pub fn disk_of_machine(&self) -> Option<SegmentKey> {
         let map = self.map();
         map.segments_of(self.machine.vm?.1).next().map(|segment| segment.key)
@@ -181,20 +189,20 @@ impl World {
         self.writer_changed();
     }
 
-    /// A process ends, and its connection with it.
+    /// Terminates a VM process and closes its connection.
     pub(crate) fn end_process(&mut self, client: usize) {
         self.client_leaves(client);
         self.clients[client].assign(ClientRole::Ended, DISK_NUMBER);
     }
 
-    /// Control does not leave a machine on a host that is lost for ever.
+    /// Restarts the VM elsewhere if its host is permanently lost, as the control plane would.
     pub(crate) fn recover_vm(&mut self) {
         if self.run().is_some_and(|run| self.faults.gone == Some(PermanentLoss::Node(run.node))) {
             self.start_machine();
         }
     }
 
-    /// Starts it on another node than the one that it was on.
+    /// Starts the VM on a random node other than its current one, if possible.
     fn start_machine(&mut self) {
         let before = self.run().map(|run| run.node);
         let may = |n: &NodeId| Some(*n) != before && self.faults.gone != Some(PermanentLoss::Node(*n));
@@ -203,7 +211,7 @@ impl World {
         self.start_machine_on(others.get(which).copied().unwrap_or(NodeId(1)));
     }
 
-    /// The machine has a new process on that node from now on, whatever becomes of the one that it had.
+    /// Starts a new VM process on `node` without stopping the old one.
     pub fn start_machine_on(&mut self, node: NodeId) {
         let Some((vm, _)) = self.machine.vm else { return };
         let (before, now) = (self.run(), UnixSeconds(self.queue.now().0 / 1_000_000_000));
@@ -228,10 +236,12 @@ impl World {
         self.machine.generations.extend(writer.map(|writer| writer.generation));
     }
 
-    /// What a client is about to ask for. None: it has nothing to do with the machine, or only looks at its disk.
+    /// Describes a client's next request, so that `served` can check whether it should have been fenced.
+    /// Returns `None` for volumes other than the VM's disk, and for reads by anonymous clients.
     pub(crate) fn vm_access(&self, client: usize, writes: bool, offset: u64, len: u32) -> Option<VmAccess> {
         let generation = match self.clients[client].role() {
-            // A process is the version of the map that gave it the machine, and so is its generation.
+            // Use the process ID as the generation. Both equal the version of the cluster map in which the
+            // process was started.
             ClientRole::Process(process) => Some(Generation(process.0)),
             ClientRole::Bystander if writes => None,
             _ => return None,
@@ -241,7 +251,8 @@ impl World {
         Some(VmAccess { generation, segments, is_late })
     }
 
-    /// A bystander's request reaches its gateway, which passes it on as one of the generation that it knows.
+    /// Tags an anonymous client's request to the VM's disk with the writer generation that its gateway knows
+    /// on arrival.
     pub(crate) fn reaches_gateway(&mut self, client: usize, node: NodeId, bytes: &[u8]) {
         if let (ClientRole::Bystander, Some(cookie)) = (self.clients[client].role(), nbd::cookie(bytes)) {
             let version = self.nodes[&node].process.as_ref().map_or(0, |process| process.map);
@@ -249,7 +260,9 @@ impl World {
         }
     }
 
-    /// A request is answered. What was sent there for earlier generations happens no more.
+    /// Records a completed request to the VM's disk. Pending requests of older generations on the same
+    /// segments may no longer take effect. Fails if one of these segments had already served a newer
+    /// generation when the request was sent.
     pub(crate) fn served(&mut self, client: usize, stake: &VmAccess) -> Result<(), Failure> {
         let Some(generation) = stake.generation else { return Ok(()) };
         if stake.is_late {

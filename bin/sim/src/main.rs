@@ -4,9 +4,13 @@
 //! cargo run -p holdfast-sim -- --seed N [--steps M] [--nodes 1|3|5] [--disks 1..4] [--faults crash,partition,pause,hang,slow,bitflip,control,disconnect,gone,move,stop,volumes,lost,fail,unreadable,add,abort,vms|none]
 //! cargo run -p holdfast-sim -- --seeds A..B ...
 //! ```
-//! `--verbose` prints the trace as it happens; `--disks-lie` makes disks that acknowledge before they flush, which
-//! must fail; `--small-disks` makes disks that are full now and then; `--discards` has clients zero whole extents and
-//! segments, too. The exit status is 1 when a run failed and 2 when the command line is wrong.
+//!
+//! - `--verbose` prints the trace during the run.
+//! - `--disks-lie` makes disks acknowledge before they flush, which must fail the run.
+//! - `--small-disks` uses disks that occasionally fill up.
+//! - `--discards` makes clients also zero whole extents and segments.
+//!
+//! The exit status is 1 if a run failed and 2 for an invalid command line.
 #![forbid(unsafe_code)]
 
 use holdfast_sim::{Options, options, run_seed};

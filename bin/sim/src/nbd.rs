@@ -1,5 +1,6 @@
-//! A tiny NBD client: bytes in, answers out. It asks for one export by name and then sends commands; simple replies
-//! only. Source: the NBD protocol document, "Newstyle negotiation" and "Transmission".
+//! A minimal NBD client that performs no I/O itself. It requests one export by name, then sends commands, and
+//! supports only simple replies. Source: the NBD protocol document, "Newstyle negotiation" and
+//! "Transmission".
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -17,44 +18,39 @@ const GREETING_LEN: usize = 18;
 const OPTION_REPLY_LEN: usize = 20;
 const REPLY_LEN: usize = 16;
 
-/// A command.
+/// An NBD request type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// Read.
     Read = 0,
-    /// Write.
     Write = 1,
-    /// Flush.
     Flush = 3,
-    /// The range reads as zeros.
     WriteZeroes = 6,
 }
 
-/// The number of the command that a client sends.
+/// Returns the cookie of an encoded request, or `None` if the bytes are not a request.
 pub(crate) fn cookie(bytes: &[u8]) -> Option<u64> {
     let is_command = bytes.starts_with(&REQUEST_MAGIC.to_be_bytes());
     bytes.get(8..16).filter(|_| is_command).map(|mut cookie| cookie.get_u64())
 }
 
-/// What the server said.
+/// A decoded message from an NBD server or iSCSI target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerMessage {
     /// Commands may be sent.
     Ready,
     /// There is no such export (yet).
     NoExport,
-    /// A command is answered.
+    /// The reply to a command.
     Reply {
-        /// The command's number.
         cookie: u64,
-        /// Zero: it succeeded.
+        /// Error code, or 0 on success.
         error: u32,
-        /// What a read brought.
+        /// The data returned by a read.
         data: Bytes,
     },
-    /// A command was aborted, or there is none of that number any more.
+    /// The command with this cookie was aborted or no longer exists.
     Aborted(u64),
-    /// What came is not the protocol.
+    /// The server violated the protocol.
     ProtocolError,
 }
 
@@ -71,22 +67,22 @@ pub struct Nbd {
     export: String,
     phase: Phase,
     input: BytesMut,
-    /// Reads under way: how many bytes come with the answer.
+    /// Expected reply length of each read in flight, keyed by cookie.
     reads: BTreeMap<u64, usize>,
 }
 
 impl Nbd {
-    /// A connection that was just made.
+    /// Creates the state for a new connection.
     pub fn new(export: impl Into<String>) -> Self {
         Self { export: export.into(), phase: Phase::Greeting, input: BytesMut::new(), reads: BTreeMap::new() }
     }
 
-    /// Its connection broke, and another one was just made. What was not answered is to be sent again.
+    /// Restarts the handshake after a reconnect. The caller must retransmit unanswered commands.
     pub fn reconnected(&mut self) {
         (self.phase, self.input) = (Phase::Greeting, BytesMut::new());
     }
 
-    /// The bytes of a command. `data` is a write's content.
+    /// Encodes a command. `data` is the payload of a write.
     pub fn command(&mut self, verb: Verb, cookie: u64, offset: u64, len: u32, data: &[u8]) -> Bytes {
         let mut bytes = BytesMut::new();
         bytes.put_u32(REQUEST_MAGIC);
@@ -102,7 +98,7 @@ impl Nbd {
         bytes.freeze()
     }
 
-    /// Takes what the server sent; `send` gets what is to be sent back.
+    /// Parses bytes from the server. Appends any bytes to send back to `send`.
     pub fn received(&mut self, bytes: &[u8], send: &mut Vec<Bytes>) -> Vec<ServerMessage> {
         self.input.extend_from_slice(bytes);
         let mut said = Vec::new();

@@ -1,5 +1,6 @@
-//! Links between nodes: each node dials every other one. A link keeps order; while the way is cut, what is sent
-//! waits (as in TCP); when it breaks, everything in flight is lost and its sender hears of that some time later.
+//! Simulated links between nodes. Each node dials every other node, and each link preserves order. While a
+//! path is blocked, frames are queued as in TCP. When a link breaks, all frames in flight are lost, and the
+//! sender notices after a delay.
 
 use crate::event::{Event, Queue};
 use bytes::Bytes;
@@ -7,18 +8,18 @@ use holdfast_store::testing::Rng;
 use holdfast_types::{Duration, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What one node dialled.
+/// A one-way connection from the node that dialled it.
 #[derive(Debug, Default)]
 struct Link {
     up: bool,
     generation: u64,
-    /// The last frame arrives then.
+    /// Arrival time of the most recently sent frame.
     last: Time,
-    /// Frames that came to the cut.
+    /// Frames held back while the path is blocked.
     stalled: Vec<(Bytes, Bytes)>,
 }
 
-/// All links, and where the ways between nodes are cut.
+/// All links and all blocked paths between nodes.
 #[derive(Debug, Default)]
 pub struct Net {
     links: BTreeMap<(NodeId, NodeId), Link>,
@@ -30,24 +31,24 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
 }
 
 impl Net {
-    /// Whether two nodes reach each other, were both up.
+    /// Returns true if the path between two nodes is not blocked, whether or not they are running.
     pub fn open(&self, a: NodeId, b: NodeId) -> bool {
         a == b || !self.cuts.contains(&pair(a, b))
     }
 
-    /// A dial succeeded. The link's generation.
+    /// Marks a link as up and starts its next generation.
     pub fn connect(&mut self, from: NodeId, to: NodeId) {
         let link = self.links.entry((from, to)).or_default();
         link.generation += 1;
         link.up = true;
     }
 
-    /// Whether the link is up as far as its sender knows.
+    /// Returns true if the sender considers the link up.
     pub fn is_up(&self, from: NodeId, to: NodeId) -> bool {
         self.links.get(&(from, to)).is_some_and(|l| l.up)
     }
 
-    /// The sender noticed that this generation is broken. Whether that is news.
+    /// Marks this generation of a link as broken. Returns false if it was already down or replaced.
     pub fn lost(&mut self, from: NodeId, to: NodeId, generation: u64) -> bool {
         let Some(link) = self.links.get_mut(&(from, to)).filter(|l| l.up && l.generation == generation)
         else {
@@ -58,7 +59,7 @@ impl Net {
         true
     }
 
-    /// Sends a frame.
+    /// Sends a frame with a random delay. Drops the frame if the link is down.
     pub fn send(
         &mut self,
         queue: &mut Queue,
@@ -75,7 +76,8 @@ impl Net {
         queue.at(link.last, Event::Frame { from, to, generation: link.generation, header, payload });
     }
 
-    /// A frame comes to its peer, or to the cut on the way. What arrives.
+    /// Returns the frame if it can be delivered. Queues it if the path is blocked, and drops it if its link
+    /// has broken.
     pub fn arrive(
         &mut self,
         from: NodeId,
@@ -85,7 +87,7 @@ impl Net {
     ) -> Option<(Bytes, Bytes)> {
         let cut = !self.open(from, to);
         let link = self.links.get_mut(&(from, to)).filter(|l| l.up && l.generation == generation)?;
-        // What waits stays before what comes.
+        // Preserve order: a new frame must not overtake stalled ones.
         if cut || !link.stalled.is_empty() {
             link.stalled.push(frame);
             return None;
@@ -93,7 +95,7 @@ impl Net {
         Some(frame)
     }
 
-    /// Cuts the way between two nodes. Links that are not used again before their time is out break.
+    /// Blocks the path between two nodes, and schedules their links to break after a random timeout.
     pub fn cut(&mut self, queue: &mut Queue, rng: &mut Rng, a: NodeId, b: NodeId) {
         if a == b || !self.cuts.insert(pair(a, b)) {
             return;
@@ -107,8 +109,8 @@ impl Net {
         }
     }
 
-    /// The way is open again: what waited goes on. What is planned to break still does, later than what waited
-    /// arrives, which real links do as well.
+    /// Unblocks a path and delivers the stalled frames. A link that is scheduled to break still breaks
+    /// afterwards, as real links can.
     pub fn restore_path(&mut self, queue: &mut Queue, a: NodeId, b: NodeId) {
         self.cuts.remove(&pair(a, b));
         for (from, to) in [(a, b), (b, a)] {
@@ -121,21 +123,22 @@ impl Net {
         }
     }
 
-    /// All ways are open again.
+    /// Unblocks all paths.
     pub fn restore_all_paths(&mut self, queue: &mut Queue) {
         for (a, b) in self.cuts.clone() {
             self.restore_path(queue, a, b);
         }
     }
 
-    /// A node's daemon died: what it dialled is gone; those who dialled it notice some time later.
+    /// Handles the death of a node's daemon. Its outgoing links close at once. Its peers notice within
+    /// milliseconds, or only after a timeout if `silently` is true.
     pub fn died(&mut self, queue: &mut Queue, rng: &mut Rng, node: NodeId, silently: bool) {
         for ((from, to), link) in &mut self.links {
             if *from == node {
                 link.up = false;
                 link.stalled.clear();
             } else if *to == node && link.up {
-                // Frames that are under way find nobody.
+                // Frames queued for the dead daemon are lost.
                 link.stalled.clear();
                 let generation = link.generation;
                 let late = if silently { 500 + rng.below(2500) } else { rng.below(5) };

@@ -1,5 +1,5 @@
-//! A node: a run of its daemon (engine, clock, what the shell remembers), its disks, and what is held back while the
-//! daemon is stopped.
+//! A simulated node: its daemon (engine, clock and shell state), its disks, and the events held back while
+//! the daemon is paused.
 
 use crate::disk::Disk;
 use crate::event::Event;
@@ -8,17 +8,19 @@ use holdfast_replication::CheckReport;
 use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessIncarnation, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Clocks of hosts drift apart by at most so much, in millionths: less than the owners allow for.
+/// Maximum drift of a simulated host's clock, in parts per million. It stays below the drift that the owners'
+/// leases tolerate.
 pub const MAX_DRIFT_PPM: u64 = 4000;
 
-/// A boot clock: its own zero and its own pace.
+/// A host's boot clock, with its own offset and rate.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
-    /// The true time at which it started.
+    /// The global time at which the clock started.
     pub started: Time,
-    /// What it showed then.
+    /// The clock's reading at `started`.
     pub initial: u64,
-    /// How much it is fast, in millionths; [`DRIFT_MOST_PPM`] is right.
+    /// The clock's drift in parts per million, offset by [`MAX_DRIFT_PPM`] to keep it unsigned. A value of
+    /// [`MAX_DRIFT_PPM`] means no drift, and higher values run faster.
     pub pace: u64,
 }
 
@@ -29,57 +31,53 @@ impl Clock {
         u128::from(MILLION - MAX_DRIFT_PPM + self.pace)
     }
 
-    /// What it shows at a true time.
+    /// Converts global time to this clock's time.
     pub fn local(&self, now: Time) -> Time {
         let passed = u128::from(now.since(self.started).0) * self.rate() / u128::from(MILLION);
         Time(self.initial + passed as u64)
     }
 
-    /// The first true time at which it shows at least `local`.
+    /// Returns the earliest global time at which this clock shows at least `local`.
     pub fn global(&self, local: Time) -> Time {
         let left = u128::from(local.0.saturating_sub(self.initial)) * u128::from(MILLION);
         Time(self.started.0.saturating_add(left.div_ceil(self.rate()) as u64))
     }
 }
 
-/// A run of the daemon.
+/// The state of a running daemon, which is lost when the daemon exits.
 pub struct Process {
-    /// The engine.
     pub engine: Engine,
-    /// Its host's clock.
     pub clock: Clock,
-    /// The run's number at control, once it has one.
+    /// The incarnation assigned by the control plane. `None` until the daemon has registered.
     pub incarnation: Option<ProcessIncarnation>,
-    /// The version of the newest map that it was given.
+    /// Version of the newest cluster map that the engine has received.
     pub map: u64,
-    /// When the engine's timer is planned, and the number of that plan.
+    /// Deadline and ID of the engine's scheduled timer.
     pub timer: Option<(Time, u64)>,
-    /// Clients that are connected.
+    /// Open client connections.
     pub connections: BTreeSet<ConnectionId>,
-    /// Checks that ended, by number.
+    /// Results of completed comparisons of a segment's copies, keyed by the `Input::Check` number. `None`
+    /// means that this node did not own the segment.
     pub checks: BTreeMap<u64, Option<CheckReport>>,
 }
 
-/// See the module's text.
+/// A simulated host with its disks and daemon.
 pub struct Node {
-    /// Its number.
     pub id: NodeId,
-    /// Its engine's configuration.
     pub config: EngineConfig,
-    /// Its disks.
     pub disks: BTreeMap<DiskId, Disk>,
-    /// The daemon; None while it does not run.
+    /// The daemon, or `None` while it is down.
     pub process: Option<Process>,
-    /// Counts the runs.
+    /// Number of daemon starts so far, which identifies the current incarnation.
     pub run: u64,
-    /// The daemon was asked to stop and is about to.
+    /// True while a planned stop is in progress.
     pub stopping: bool,
-    /// The daemon is stopped; what comes for it waits here.
+    /// Events held back while the daemon is paused. `None` if it is not paused.
     pub paused: Option<Vec<Event>>,
 }
 
 impl Node {
-    /// Whether the daemon runs and is not stopped.
+    /// Returns true if the daemon is up and not paused.
     pub fn is_running(&self) -> bool {
         self.process.is_some() && self.paused.is_none()
     }

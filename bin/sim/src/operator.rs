@@ -1,6 +1,6 @@
-//! An operator who makes volumes, grows them and deletes them while everything goes on. Clients of their own use the
-//! one that there is: its cells are others than those of every volume before it, and hold zero at first, whatever was
-//! on the disks.
+//! A simulated operator who creates, grows and deletes volumes during a run. Dedicated clients use the
+//! operator's current volume. Each volume's reads and writes are checked separately. A new volume must read
+//! as zeros, even if it reuses a deleted volume's space.
 
 use crate::client::{Client, ClientRole};
 use crate::disk::{Disk, disk_id};
@@ -12,36 +12,37 @@ use holdfast_cluster::{Command, CommandResult, UnixSeconds};
 use holdfast_types::{DiskId, Duration, NodeId, VolumeId};
 use std::collections::BTreeSet;
 
-/// What it grows by.
+/// Size added by each resize.
 const MORE_BYTES: u64 = 1 << 30;
-/// Clients that use the operator's volumes.
+/// Number of clients that use the operator's volumes.
 pub(crate) const CLIENTS: usize = 2;
 
-/// The operator's volumes.
+/// State of the simulated operator.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Operator {
-    /// How many were made so far; zero is the volume of the other clients.
+    /// Number of volumes created so far. Their IDs start at 1, because 0 is the main volume, which exists for
+    /// the whole run.
     created: u64,
-    /// A disk was added.
+    /// True once the operator has added a disk.
     pub(crate) added: bool,
-    /// The one that there is.
+    /// The operator's current volume, if any.
     current: Option<(u64, VolumeId)>,
 }
 
 impl Operator {
-    /// The number of the volume that there is.
+    /// Returns the simulator's ID of the current volume.
     pub(crate) fn volume(&self) -> Option<u64> {
         self.current.map(|(number, _)| number)
     }
 }
 
-/// The name of a volume by number.
+/// Returns the name of the volume with the given simulator ID.
 pub(crate) fn name(number: u64) -> String {
     if number == 0 { VOLUME.to_owned() } else { format!("{VOLUME}{number}") }
 }
 
 impl World {
-    /// The operator does something.
+    /// Creates a volume if the operator has none, and otherwise grows or deletes it.
     pub(crate) fn operate(&mut self) {
         if self.control.unavailable {
             return;
@@ -61,7 +62,7 @@ impl World {
         self.note(|| format!("operator: {command:?} -> {result:?}"));
     }
 
-    /// The operator takes a node, or a slow disk, for lost. Control refuses that where it would cost anything.
+    /// Declares an unresponsive node or a slow disk lost. The control plane refuses if that could lose data.
     pub(crate) fn declare_lost(&mut self) {
         if self.control.unavailable || self.faults.has_lost_one() {
             return;
@@ -83,7 +84,8 @@ impl World {
         }
     }
 
-    /// A node gets one disk more, of the size of its first, which is formatted at once if its daemon runs.
+    /// Adds a disk to a random node, with the size of its first disk. A running daemon formats it
+    /// immediately.
     pub(crate) fn add_disk(&mut self) -> Result<(), Failure> {
         let node = self.any_node();
         if !self.reaches_control(node) || self.operator.added {
@@ -103,9 +105,10 @@ impl World {
         }
     }
 
-    /// A volume is made, if there is room for it.
+    /// Creates a volume if there is enough space.
     fn make_volume(&mut self) {
-        // A lost disk, or a damaged block, is the end of what has one copy.
+        // Use the maximum number of copies if the enabled faults can destroy a disk or a block, which a
+        // single copy cannot survive. Otherwise choose the number at random.
         let fragile = self.options.has_any(&[
             FaultKind::Gone,
             FaultKind::Lost,
@@ -128,7 +131,7 @@ impl World {
         }
     }
 
-    /// Whether there is a volume for a client, which thus gets its answers.
+    /// Returns true if the client has a usable volume and can therefore expect replies.
     pub(crate) fn has_volume(&self, client: &Client) -> bool {
         match client.role() {
             ClientRole::User | ClientRole::Bystander => true,
@@ -138,7 +141,7 @@ impl World {
         }
     }
 
-    /// Whether a client's volume was deleted.
+    /// Returns true if the client's volume has been deleted.
     pub(crate) fn is_deleted(&self, client: usize) -> bool {
         let this = &self.clients[client];
         this.role() == ClientRole::OfOperator
@@ -146,7 +149,7 @@ impl World {
             && self.operator.volume() != Some(this.volume())
     }
 
-    /// The clients that use the operator's volumes, if there is one.
+    /// Adds the clients for the operator's volumes, if the `volumes` fault is enabled.
     pub(crate) fn add_operators_clients(&mut self) {
         if self.options.faults.contains(&FaultKind::Volumes) {
             for _ in 0..CLIENTS {

@@ -1,4 +1,4 @@
-//! What a run is made with, and the words of the command line for it.
+//! Simulator options and their command-line syntax.
 
 use std::collections::BTreeSet;
 use thiserror::Error;
@@ -6,48 +6,47 @@ use thiserror::Error;
 /// A kind of fault that is injected at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
-    /// A node loses power or its daemon is killed; it comes back.
+    /// A node loses power or its daemon is killed. It restarts later.
     Crash,
-    /// Two groups of nodes, or two nodes, do not reach each other.
+    /// A node cannot reach one other node, or any other node.
     Partition,
-    /// A daemon is stopped for a while (SIGSTOP); time goes on.
+    /// A daemon is paused for a while (SIGSTOP), while its clock keeps running.
     Pause,
-    /// A disk does not answer for a while.
+    /// A disk stops responding for a while.
     Hang,
-    /// A disk takes long for everything for a while.
+    /// A disk has high latency for a while.
     Slow,
     /// A bit on a disk flips.
     BitFlip,
-    /// Control has no majority, loses answers, or is late.
+    /// The control plane loses its majority, loses replies, or lags.
     Control,
-    /// A client goes away with requests under way.
+    /// A client disconnects with requests in flight.
     Disconnect,
-    /// Once in a run a node, or a disk, is lost for ever. Only where there is a node without a copy, or another disk, to spare.
+    /// A node or disk is permanently lost, once per run. Requires a spare node or a second disk.
     Gone,
-    /// An iSCSI initiator logs in anew over any node and leaves its session, with what is under way, as it is.
+    /// An iSCSI initiator abandons its session with requests in flight and logs in again through any node.
     Move,
-    /// A node's daemon is asked to stop, as an operator does; it comes back.
+    /// A daemon performs a planned stop and restarts later.
     Stop,
-    /// Volumes are made, grown and deleted.
+    /// Volumes are created, grown and deleted.
     Volumes,
-    /// Once in a run an operator says of a node that does not answer, or of a disk that is slow, that it is lost, and is wrong:
-    /// it comes back, or was never away.
+    /// An operator wrongly declares an unresponsive node or a slow disk lost, once per run. The node or disk
+    /// returns, or never stopped working.
     Lost,
-    /// Once in a run a disk fails what is written to it, and control hears of it; what is on it begins anew with its node's next
-    /// run.
+    /// A disk fails writes or flushes and is reported to the control plane, once per run. It starts empty at
+    /// the next daemon start.
     Fail,
-    /// A block of a disk cannot be read until it is written anew.
+    /// A disk block is unreadable until it is rewritten.
     Unreadable,
-    /// An operator puts one disk more into a node, once in a run.
+    /// An operator adds a disk to a node, once per run.
     Add,
     /// iSCSI initiators abort writes that they have just sent.
     Abort,
-    /// A virtual machine is given to a new process, whatever became of the one before.
+    /// A VM is assigned to a new process, even if the old one is still running.
     Vms,
 }
 
 impl FaultKind {
-    /// All of them.
     pub const ALL: [FaultKind; 18] = [
         FaultKind::Crash,
         FaultKind::Partition,
@@ -69,7 +68,7 @@ impl FaultKind {
         FaultKind::Vms,
     ];
 
-    /// Its word on the command line.
+    /// Returns the name used in `--faults`.
     pub fn name(self) -> &'static str {
         match self {
             FaultKind::Crash => "crash",
@@ -94,31 +93,31 @@ impl FaultKind {
     }
 }
 
-/// See the module's text.
+/// Parameters of a simulation run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Everything that looks random comes from it.
+    /// Seed for all randomness in the run.
     pub seed: u64,
-    /// Client requests before everything heals.
+    /// Number of client requests before all faults heal.
     pub steps: u64,
-    /// Nodes: 1, 3 or 5.
+    /// Number of nodes: 1, 3 or 5.
     pub nodes: u16,
-    /// Disks of each node: 1 to 4.
+    /// Number of disks per node: 1 to 4.
     pub disks: u16,
-    /// What is injected at random.
+    /// The kinds of faults to inject.
     pub faults: BTreeSet<FaultKind>,
-    /// The disks say "on stable storage" of what is not: the checkers must find out.
+    /// True if disks report unflushed data as durable, which the checkers must detect.
     pub disks_lie: bool,
-    /// The disks hold fewer extents than the clients use: writes of new data fail now and then.
+    /// True if disks hold fewer extents than the clients use, so that some writes of new data fail.
     pub small_disks: bool,
-    /// Clients zero long ranges, too: whole extents and segments.
+    /// True if clients also zero long ranges, covering whole extents and segments.
     pub discards: bool,
-    /// Print the trace as it happens.
+    /// True to print the trace during the run.
     pub verbose: bool,
 }
 
 impl Options {
-    /// Whether one of these is injected.
+    /// Returns true if any of these fault kinds is enabled.
     pub fn has_any(&self, kinds: &[FaultKind]) -> bool {
         kinds.iter().any(|kind| self.faults.contains(kind))
     }
@@ -142,16 +141,16 @@ impl Default for Options {
     }
 }
 
-/// The command line: which seeds to run, each with these options.
+/// A parsed command line: a range of seeds and the options for each run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandLine {
-    /// The options; the seed in them is the first.
+    /// Options for every run. `options.seed` is the first seed.
     pub options: Options,
-    /// One past the last seed.
+    /// Exclusive end of the seed range.
     pub end: u64,
 }
 
-/// What is wrong with a command line.
+/// An invalid command line.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum UsageError {
     /// An unknown option.
@@ -160,17 +159,12 @@ pub enum UsageError {
     /// An option lacks its value.
     #[error("{0} needs a value")]
     NoValue(String),
-    /// A value is not one that the option takes.
+    /// An option has an invalid value.
     #[error("{option} does not take {value:?}")]
-    BadValue {
-        /// The option.
-        option: String,
-        /// What was given.
-        value: String,
-    },
+    BadValue { option: String, value: String },
 }
 
-/// Reads a command line.
+/// Parses the command-line arguments, excluding the program name.
 pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine, UsageError> {
     let mut options = Options::default();
     let mut end = None;

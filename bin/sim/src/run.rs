@@ -1,4 +1,4 @@
-//! A run from a seed: set up, requests under faults, the end.
+//! Runs one seed: setup, client requests during faults, and the final checks.
 
 use crate::failure::{Checker, Failure, Report};
 use crate::options::Options;
@@ -7,12 +7,13 @@ use holdfast_types::Duration;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Requests under faults go on for so long at most; what then is not sent is not.
+/// Maximum duration of the fault phase. Requests not sent by then are skipped.
 const MAX_FAULT_PHASE: Duration = Duration::from_secs(120);
-/// How long clients wait between two looks at most: about this times the requests gives the time under faults.
+/// Maximum pause between two actions of a client, in microseconds. Together with the number of requests, this
+/// determines for how long faults are injected.
 const MAX_THINK_US: u64 = 200_000;
 
-/// What a run that held everything amounts to.
+/// Statistics of a successful run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// Requests that were answered.
@@ -23,38 +24,38 @@ pub struct Summary {
     pub activations: u64,
     /// Copies that were resynced.
     pub resyncs: u64,
-    /// Sectors that were compared, found equal and written.
+    /// Successful COMPARE AND WRITE commands.
     pub swapped: u64,
-    /// Comparisons of copies that ended under faults.
+    /// Background comparisons of copies that completed.
     pub checks: u64,
-    /// Disks that failed, or that an operator took for lost.
+    /// 1 if a disk failed or an operator declared a disk or node lost, otherwise 0.
     pub said_lost: u64,
     /// Blocks that were damaged.
     pub damaged: u64,
     /// Disks that were added.
     pub added: u64,
-    /// Volumes that were made under faults.
+    /// Volumes created during the fault phase.
     pub volumes: u64,
-    /// Daemons that stopped as they were asked to.
+    /// Completed planned stops.
     pub stopped: u64,
-    /// Requests whose initiator went on over another session, or whose virtual machine in another process, before they were
-    /// answered.
+    /// Operations that were still unanswered when a newer session or VM process superseded them.
     pub superseded: u64,
     /// Requests that were aborted before they were answered.
     pub aborted: u64,
-    /// Sessions of drawn ports that were ended while their initiators used them.
+    /// iSCSI sessions that a gateway ended while their client still used them. Counts only clients that use a
+    /// new ISID for each login.
     pub ended_in_use: u64,
-    /// Processes that got a virtual machine while control knew of another one that had it.
+    /// VM starts that replaced a process which the control plane still considered running.
     pub vms_taken_over: u64,
-    /// Processes of a virtual machine that ended, as control knew.
+    /// VM process exits that were reported to the control plane.
     pub vms_ended: u64,
-    /// Writes to a virtual machine's disk that were refused because it runs.
+    /// Writes by other clients to the VM's disk that were rejected because the VM was running.
     pub kept_out: u64,
-    /// Copies that were placed anew.
+    /// Copies that were relocated to another disk.
     pub replaced: u64,
-    /// Of these, copies that had no room where they were.
+    /// The part of `replaced` that was caused by a lack of space.
     pub moved_for_room: u64,
-    /// Copies that no disk has room for in the end.
+    /// Copies that fit on no disk at the end of the run.
     pub without_room: u64,
     /// Simulated time, in milliseconds.
     pub simulated_ms: u64,
@@ -88,7 +89,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Runs a seed.
+/// Runs one complete simulation with `options.seed`.
 pub fn run_seed(options: &Options) -> Result<Summary, Report> {
     let report = |failure, trace| Report { seed: options.seed, failure, trace };
     let mut world = match World::new(options) {
@@ -101,7 +102,7 @@ pub fn run_seed(options: &Options) -> Result<Summary, Report> {
     }
 }
 
-/// Does something with a world; a panic is a failure as any other.
+/// Runs a scenario and converts a panic into a [`Failure`].
 pub fn drive(world: &mut World, run: impl FnOnce(&mut World) -> Result<(), Failure>) -> Result<(), Failure> {
     match catch_unwind(AssertUnwindSafe(|| run(world))) {
         Ok(result) => result,
@@ -114,7 +115,7 @@ pub fn drive(world: &mut World, run: impl FnOnce(&mut World) -> Result<(), Failu
 }
 
 impl World {
-    /// What the run amounts to so far.
+    /// Returns the statistics of the run so far.
     pub fn summary(&self) -> Summary {
         Summary {
             answered: self.watch.answered,

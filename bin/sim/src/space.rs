@@ -1,5 +1,5 @@
-//! What control hears of the disks, as the daemon tells it: whether they answer, and how much room they have. And which
-//! copies can have none at the end of a run. That is judged by the disks themselves and not by what control believes of them.
+//! Reports disk health and free space to the control plane, as the daemon does. Also determines which copies
+//! fit on no disk at the end of a run. This uses the real disk usage, not the control plane's view.
 
 use crate::disk::node_of;
 use crate::world::World;
@@ -9,24 +9,27 @@ use holdfast_store::Usage;
 use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey};
 use std::sync::Arc;
 
-/// Extents of a small disk. The cells lie in more; a segment never holds more, since each copy of S has room for all.
+/// Capacity of a disk in extents when `--small-disks` is set. Clients write to more extents than this, so
+/// disks fill up. It also bounds a segment's data, because every copy in the in-sync set S must hold all of
+/// it.
 const SMALL_DISK_EXTENTS: u32 = 4;
-/// What an extent counts for at control: a small disk that is empty has room for one whole segment and no more, also
-/// when what control heard last is a little off.
+/// Bytes reported to the control plane for each extent of a simulated disk. The value is inflated, so that an
+/// empty disk of `SMALL_DISK_EXTENTS` appears to fit exactly one segment. This holds even if the last report
+/// is slightly out of date.
 pub(crate) const CLAIMED_EXTENT_BYTES: u64 = SEGMENT_BYTES / 3;
-/// Between reports of a disk's room.
+/// Interval between disk status reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl World {
-    /// How many extents a node's disk has if disks are small. Of five nodes, which are more than a segment has copies, one
-    /// has room for two segments in every other run: there is where a copy can go that has no room.
+    /// Returns a node's disk capacity in extents, or `None` unless small disks are enabled. With an odd seed,
+    /// node 5 gets twice the capacity, so that it can take over a copy from a full disk.
     pub(crate) fn extents_of_small_disk(&self, node: u16) -> Option<u32> {
         let roomy = node == 5 && !self.options.seed.is_multiple_of(2);
         let extents = if roomy { 2 * SMALL_DISK_EXTENTS } else { SMALL_DISK_EXTENTS };
         self.options.small_disks.then_some(extents)
     }
 
-    /// The disks whose nodes reach control tell how much room they have, if that is news.
+    /// Reports changes in disk health and free space for the nodes that can reach the control plane.
     pub(crate) fn report_disks(&mut self, answers: &[NodeId]) {
         let now = self.queue.now();
         if now.since(self.control.last_disk_report) < REPORT_INTERVAL {
@@ -58,7 +61,7 @@ impl World {
         }
     }
 
-    /// How full an open disk is.
+    /// Returns the incarnation and usage of a disk, or `None` if it is not open.
     fn usage(&self, disk: DiskId) -> Option<(holdfast_types::DiskIncarnation, Usage)> {
         let process = self.nodes[&node_of(disk)].process.as_ref()?;
         process.engine.disk_usage().into_iter().find_map(|(id, phase, usage)| match phase {
@@ -67,8 +70,8 @@ impl World {
         })
     }
 
-    /// Whether every segment is active with all its copies in S, none of them lost for ever, but for those that no
-    /// disk has room for.
+    /// Returns true if every segment is active and all its copies are intact and in the in-sync set S. Copies
+    /// that fit on no disk are exempt.
     pub fn all_placeable_copies_in_set(&self) -> bool {
         let settled = |s: &SegmentInfo| {
             let is_settled = |m: &ReplicaRef| match s.active.set.contains(m) {
@@ -80,7 +83,7 @@ impl World {
         self.control.map.segments.values().all(|s| settled(s))
     }
 
-    /// How many copies have room nowhere.
+    /// Returns the number of copies that fit on no disk.
     pub fn count_unplaceable_copies(&self) -> usize {
         let lacks = |s: &Arc<SegmentInfo>| {
             s.members.iter().filter(|m| !s.active.set.contains(m) && self.is_unplaceable(s, m)).count()
@@ -88,8 +91,8 @@ impl World {
         self.control.map.segments.values().map(lacks).sum()
     }
 
-    /// Whether the copy's disk is lost or lacks room for what the segment holds, and no disk that may take the copy instead has
-    /// room for a whole segment.
+    /// Returns true if the copy's disk is lost or too full for the segment's data, and no eligible disk has
+    /// space for a whole segment.
     fn is_unplaceable(&self, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
         let spare = |disk: DiskId| self.usage(disk).map(|(_, usage)| usage.extents_for_new_data);
         let is_lost = self.lost_copies(copy.disk);
@@ -109,7 +112,7 @@ impl World {
         !fits && !self.nodes.values().flat_map(|n| n.disks.keys()).any(takes_whole)
     }
 
-    /// How many extents a copy has on its disk.
+    /// Returns the number of extents that a copy occupies on its disk.
     fn extents_of(&self, segment: SegmentKey, copy: &ReplicaRef) -> u64 {
         let process = self.nodes[&copy.node].process.as_ref();
         process.map_or(0, |p| p.engine.extents_of(segment, copy.disk))

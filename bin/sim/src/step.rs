@@ -1,4 +1,4 @@
-//! One event: whom it is for, what the engine makes of it, and how what the engine orders is carried out.
+//! Dispatches events to the engines and executes the engines' outputs.
 
 use crate::control::OnReply;
 use crate::disk::node_of;
@@ -12,13 +12,13 @@ use holdfast_cluster::Command;
 use holdfast_engine::{Input, Output, Registration};
 use holdfast_types::{CloseReason, DiskOrderKind, Duration, NodeId};
 
-/// What a slow disk takes more for each order, at least; at most twice as long, and for a sector that it reads again and again
-/// so many times that.
+/// Minimum added latency per operation on a slow disk. The actual value is up to twice as high. Some reads
+/// take `READ_RETRY_FACTOR` times longer, to simulate sector retries.
 const SLOW_DISK: Duration = Duration::from_millis(200);
 const READ_RETRY_FACTOR: u64 = 5;
 
 impl World {
-    /// Lets an event happen.
+    /// Processes one event.
     pub(crate) fn handle_event(&mut self, event: Event) -> Result<(), Failure> {
         self.watch.event(self.queue.now())?;
         let Some(event) = self.hold_if_paused(event) else { return Ok(()) };
@@ -93,7 +93,8 @@ impl World {
         }
     }
 
-    /// What comes for a daemon that is stopped waits, in order, and so does what a disk that hangs is to do.
+    /// Queues an event for a paused daemon or a hanging disk, preserving order. Returns the event if it can
+    /// run immediately.
     fn hold_if_paused(&mut self, event: Event) -> Option<Event> {
         let node = match &event {
             Event::Frame { to, .. } => *to,
@@ -144,7 +145,7 @@ impl World {
         self.input(node, Input::Timer)
     }
 
-    /// Gives a node's engine a fact and carries out what it orders.
+    /// Passes an input to a node's engine and executes the resulting outputs.
     pub fn input(&mut self, node: NodeId, input: Input) -> Result<(), Failure> {
         let now = self.queue.now();
         let Some(process) = self.node(node).process.as_mut() else { return Ok(()) };

@@ -1,6 +1,6 @@
-//! A planned stop, step by step as the daemon takes it (its `control/stop.rs`): control hears of it, ownership is handed
-//! over, control hears that the run ended while it still answers, everything is written back, and the process ends. What
-//! does not come about in time is left as it is, and any other fault may come in between.
+//! Simulates a planned stop, mirroring the daemon's `control/stop.rs`. The node notifies the control plane,
+//! hands over ownership, and reports itself down while it still responds. It then writes back all data and
+//! exits. A step that times out is left incomplete, and other faults can occur at any point.
 
 use crate::event::Event;
 use crate::failure::Failure;
@@ -11,45 +11,43 @@ use holdfast_engine::Input;
 use holdfast_store::testing::Cut;
 use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
 
-/// How long ownership is handed over.
+/// Timeout for handing over ownership.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(3);
-/// How long the others may take to do without this node's copies.
+/// Timeout for the other nodes to stop depending on this node's copies.
 const RELEASED_WITHIN: Duration = Duration::from_secs(1);
-/// How long writing back may take.
+/// Timeout for the final writeback.
 const WRITTEN_BACK_WITHIN: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How far a stop has come.
+/// The current step of a planned stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Ownership is handed over.
+    /// The node is handing over ownership.
     Handover {
-        /// How many segments were owned at the last look.
+        /// Number of segments still owned at the last poll.
         left: usize,
     },
-    /// The others learn to do without its copies.
+    /// The node waits until other nodes no longer need its copies.
     AwaitingRelease,
-    /// Everything is written back.
+    /// The node is writing back its dirty data.
     Writeback,
 }
 
-/// A stop under way.
+/// A planned stop in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Stop {
-    /// Which node.
     pub node: NodeId,
-    /// Which of its runs.
+    /// The daemon incarnation that is stopping.
     pub process: u64,
-    /// How far it has come.
     pub stage: Stage,
-    /// Since when.
+    /// Start time of the current stage.
     pub since: Time,
-    /// How long the node stays away then.
+    /// Time until the node restarts after the stop.
     pub downtime: Duration,
 }
 
 impl World {
-    /// A node's daemon is asked to stop; it starts again after a while.
+    /// Begins a planned stop of a node's daemon, which restarts after the given downtime.
     pub fn stop(&mut self, node: NodeId, away: Duration) {
         if !self.nodes[&node].is_running() || self.nodes[&node].stopping {
             return;
@@ -64,7 +62,8 @@ impl World {
         self.enter(Stop { node, process, stage, since, downtime: away });
     }
 
-    /// Tells control something of this run, if it reaches control and has a number.
+    /// Applies a command about the node's current incarnation. Returns false if the command fails, the
+    /// control plane is unreachable, or the daemon is unregistered.
     fn notify_control(
         &mut self,
         node: NodeId,
@@ -84,7 +83,7 @@ impl World {
         self.queue.after(POLL_INTERVAL, Event::Stopping(stop));
     }
 
-    /// A look at how far it has come.
+    /// Advances a planned stop if its current stage has completed or timed out.
     pub(crate) fn advance_stop(&mut self, stop: Stop) -> Result<(), Failure> {
         let Stop { node, process, stage, since, downtime: away } = stop;
         let now = self.queue.now();

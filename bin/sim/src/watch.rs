@@ -1,5 +1,4 @@
-//! What is judged as it happens: events that no fault explains, one owner to an epoch, memory, and that events come
-//! to an end.
+//! Checks that run continuously: no unexplained errors, one owner per epoch, bounded memory, and no livelock.
 
 use crate::control::OnReply;
 use crate::event::Event;
@@ -14,14 +13,15 @@ use holdfast_store::{OpenError, StoreEvent};
 use holdfast_types::{DiskId, Duration, Epoch, NodeId, ProcessIncarnation, SegmentKey, Time};
 use std::collections::BTreeMap;
 
-/// Events in one simulated second; more means that something turns in circles.
+/// Maximum number of events per simulated second. Reaching it indicates a livelock.
 const MAX_EVENTS_PER_SECOND: u64 = 400_000;
-/// How long it takes to look after a disk that cannot be opened.
+/// Node downtime for repairing a disk that cannot be opened.
 const REPAIR_DOWNTIME: Duration = Duration::from_secs(1);
-/// What an owner may hold beyond its limits, for the records of one burst.
+/// Bytes by which the memory check lets an owner or a store exceed its configured limits. This allows for one
+/// burst of records.
 const SLACK_BYTES: usize = 4 << 20;
 
-/// See the module's text.
+/// Workload settings, counters and the state of the continuous checks.
 #[derive(Debug, Default)]
 pub struct Watch {
     /// Requests that clients may still send.
@@ -30,38 +30,38 @@ pub struct Watch {
     pub answered: u64,
     /// Writes that were refused because a disk was full.
     pub refused: u64,
-    /// How long a client waits between two looks at most, in microseconds.
+    /// Maximum pause between two actions of a client, in microseconds.
     pub think_us: u64,
-    /// The last value that was written.
+    /// Counter that gives each write a unique value. It holds the value used last.
     pub values: u64,
     /// Epochs that were activated.
     pub activations: u64,
-    /// Resyncs that ended.
+    /// Completed resyncs.
     pub resyncs: u64,
-    /// Sectors that were compared, found equal and written.
+    /// Successful COMPARE AND WRITE commands.
     pub swapped: u64,
-    /// Comparisons of copies that ended while everything went on.
+    /// Background comparisons of copies that completed.
     pub checks: u64,
-    /// Copies that were placed anew.
+    /// Copies that were relocated to another disk.
     pub replaced: u64,
-    /// Of these, copies that had no room where they were.
+    /// The part of `replaced` that was caused by a lack of space.
     pub moved_for_room: u64,
-    /// Volumes that were made while everything went on.
+    /// Volumes created by the operator during the run.
     pub volumes: u64,
-    /// Daemons that stopped as they were asked to.
+    /// Completed planned stops.
     pub stopped: u64,
-    /// Requests that were not answered before their initiator's next session, or their virtual machine's next process, ended what
-    /// they could do.
+    /// Operations that were still unanswered when a newer session or VM process superseded them.
     pub superseded: u64,
     /// Requests that were aborted before they were answered.
     pub aborted: u64,
-    /// Sessions of drawn ports that were ended while their initiators used them.
+    /// iSCSI sessions that a gateway ended while their client still used them. Counts only clients that use a
+    /// new ISID for each login.
     pub ended_in_use: u64,
-    /// Processes that got a virtual machine while control knew of another one that had it.
+    /// VM starts that replaced a process which the control plane still considered running.
     pub vms_taken_over: u64,
-    /// Processes of a virtual machine that ended, as control knew.
+    /// VM process exits that were reported to the control plane.
     pub vms_ended: u64,
-    /// Writes to a virtual machine's disk that were refused because it runs.
+    /// Writes by other clients to the VM's disk that were rejected because the VM was running.
     pub kept_out: u64,
     activated: BTreeMap<(SegmentKey, Epoch), (NodeId, Option<ProcessIncarnation>)>,
     second: u64,
@@ -69,7 +69,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// One event more.
+    /// Counts an event, and fails if the event rate indicates a livelock.
     pub(crate) fn event(&mut self, now: Time) -> Result<(), Failure> {
         let second = now.0 / 1_000_000_000;
         if second != self.second {
@@ -86,7 +86,8 @@ impl Watch {
 }
 
 impl World {
-    /// An engine has something for the event log.
+    /// Traces an engine event. Fails on a second owner for an epoch, or on an error that no injected fault
+    /// explains.
     pub(crate) fn watch_event(&mut self, node: NodeId, event: &EngineEvent) -> Result<(), Failure> {
         let damaged = self.faults.damaged > 0;
         let fail = |checker, text: String| Err(Failure::new(checker, format!("node {node}: {text}")));
@@ -143,7 +144,8 @@ impl World {
         Ok(())
     }
 
-    /// A disk cannot be used: right only if it was damaged, or if it fails.
+    /// Handles a disk that cannot be opened. Fails the run unless the disk was deliberately damaged or
+    /// failed.
     pub(crate) fn disk_refused(
         &mut self,
         node: NodeId,
@@ -157,7 +159,7 @@ impl World {
         }
         if self.faults.declared_lost.contains(&disk) && matches!(error, OpenError::Io(_)) {
             self.note(|| format!("node {node} cannot open disk {disk}: {error}"));
-            // Its operator changes the cable and starts it again.
+            // Simulate an operator who replaces the cable and restarts the node.
             self.crash(node, Cut::KeepAll);
             self.queue.after(REPAIR_DOWNTIME, Event::Heal(Healing::Start(node)));
             return Ok(());
@@ -165,7 +167,7 @@ impl World {
         Err(Failure::new(Checker::NoError, format!("node {node} refuses disk {disk}: {error}")))
     }
 
-    /// Whether every engine keeps its limits.
+    /// Checks that every engine stays within its memory limits.
     pub(crate) fn watch_engines(&mut self) -> Result<(), Failure> {
         for node in self.nodes.values() {
             let Some(process) = &node.process else { continue };

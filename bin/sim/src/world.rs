@@ -1,5 +1,4 @@
-//! The cluster: nodes, network, control, clients and the clock, and the loop that lets one event happen after the
-//! other.
+//! The simulated cluster (nodes, network, control plane, clients and clock) and its event loop.
 
 use crate::client::{Client, InitiatorPort};
 use crate::control::{Control, OnReply};
@@ -27,63 +26,53 @@ use holdfast_types::{ClusterId, ConnectionId, DiskId, DiskIncarnation, Duration,
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The volume that clients use.
+/// Name of the main volume, which exists for the whole run.
 pub const VOLUME: &str = "vol";
 const CLUSTER: ClusterId = ClusterId(0x51);
 const DISK_BYTES: u64 = 64 << 20;
 pub(crate) const POOL: &str = "default";
-/// One client in so many speaks iSCSI.
+/// Share of iSCSI clients: one in this many. With the `move` fault, all of the ordinary clients use iSCSI.
 const ISCSI_ONE_IN: usize = 4;
 pub(crate) const VOLUME_BYTES: u64 = 2 << 30;
-/// How long the cluster may take to start.
+/// Timeout for each step of the cluster's startup.
 const SET_UP_WITHIN: Duration = Duration::from_secs(10);
-/// Clients for each node.
 const CLIENTS_PER_NODE: usize = 2;
 
-/// See the module's text.
+/// The complete state of a simulation run.
 pub struct World {
-    /// What it was made with.
     pub options: Options,
-    /// The clock.
+    /// The event queue and the simulated clock.
     pub queue: Queue,
-    /// Where everything that looks random comes from.
+    /// The source of all randomness in the run.
     pub rng: Rng,
-    /// The nodes.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// The links.
     pub net: Net,
-    /// Control.
     pub control: Control,
-    /// The clients.
     pub clients: Vec<Client>,
-    /// Where the cells are.
     pub layout: Layout,
-    /// What clients saw.
+    /// All client operations and their results.
     pub history: History,
-    /// What is injected at random.
     pub faults: Faults,
-    /// The last lines.
     pub trace: Trace,
-    /// What is judged as it happens.
+    /// Counters and continuous checks.
     pub watch: Watch,
-    /// Open connections: the client's number and the node.
+    /// The client index and the node of each open connection.
     pub connections: BTreeMap<ConnectionId, (usize, NodeId)>,
-    /// The version of the map that each node's run was given.
+    /// The map version that each running daemon last received by polling.
     pub(crate) seen: BTreeMap<NodeId, u64>,
-    /// When the last bytes of a connection arrive, by direction.
+    /// Arrival time of the latest bytes on each connection, per direction (true: towards the client).
     pub(crate) last_bytes: BTreeMap<(ConnectionId, bool), Time>,
-    /// Sessions that are to be fenced before others may write.
+    /// Session registrations that are waiting for fences.
     pub(crate) fencing: Fencing,
-    /// The volumes that come and go.
+    /// The simulated operator, who creates and deletes volumes.
     pub(crate) operator: Operator,
-    /// The virtual machine.
     pub(crate) machine: SimVm,
     pub(crate) next_connection: u64,
     pub(crate) timers: u64,
 }
 
 impl World {
-    /// A cluster that serves a volume, with clients that are idle.
+    /// Creates a running cluster with one volume and idle clients.
     pub fn new(options: &Options) -> Result<World, Failure> {
         let mut world = World {
             queue: Queue::default(),
@@ -110,19 +99,22 @@ impl World {
         world.bootstrap()?;
         world.set_up()?;
         if options.disks_lie {
-            // Only now: a disk that lost its format is refused, and the checkers would have nothing to do.
+            // Start faking flushes only after the disks are formatted. Otherwise a power cut could undo the
+            // formatting, and the run would fail on a rejected disk instead of on lost writes.
             world.disks().for_each(|(_, disk)| disk.fake_flushes());
         }
         Ok(world)
     }
 
-    /// Makes the cluster at control, and its nodes.
+    /// Creates the nodes and registers the cluster with the control plane.
     fn bootstrap(&mut self) -> Result<(), Failure> {
         let mut commands = Vec::new();
-        // Shorter and longer than most faults last: copies of nodes that come back are replaced as well.
+        // Choose a random delay before an absent node's copies are replaced. It can be shorter than a fault,
+        // so some runs replace the copies of a node that later returns.
         let replace_after = Duration::from_secs(2 + self.rng.below(8));
         self.control.leader = Leader::new(LeaderTimeouts { stuck_after: ACTIVATION_TIMEOUT, replace_after });
-        // Shorter than a lease, too: a node that others do not reach may still read under one.
+        // Choose a random timeout for declaring a node down. It can be shorter than a read lease, so some
+        // runs have a node that is declared down but still serves reads.
         self.control.down_after = Duration::from_millis(200 + self.rng.below(1000));
         let config = self.engine_config();
         let extents =
@@ -165,7 +157,8 @@ impl World {
         Ok(())
     }
 
-    /// What a disk is formatted as that holds so much, and how control hears of it.
+    /// Returns the identity for formatting a new disk, and the command that registers it with the control
+    /// plane.
     pub(crate) fn blank_disk(&mut self, disk: DiskId, size: u64) -> (DiskIdentity, Command) {
         let (node, incarnation, boot_nonce) = (node_of(disk), DiskIncarnation(1), self.rng.draw().max(1));
         let (path, pool) = (disk.to_string(), POOL.to_owned());
@@ -173,7 +166,8 @@ impl World {
         (DiskIdentity { cluster: CLUSTER, node, disk, incarnation, boot_nonce }, command)
     }
 
-    /// Small limits, so that a short run meets them; some differ from seed to seed.
+    /// Returns a configuration with small limits, so that a short run reaches them. Some limits vary with the
+    /// seed.
     fn engine_config(&mut self) -> EngineConfig {
         let owner = OwnerConfig {
             in_flight_bytes: 256 << 10,
@@ -225,14 +219,14 @@ impl World {
         self.run_until(SET_UP_WITHIN, "every segment is active", World::all_copies_in_set)
     }
 
-    /// One client more.
+    /// Adds a client and returns its index.
     pub(crate) fn add_client(&mut self) -> usize {
         let client = self.clients.len();
         let moves = self.options.faults.contains(&FaultKind::Move);
         let is_iscsi = moves || client.is_multiple_of(ISCSI_ONE_IN);
         let kind = if is_iscsi { FrontEndKind::Iscsi } else { FrontEndKind::Nbd };
         let home = NodeId((client % self.nodes.len()) as u16 + 1);
-        // Some name their port anew at each login, as libiscsi does.
+        // Half of the clients use a new iSCSI initiator port (ISID) for each login, as libiscsi does.
         let port = if client.is_multiple_of(2) {
             InitiatorPort::Fixed(client as u64)
         } else {
@@ -242,7 +236,7 @@ impl World {
         client
     }
 
-    /// Whether every segment is active with all its copies in S, and none of them is lost for ever.
+    /// Returns true if every segment is active with all its copies in the in-sync set S, and no copy is lost.
     pub fn all_copies_in_set(&self) -> bool {
         let settled = |s: &holdfast_types::SegmentInfo| {
             let lost = s.members.iter().any(|m| self.lost_copies(m.disk));
@@ -259,21 +253,22 @@ impl World {
     }
 
     pub(crate) fn node(&mut self, node: NodeId) -> &mut Node {
-        // Nodes are made once and never removed.
+        // Nodes are created once and never removed.
         self.nodes.get_mut(&node).expect("every node is there from the start")
     }
 
     pub(crate) fn disk(&mut self, disk: DiskId) -> &mut Disk {
-        // So are their disks.
+        // Disks are never removed.
         self.node(node_of(disk)).disks.get_mut(&disk).expect("every disk is there from the start")
     }
 
-    /// Every disk there is.
+    /// Returns the disks of all nodes.
     pub(crate) fn disks(&mut self) -> impl Iterator<Item = (DiskId, &mut Disk)> {
         self.nodes.values_mut().flat_map(|n| &mut n.disks).map(|(id, disk)| (*id, disk))
     }
 
-    /// Starts a node's daemon, on a host whose clock starts anew.
+    /// Starts a node's daemon with a new host clock. Does nothing if the daemon is up or the node is
+    /// permanently lost.
     pub fn start(&mut self, node: NodeId) {
         let clock = Clock {
             started: self.queue.now(),
@@ -286,7 +281,7 @@ impl World {
             return;
         }
         this.run += 1;
-        // One that failed was changed for another one.
+        // Clear injected write and flush errors, as if a failed disk had been replaced before the restart.
         this.disks.values_mut().for_each(|disk| disk.fail(false, false));
         let process = this.run;
         this.process = Some(Process {
@@ -315,7 +310,7 @@ impl World {
         self.queue.after(pause, Event::Dial { from, process, to });
     }
 
-    /// The daemon dies. With a power cut the disk loses what was not on stable storage, as `cut` says.
+    /// Kills a node's daemon. `cut` determines which unflushed writes its disks lose.
     pub fn crash(&mut self, node: NodeId, cut: Cut) {
         let this = self.node(node);
         this.paused = None;
@@ -329,7 +324,7 @@ impl World {
         }
     }
 
-    /// The daemon is stopped; what comes for it waits.
+    /// Pauses a daemon and holds back its events.
     pub fn pause(&mut self, node: NodeId) {
         if self.nodes[&node].is_running() {
             self.note(|| format!("fault: node {node} is stopped"));
@@ -338,7 +333,7 @@ impl World {
         }
     }
 
-    /// It goes on.
+    /// Resumes a paused daemon and delivers its held events.
     pub fn resume(&mut self, node: NodeId) {
         if let Some(held) = self.node(node).paused.take() {
             self.note(|| format!("node {node} goes on"));
@@ -346,21 +341,21 @@ impl World {
         }
     }
 
-    /// A disk does nothing that it is ordered to do, and says nothing.
+    /// Makes a disk hang, so that it completes no operations.
     pub fn hang(&mut self, disk: DiskId) {
         self.note(|| format!("fault: disk {disk} hangs"));
         self.faults.delayed_io = true;
         self.disk(disk).hung.get_or_insert_default();
     }
 
-    /// A disk takes long for everything from here on.
+    /// Adds latency to all subsequent operations of a disk.
     pub fn slow_down(&mut self, disk: DiskId) {
         self.note(|| format!("fault: disk {disk} is slow"));
         self.faults.delayed_io = true;
         self.disk(disk).slow = true;
     }
 
-    /// It does what it was ordered to do.
+    /// Resumes a hanging disk, which then executes its queued operations.
     pub fn resume_disk(&mut self, disk: DiskId) {
         if let Some(held) = self.disk(disk).hung.take() {
             self.note(|| format!("disk {disk} answers"));
@@ -368,7 +363,7 @@ impl World {
         }
     }
 
-    /// Lets events happen for so long.
+    /// Processes events for the given simulated duration.
     pub fn run_for(&mut self, duration: Duration) -> Result<(), Failure> {
         let until = self.queue.now() + duration;
         while let Some(event) = self.queue.next(until) {
@@ -377,7 +372,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets events happen until something is so; it must be within `limit`.
+    /// Processes events until the condition holds. Fails the progress check if `limit` passes first.
     pub fn run_until(
         &mut self,
         limit: Duration,
@@ -414,7 +409,7 @@ impl World {
         text
     }
 
-    /// A client connects to a node's gateway. None: nobody listens there.
+    /// Connects a client to a node's gateway. Returns `None` if the daemon is down or paused.
     pub(crate) fn connect(&mut self, client: usize, node: NodeId) -> Result<Option<ConnectionId>, Failure> {
         if !self.nodes[&node].is_running() {
             return Ok(None);
@@ -431,7 +426,7 @@ impl World {
         Ok(Some(connection))
     }
 
-    /// The map that everybody agrees on.
+    /// Returns the committed cluster map.
     pub fn map(&self) -> Arc<ClusterMap> {
         self.control.map.clone()
     }

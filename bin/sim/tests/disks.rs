@@ -1,5 +1,5 @@
-//! Runs from seeds in which the disks differ from one to a node that is sound: several to a node, one more while everything
-//! goes on, and blocks that cannot be read. A seed that fails is brought back as those of `seeds.rs` are.
+//! Seeded runs with multiple disks per node, disks added during the run, and unreadable blocks. See
+//! `seeds.rs` for how to reproduce a failing seed.
 
 mod common;
 
@@ -23,7 +23,8 @@ fn nodes_of_several_disks_keep_every_promise_under_random_faults() {
     }
 }
 
-/// What one disk had goes to another one of its node, while its daemon goes on with those that are left.
+/// The copies of the lost disk move to another disk of the same node, while the daemon keeps using its
+/// remaining disks.
 #[test]
 fn one_disk_of_several_is_lost_or_fails_and_its_node_goes_on() {
     use FaultKind::{Crash, Fail, Gone, Partition, Pause};
@@ -37,7 +38,6 @@ fn one_disk_of_several_is_lost_or_fails_and_its_node_goes_on() {
     assert_happened("a disk failed", failed, 12);
 }
 
-/// Full disks, and one more is added.
 #[test]
 fn a_disk_is_added_where_others_are_full() {
     use FaultKind::{Add, Crash, Partition, Stop};
@@ -49,7 +49,8 @@ fn a_disk_is_added_where_others_are_full() {
     assert_happened("a disk was added", added, 12);
 }
 
-/// In places of their own, in the journal and in pages: damage that other copies mend, or the end of what is on that disk.
+/// Damage to blocks in extents, in the journal and in metadata pages must lose no data. Either the block is
+/// repaired from other copies, or the whole disk is wiped and rebuilt.
 #[test]
 fn blocks_that_cannot_be_read_lose_nothing() {
     use FaultKind::{BitFlip, Crash, Hang, Pause, Slow, Unreadable};
@@ -59,7 +60,7 @@ fn blocks_that_cannot_be_read_lose_nothing() {
         damaged += run(&options, &[Unreadable, BitFlip, Crash, Pause]).damaged;
     }
     for seed in [920_307, 920_318] {
-        // The journal has an unreadable block whose content is to be put in place after a restart.
+        // With these seeds, an unreadable journal block has to be written back after a restart.
         let options = Options { seed, steps: 600, ..Options::default() };
         damaged += run(&options, &[Unreadable, Slow, Hang, Crash]).damaged;
     }

@@ -1,5 +1,5 @@
-//! Runs from seeds, and one test for each disaster by its name. A seed that fails is brought back with
-//! `cargo run -p holdfast-sim -- --seed N` and the options of its test.
+//! Seeded runs with random faults, and one test for each specific failure scenario. To reproduce a failing
+//! seed, run `cargo run -p holdfast-sim -- --seed N` with the options of its test.
 
 mod common;
 
@@ -40,7 +40,7 @@ fn a_node_or_a_disk_that_is_lost_for_ever_is_replaced_under_random_faults() {
     let mut replaced = 0;
     for seed in seeds(8000..8040) {
         let faults = FAIR.into_iter().chain([FaultKind::Gone]).collect();
-        // Long enough that what is lost is missed, dropped and placed anew while faults go on.
+        // Run long enough that a lost copy is detected, removed and replaced while faults continue.
         let options = Options { seed, nodes: 5, steps: 1200, faults, ..Options::default() };
         replaced += run(&options).replaced;
     }
@@ -56,14 +56,16 @@ fn one_node_keeps_every_promise_under_random_faults() {
     );
 }
 
-/// When an activation waits for no lease, nine of these runs show a stale read.
+/// An isolated owner must not serve stale reads. If a new owner did not wait for the old owner's lease to
+/// expire, nine of these seeds would fail.
 #[test]
 fn an_owner_that_is_cut_off_reads_nothing_stale() {
     random_faults(5000..5100, 3, &[FaultKind::Partition]);
 }
 
-/// Initiators go on over another session while their earlier gateway stands still. When a gateway that was given a new
-/// number sends before it holds all of its sessions, two of these runs show a write of a session that was left.
+/// Initiators switch sessions while their previous gateway is paused. Writes of the abandoned sessions must
+/// not take effect later. A gateway with a new incarnation therefore holds back a session's requests until it
+/// has registered the session again. Without that rule, two of these seeds fail.
 #[test]
 fn writes_of_an_abandoned_session_do_not_take_effect_after_failover() {
     let mut superseded = 0;
@@ -80,7 +82,8 @@ fn writes_of_an_abandoned_session_do_not_take_effect_after_failover() {
     assert_happened("a request was left under way", superseded, 2001);
 }
 
-/// All of these clients are one initiator: each login is that of one more path, or of one that took another one's place.
+/// All clients share one iSCSI initiator name, so a login may either add a path or replace an abandoned one.
+/// It must not end another session that is still in use.
 #[test]
 fn an_initiators_sessions_that_are_in_use_outlive_the_login_of_one_more() {
     let mut superseded = 0;
@@ -108,7 +111,7 @@ fn an_aborted_command_does_not_take_effect_after_the_abort_is_confirmed() {
     assert_happened("a command was aborted", aborted, 201);
 }
 
-/// Daemons are asked to stop, volumes come and go, and clients zero whole segments, all under random faults.
+/// Combines random faults with planned stops, volume creation and deletion, and discards of whole segments.
 #[test]
 fn planned_stops_and_changes_of_volumes_lose_nothing() {
     let (mut stopped, mut volumes) = (0, 0);
@@ -123,7 +126,8 @@ fn planned_stops_and_changes_of_volumes_lose_nothing() {
     assert_happened("a volume was made", volumes, 51);
 }
 
-/// An operator takes a node for lost that comes back, or that only its disk slows down.
+/// An operator declares a node lost that later returns, or a disk that is only slow. No acknowledged write
+/// may be lost.
 #[test]
 fn a_node_or_disk_wrongly_declared_lost_does_no_harm() {
     let of_five: &[FaultKind] = &[FaultKind::Lost, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition];
@@ -139,7 +143,8 @@ fn a_node_or_disk_wrongly_declared_lost_does_no_harm() {
     assert_happened("something was taken for lost", taken, 13);
 }
 
-/// A failed flush is the end of what is on that disk, for every copy on it.
+/// A disk starts to fail writes or flushes, which invalidates every copy on it. Clients must see no errors
+/// and lose no data.
 #[test]
 fn the_cluster_survives_a_failed_disk() {
     let mut failed = 0;
@@ -153,7 +158,7 @@ fn the_cluster_survives_a_failed_disk() {
     assert_happened("a disk failed", failed, 21);
 }
 
-/// What a disk does late for a volume that was deleted must not land on what another one has there since.
+/// A delayed write for a deleted volume must not overwrite space that another volume has reused.
 #[test]
 fn volumes_come_and_go_beside_disks_that_are_late() {
     random_faults(9650..9680, 3, &[FaultKind::Volumes, FaultKind::Slow, FaultKind::Hang, FaultKind::Stop]);
@@ -179,8 +184,9 @@ fn full_disks_refuse_new_data_and_lose_nothing() {
     assert_happened("copies were compared", checks, 301);
 }
 
-/// Five nodes with full disks: now and then a copy is left that is in no set, as its disk does not hold it. It goes to
-/// another disk that has room for it, or waits if none has. It takes hundreds of seeds to see both.
+/// With five nodes and full disks, a copy sometimes stays out of sync because its disk cannot hold it. The
+/// copy moves to a disk with enough space, or waits if there is none. Seeing both cases takes hundreds of
+/// seeds.
 #[test]
 fn a_copy_that_its_full_disk_cannot_hold_goes_where_there_is_room_or_there_is_none() {
     let (mut moved, mut left) = (0, 0);
@@ -216,7 +222,7 @@ fn world(seed: u64) -> World {
     World::new(&options).expect("a cluster without faults starts")
 }
 
-/// Clients write and read without a pause.
+/// Makes the clients read and write continuously.
 fn busy(world: &mut World) {
     world.watch.requests_left = u64::MAX;
     world.watch.think_us = THINK_US;
@@ -226,7 +232,7 @@ fn first_segment(world: &World) -> SegmentKey {
     world.map().segments.values().next().expect("the volume has segments").key
 }
 
-/// Lets a disaster happen to a busy cluster, for some seeds; afterwards everything must hold.
+/// Runs a failure scenario on a busy cluster for each seed, followed by the final checks.
 fn disaster(all: std::ops::Range<u64>, happen: impl Fn(&mut World) -> Result<(), Failure>) {
     for seed in seeds(all) {
         let mut world = world(seed);
@@ -297,7 +303,8 @@ fn a_paused_owner_that_goes_on_after_a_takeover_reads_nothing_stale() {
     });
 }
 
-/// Others own what that node did, and go on to, as its disk does no better.
+/// Asserts that another node has taken over the first segment from `owner`, whose disk is hung or slow.
+/// Requests must keep completing, and ownership must not return.
 fn assert_others_serve(world: &mut World, owner: NodeId) -> Result<(), Failure> {
     assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
     let before = world.watch.answered;
@@ -352,9 +359,9 @@ fn slow_disks_lose_nothing_under_random_faults() {
     random_faults(9115..9120, 3, &[FaultKind::Slow]);
 }
 
-/// Epochs follow each other on one node while its disk has orders of the one before under way; each owner draws the same
-/// numbers for its own. When it takes the outcome of such an order for its own, five of these runs
-/// lose or confuse what was written.
+/// A node starts a new epoch while its disk still has operations of the previous epoch in flight. The new
+/// epoch's owner reuses their operation IDs, but must ignore their completions. If it took them for its own,
+/// five of these seeds would lose or mix up writes.
 #[test]
 fn disk_completions_from_an_earlier_epoch_are_ignored() {
     random_faults(40060..40130, 3, &[FaultKind::Slow, FaultKind::Partition]);
@@ -377,7 +384,7 @@ fn a_replica_that_missed_writes_is_resynced() {
     });
 }
 
-/// Five busy nodes and three copies; one of them is lost for ever.
+/// Permanently loses one of three copies in a busy five-node cluster, and checks that it is replaced.
 fn check_permanent_loss(all: std::ops::Range<u64>, gone: impl Fn(NodeId) -> PermanentLoss) {
     for seed in seeds(all) {
         let options =
@@ -437,8 +444,9 @@ fn a_returning_node_frees_its_replaced_copies() {
     }
 }
 
-/// A lost copy was placed anew where no disk had room for all of it. The disk that comes back empty is taken by a copy
-/// that lacks room: this one, or the one of the other segment that lacked it already.
+/// A node crashes, and its copy is reassigned to a disk that is too full to hold it. The node then returns
+/// and frees its old copy. Its now empty disk must take over a copy, of either segment, that does not fit
+/// elsewhere.
 #[test]
 fn a_disk_that_is_empty_again_takes_a_copy_that_lacked_room() {
     let mut moved = 0;
@@ -462,7 +470,7 @@ fn a_disk_that_is_empty_again_takes_a_copy_that_lacked_room() {
                 |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.node != lost));
             world.run_until(Duration::from_secs(60), "its copy is placed anew", replaced)?;
             world.start(lost);
-            // It judges that no disk with room for all of it is left over.
+            // `finish` checks that no copy lacks space while an eligible disk could hold it.
             world.finish()
         });
         if let Err(failure) = result {

@@ -1,5 +1,5 @@
-//! Runs from seeds in which a virtual machine has one process after the other, and earlier ones live on. A seed that fails is brought
-//! back as those of `seeds.rs` are.
+//! Seeded runs in which a VM gets new processes while the old ones keep running. See `seeds.rs` for how to
+//! reproduce a failing seed.
 
 mod common;
 
@@ -9,7 +9,7 @@ use holdfast_sim::{FaultKind, Options, World};
 use holdfast_types::{Duration, NodeId};
 use std::collections::BTreeSet;
 
-/// What happened in some runs.
+/// Counters summed over several runs.
 #[derive(Default)]
 struct Totals {
     taken_over: u64,
@@ -31,7 +31,9 @@ impl Totals {
     }
 }
 
-/// When an owner serves whoever asks, every other one of these runs shows it; when only writes fence, every third.
+/// Once a VM's new process has been served, its old process must be fenced. If owners served every process,
+/// half of these seeds would fail. If only the new process's writes, and not its reads, triggered the fence,
+/// a third would fail.
 #[test]
 fn of_two_processes_of_a_machine_only_the_later_one_reads_and_writes() {
     let mut happened = Totals::default();
@@ -52,8 +54,10 @@ fn machines_are_taken_over_under_random_faults() {
     assert_happened("an earlier process had something under way", happened.superseded, 600);
 }
 
-/// The owner is cut off right after a new process on its host asked for something. The next owner knows of no fence, and takes what the
-/// earlier process had under way: so the new one must not have read anything.
+/// An owner must not serve reads to a VM's new process until the fence against the old process is replicated.
+/// The test isolates the owner just as a new process starts on its host. The next owner knows of no fence and
+/// accepts the old process's pending writes. Any data already returned to the new process would then be
+/// stale.
 #[test]
 fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
     let mut superseded = 0;

@@ -1,9 +1,9 @@
-// A machine's serial console, as a terminal.
+// A VM's serial console, shown in a terminal.
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 /**
- * The terminal writes styles into the page, which the page's policy forbids. Elements with the page's own word are let, and attributes that are set
- * through the object model.
+ * Lets the terminal add styles despite the Content Security Policy. Style elements get the page's nonce, and style attributes are set
+ * through the CSS object model.
  */
 function allowStyles() {
     const { nonce } = document.querySelector("script[nonce]");

@@ -1,2 +1,2 @@
-// What the window of a machine shows: its screen, or its serial console.
+// The common interface of a VM's screen and its serial console.
 export {};

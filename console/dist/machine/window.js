@@ -1,9 +1,9 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// The window of one machine: its screen or its serial console, as large as the window is, and found again after an interruption.
+// A window filled by a VM's screen or serial console. Reconnects after an interruption.
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { Refused, ask } from "../api.js";
-const AGAIN_MS = 2000;
+import { Refused, callApi } from "../api.js";
+const RECONNECT_MS = 2000;
 export function open(root, name, which) {
     document.title = `${name} – ${which === "screen" ? "screen" : "serial console"}`;
     render(_jsx(Window, { name: name, which: which }), root);
@@ -17,7 +17,7 @@ function Window({ name, which }) {
         let [isWanted, timer] = [true, 0];
         const why = async () => {
             try {
-                const vm = await ask("GET", `/vms/${encodeURIComponent(name)}`);
+                const vm = await callApi("GET", `/vms/${encodeURIComponent(name)}`);
                 return vm.state === "running" ? "interrupted" : `${name} is ${vm.state.replaceAll("-", " ")}`;
             }
             catch (error) {
@@ -41,7 +41,7 @@ function Window({ name, which }) {
                 timer = setTimeout(() => {
                     view.current?.close();
                     void connect();
-                }, AGAIN_MS);
+                }, RECONNECT_MS);
             });
         };
         void connect();

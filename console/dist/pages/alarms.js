@@ -1,25 +1,25 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// What is wrong, what is muted, and what was.
+// The alarms page: active alarms, mutes and past alarms.
 import { AlarmList } from "../alarm.js";
 import { alarms } from "../alarms.js";
 import { useAnswer } from "../answer.js";
-import { ask } from "../api.js";
-import { complain } from "../dialog.js";
+import { callApi } from "../api.js";
+import { showError } from "../dialog.js";
 import { span, time } from "../format.js";
-import { Part, SeverityMark, Text } from "../parts.js";
-import { frozen, may } from "../store.js";
+import { Section, SeverityMark, Text } from "../parts.js";
+import { readOnlyReason, may } from "../store.js";
 import { Table } from "../table.js";
 export function Alarms() {
     const again = alarms.value.map((alarm) => `${alarm.id} ${alarm.muted_until_ms}`).join();
     const mutes = useAnswer("/mutes", again).is?.items ?? [];
     const past = (useAnswer("/alarms", again).is?.items ?? []).filter((alarm) => alarm.ended_ms);
-    const unmute = (mute) => void ask("DELETE", `/mutes/${mute.id}`).catch(complain);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: "Alarms" }), _jsx("span", { class: "tools", children: _jsx("a", { href: "/settings?tab=alarms", children: "Who is told" }) })] }), alarms.value.length ? _jsx(AlarmList, { of: alarms.value }) : _jsx("p", { class: "empty", children: "Nothing is wrong." }), mutes.length > 0 && (_jsx(Part, { title: "Muted", children: _jsx(Table, { rows: mutes, id: (mute) => mute.id, empty: "", texts: true, act: (mute) => may("operator") && _jsx("button", { disabled: !!frozen.value, onClick: () => unmute(mute), children: "End" }), columns: [
+    const unmute = (mute) => void callApi("DELETE", `/mutes/${mute.id}`).catch(showError);
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: "Alarms" }), _jsx("span", { class: "tools", children: _jsx("a", { href: "/settings?tab=alarms", children: "Who is told" }) })] }), alarms.value.length ? _jsx(AlarmList, { of: alarms.value }) : _jsx("p", { class: "empty", children: "Nothing is wrong." }), mutes.length > 0 && (_jsx(Section, { title: "Muted", children: _jsx(Table, { rows: mutes, id: (mute) => mute.id, empty: "", texts: true, act: (mute) => may("operator") && _jsx("button", { disabled: !!readOnlyReason.value, onClick: () => unmute(mute), children: "End" }), columns: [
                         { title: "What", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.noun} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
                         { title: "Why", by: (mute) => mute.reason },
                         { title: "Who", by: (mute) => mute.who, wide: true },
                         { title: "Until", by: (mute) => mute.until_ms, show: (mute) => time(mute.until_ms) },
-                    ] }) })), past.length > 0 && (_jsx(Part, { title: "Over", children: _jsx(Table, { rows: past, id: (alarm) => alarm.id, empty: "", sort: "-ended", texts: true, columns: [
+                    ] }) })), past.length > 0 && (_jsx(Section, { title: "Over", children: _jsx(Table, { rows: past, id: (alarm) => alarm.id, empty: "", sort: "-ended", texts: true, columns: [
                         { title: "Severity", by: (alarm) => alarm.severity, show: (alarm) => _jsx(SeverityMark, { of: alarm.severity }) },
                         { title: "What", by: (alarm) => alarm.summary, show: (alarm) => _jsx(Text, { of: alarm.summary }) },
                         { title: "Took", by: (alarm) => alarm.ended_ms - alarm.since_ms, show: (alarm) => span(alarm.ended_ms - alarm.since_ms), right: true, wide: true },

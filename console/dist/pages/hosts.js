@@ -1,22 +1,22 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// Hosts, and one host with what it carries.
-import { Buttons, Creations, Many, More } from "../actions.js";
+// The list of hosts, and the detail page of a host.
+import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Facts, Gone, Part, State, Used } from "../parts.js";
+import { Facts, NotFound, Section, State, UsageBar } from "../parts.js";
 import { all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import { machineColumns } from "./vms.js";
 export const hostState = (node) => (_jsxs(_Fragment, { children: [_jsx(State, { of: node.state }), node.maintenance && _jsx(State, { of: "maintenance" }), node.leader && _jsx("small", { class: "tag", title: "It leads the control plane", children: "leader" })] }));
 const file = (path) => path.split("/").at(-1) ?? path;
-/** What a host said last of its disk counts only as long as it is heard. */
+/** Returns a disk's last reported state, or "unknown" while its host is down. */
 const diskState = (disk) => (one("node", disk.node)?.state === "down" ? "unknown" : disk.state);
-/** A disk in a line of its host: how full it is, and what is wrong with it. */
-export const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [diskState(disk) !== "ok" && _jsx(State, { of: diskState(disk) }), file(disk.path), " ", _jsx(Used, { free: disk.free, size: disk.size })] }));
+/** Shows a disk's usage and state in its host's row. */
+export const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [diskState(disk) !== "ok" && _jsx(State, { of: diskState(disk) }), file(disk.path), " ", _jsx(UsageBar, { free: disk.free, size: disk.size })] }));
 const memory = (node) => all("vm").filter((vm) => vm.node === node.id).reduce((sum, vm) => sum + vm.memory, 0);
-export const Hosts = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id: (node) => node.id, sort: "host", empty: "There is no host.", tools: _jsx(Creations, { of: "node" }), many: (nodes) => _jsx(Many, { of: "node", them: nodes, name: (node) => node.name }), act: (node) => _jsx(More, { of: "node", it: node, name: node.name }), columns: [
+export const Hosts = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id: (node) => node.id, sort: "host", empty: "There is no host.", tools: _jsx(Creations, { of: "node" }), many: (nodes) => _jsx(BulkActions, { of: "node", them: nodes, name: (node) => node.name }), act: (node) => _jsx(ActionMenu, { of: "node", it: node, name: node.name }), columns: [
         { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
         { title: "State", by: (node) => node.state, show: hostState, pick: true },
         { title: "Machines", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
@@ -30,19 +30,19 @@ export function Host({ id }) {
     const node = all("node").find((node) => String(node.id) === id || node.name === id);
     const detail = useAnswer(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
     if (!node)
-        return _jsx(Gone, { what: "host", name: id, list: "/hosts" });
+        return _jsx(NotFound, { what: "host", name: id, list: "/hosts" });
     const disks = all("disk").filter((disk) => disk.node === node.id);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: node.name }), hostState(node), _jsx(Buttons, { of: "node", it: node })] }), _jsx(Facts, { of: [
                     ["Number", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
                     ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
-                ] }), _jsx(Part, { title: "Disks", tools: cluster.value?.answered_by === node.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "It has no disk.", sort: "path", act: (disk) => _jsx(More, { of: "disk", it: disk, name: file(disk.path) }), columns: [
+                ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === node.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "It has no disk.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
                         { title: "Path", by: (disk) => disk.path },
                         { title: "State", by: diskState, show: (disk) => _jsx(State, { of: diskState(disk) }) },
-                        { title: "Used", by: (disk) => disk.free, show: (disk) => _jsx(Used, { free: disk.free, size: disk.size }) },
+                        { title: "Used", by: (disk) => disk.free, show: (disk) => _jsx(UsageBar, { free: disk.free, size: disk.size }) },
                         { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
                         { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
                         { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
                         { title: "Id", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
-                    ] }) }), _jsx(Part, { title: "Machines", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No machine runs there.", sort: "machine", columns: machineColumns.filter((column) => column.title !== "Host"), act: (vm) => _jsx(More, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { noun: "node", id: String(node.id), named: node.name, again: node.state })] }));
+                    ] }) }), _jsx(Section, { title: "Machines", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No machine runs there.", sort: "machine", columns: machineColumns.filter((column) => column.title !== "Host"), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { noun: "node", id: String(node.id), named: node.name, again: node.state })] }));
 }

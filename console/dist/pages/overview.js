@@ -1,26 +1,26 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// The first page: one verdict, then what is wrong, then what there is.
+// The start page: overall health, then alarms, then the inventory.
 import { AlarmList } from "../alarm.js";
-import { alarms, isMuted, loud } from "../alarms.js";
+import { alarms, isMuted, urgentAlarms } from "../alarms.js";
 import { Charts } from "../charts.js";
 import { bytes, count, now, span } from "../format.js";
 import { Progress } from "../frame.js";
 import { Icon } from "../icons.js";
-import { Age, Part, State, Text, Used } from "../parts.js";
-import { all, cluster, heard, link } from "../store.js";
+import { Age, Section, State, Text, UsageBar } from "../parts.js";
+import { all, cluster, lastMessageAt, link } from "../store.js";
 import { Table } from "../table.js";
 import { DiskMark, hostState } from "./hosts.js";
-/** In one line how it does. Never better than what was heard last. */
+/** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict() {
     const { health = "healthy" } = cluster.value ?? {};
     if (link.value !== "live")
-        return ["unknown", "Not known", `Nothing was heard for ${span(now.value - heard.value)}`];
+        return ["unknown", "Not known", `Nothing was heard for ${span(now.value - lastMessageAt.value)}`];
     const served = { healthy: "Nothing is missing", degraded: "Everything is served, something is missing", stalled: "Some reads and writes wait" }[health];
-    const critical = loud.value.filter((alarm) => alarm.severity === "critical").length;
+    const critical = urgentAlarms.value.filter((alarm) => alarm.severity === "critical").length;
     if (critical)
         return ["critical", `${count(critical, "thing needs", "things need")} you now`, served];
-    if (loud.value.length)
-        return ["warning", `${count(loud.value.length, "thing needs", "things need")} you within days`, served];
+    if (urgentAlarms.value.length)
+        return ["warning", `${count(urgentAlarms.value.length, "thing needs", "things need")} you within days`, served];
     const muted = alarms.value.filter(isMuted).length;
     return ["ok", health === "healthy" ? "All is well" : "It mends itself", muted ? `${served}; ${muted} muted` : served];
 }
@@ -31,18 +31,18 @@ export function Overview() {
     const running = vms.filter((vm) => vm.state === "running").length;
     const wanted = vms.filter((vm) => vm.state !== "stopped").length;
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(nodes.filter((node) => node.state === "up").length, nodes.length), " hosts up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted), " machines running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length), " volumes healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Part, { title: "Hosts and disks", children: _jsx(Table, { rows: nodes, id: (node) => node.id, empty: "", sort: "host", columns: [
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(nodes.filter((node) => node.state === "up").length, nodes.length), " hosts up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted), " machines running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length), " volumes healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: nodes, id: (node) => node.id, empty: "", sort: "host", columns: [
                         { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
                         { title: "State", by: (node) => node.state, show: hostState },
                         { title: "Machines", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
                         { title: "Disks", by: () => "", show: (node) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.node === node.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-                    ] }) }), _jsx(Charts, {}), _jsxs("div", { class: "beside", children: [_jsx(Part, { title: "Room", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "There is no pool.", sort: "pool", columns: [
+                    ] }) }), _jsx(Charts, {}), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Room", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "There is no pool.", sort: "pool", columns: [
                                 { title: "Pool", by: (pool) => pool.name },
-                                { title: "Used", by: (pool) => pool.free, show: (pool) => _jsx(Used, { free: pool.free, size: pool.size }) },
+                                { title: "Used", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
                                 { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
                                 { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true },
                                 { title: "Promised", by: (pool) => pool.promised, show: (pool) => bytes(pool.promised), right: true, wide: true },
-                            ] }) }), _jsx(Part, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "Nothing was to do yet.", sort: "-begun", texts: true, columns: [
+                            ] }) }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "Nothing was to do yet.", sort: "-begun", texts: true, columns: [
                                 { title: "What", by: (task) => task.what, show: (task) => _jsx(Text, { of: task.what }) },
                                 { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? _jsx(Progress, { of: task }) : _jsx(State, { of: task.state })) },
                                 { title: "Begun", by: (task) => task.began_ms, show: (task) => _jsx(Age, { at: task.began_ms }), right: true },

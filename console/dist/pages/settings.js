@@ -1,9 +1,9 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// Images, networks and tokens: what is set up once.
-import { Creations, More } from "../actions.js";
+// The settings page: images, networks and tokens.
+import { Creations, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
-import { ask } from "../api.js";
-import { complain, note, pose } from "../dialog.js";
+import { callApi } from "../api.js";
+import { showError, note, openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
 import { Age, SeverityMark, State, Text } from "../parts.js";
 import { param } from "../place.js";
@@ -14,14 +14,14 @@ export function Settings() {
     const tab = tabs.includes(param("tab")) ? param("tab") : "images";
     return (_jsxs(_Fragment, { children: [_jsx("nav", { class: "tabs", "aria-label": "Settings", children: tabs.map((name) => (_jsx("a", { href: `/settings?tab=${name}`, "aria-current": name === tab ? "page" : undefined, children: { tokens: "API tokens", alarms: "Who is told of alarms" }[name] ?? name }, name))) }), tab === "images" ? _jsx(Images, {}) : tab === "networks" ? _jsx(Networks, {}) : tab === "alarms" ? _jsx(Targets, {}) : _jsx(Tokens, {})] }));
 }
-const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (image) => image.name, sort: "image", tools: _jsx(Creations, { of: "image" }), empty: "There is no image yet. Machines are made from them.", act: (image) => _jsx(More, { of: "image", it: image, name: image.name }), columns: [
+const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (image) => image.name, sort: "image", tools: _jsx(Creations, { of: "image" }), empty: "There is no image yet. Machines are made from them.", act: (image) => _jsx(ActionMenu, { of: "image", it: image, name: image.name }), columns: [
         { title: "Image", by: (image) => image.name, show: (image) => _jsxs(_Fragment, { children: [image.name, " ", image.task && _jsx(State, { of: "creating" })] }) },
         { title: "Size", by: (image) => image.size, show: (image) => bytes(image.size), right: true },
         { title: "Made of", by: (image) => image.source, wide: true },
         { title: "Checked", by: (image) => (image.checksum ? "yes" : "no"), wide: true },
         { title: "Made", by: (image) => image.created_ms, show: (image) => _jsx(Age, { at: image.created_ms }), right: true },
     ] }));
-const Networks = () => (_jsx(Table, { title: "Networks", rows: all("network"), id: (network) => network.name, sort: "network", tools: _jsx(Creations, { of: "network" }), texts: true, empty: "There is no network yet. Machines without one reach others, and nobody reaches them.", act: (network) => _jsx(More, { of: "network", it: network, name: network.name }), columns: [
+const Networks = () => (_jsx(Table, { title: "Networks", rows: all("network"), id: (network) => network.name, sort: "network", tools: _jsx(Creations, { of: "network" }), texts: true, empty: "There is no network yet. Machines without one reach others, and nobody reaches them.", act: (network) => _jsx(ActionMenu, { of: "network", it: network, name: network.name }), columns: [
         { title: "Network", by: (network) => network.name },
         { title: "On", by: (network) => (network.uplink ? `${network.uplink}${network.vlan ? ` VLAN ${network.vlan}` : ""}` : network.bridge) },
         { title: "Machines", by: (network) => network.vms.length, right: true },
@@ -34,8 +34,8 @@ const Networks = () => (_jsx(Table, { title: "Networks", rows: all("network"), i
 function Targets() {
     const targets = useAnswer("/alarm-targets").is?.items ?? [];
     const path = ({ name }) => `/alarm-targets/${encodeURIComponent(name)}`;
-    const test = (target) => void ask("POST", `${path(target)}/test`).then(() => note(`${target.name} was sent a test`), complain);
-    return (_jsx(Table, { title: "Who is told of alarms", rows: targets, id: (target) => target.name, sort: "name", tools: _jsx(Creations, { of: "target" }), empty: "Nobody is told yet: alarms are seen by whoever looks here.", act: (target) => (_jsxs("span", { class: "buttons", children: [may("operator") && _jsx("button", { onClick: () => test(target), children: "Test" }), may("admin") && _jsx("button", { class: "risky", onClick: () => void ask("DELETE", path(target)).catch(complain), children: "Delete" })] })), columns: [
+    const test = (target) => void callApi("POST", `${path(target)}/test`).then(() => note(`${target.name} was sent a test`), showError);
+    return (_jsx(Table, { title: "Who is told of alarms", rows: targets, id: (target) => target.name, sort: "name", tools: _jsx(Creations, { of: "target" }), empty: "Nobody is told yet: alarms are seen by whoever looks here.", act: (target) => (_jsxs("span", { class: "buttons", children: [may("operator") && _jsx("button", { onClick: () => test(target), children: "Test" }), may("admin") && _jsx("button", { class: "risky", onClick: () => void callApi("DELETE", path(target)).catch(showError), children: "Delete" })] })), columns: [
             { title: "Name", by: (target) => target.name },
             { title: "By", by: (target) => target.kind },
             { title: "To", by: (target) => target.to, wide: true },
@@ -44,9 +44,9 @@ function Targets() {
 }
 function Tokens() {
     const tokens = useAnswer("/api-tokens");
-    const remove = ({ name }) => pose({
+    const remove = ({ name }) => openDialog({
         title: `Take the token ${name} no more?`, about: "Whoever asks with it is refused from then on.", verb: "Delete", isDangerous: true,
-        act: async () => void (await ask("DELETE", `/api-tokens/${encodeURIComponent(name)}`)),
+        act: async () => void (await callApi("DELETE", `/api-tokens/${encodeURIComponent(name)}`)),
     });
     return (_jsx(Table, { title: "API tokens", rows: tokens.is?.items ?? [], id: (token) => token.name, sort: "token", tools: _jsx(Creations, { of: "token" }), empty: tokens.wrong?.message ?? "There is none but the admin's, which each host has in its data folder.", act: (token) => _jsx("button", { class: "risky", onClick: () => remove(token), children: "Delete\u2026" }), columns: [
             { title: "Token", by: (token) => token.name },

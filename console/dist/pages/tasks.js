@@ -1,12 +1,12 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// What is under way, and what was.
-import { Buttons, Many } from "../actions.js";
+// The tasks page: running and finished tasks.
+import { Buttons, BulkActions } from "../actions.js";
 import { span } from "../format.js";
 import { Progress } from "../frame.js";
 import { Age, State, Text, outcome } from "../parts.js";
 import { all, nodeName } from "../store.js";
 import { Table } from "../table.js";
-export const Tasks = () => (_jsx(Table, { title: "Tasks", rows: all("task"), id: (task) => task.id, sort: "-number", empty: "Nothing was to do yet.", texts: true, many: (tasks) => _jsx(Many, { of: "task", them: tasks, name: (task) => task.what }), act: (task) => _jsx(Buttons, { of: "task", it: task }), columns: [
+export const Tasks = () => (_jsx(Table, { title: "Tasks", rows: all("task"), id: (task) => task.id, sort: "-number", empty: "Nothing was to do yet.", texts: true, many: (tasks) => _jsx(BulkActions, { of: "task", them: tasks, name: (task) => task.what }), act: (task) => _jsx(Buttons, { of: "task", it: task }), columns: [
         { title: "Number", by: (task) => task.id, wide: true },
         { title: "What", by: (task) => task.what, show: (task) => _jsxs(_Fragment, { children: [_jsx(Text, { of: task.what }), outcome(task) && _jsxs("small", { children: [" \u2013 ", outcome(task)] }), task.error && _jsx("p", { class: "wrong", children: _jsx(Text, { of: task.error }) })] }) },
         { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? _jsx(Progress, { of: task }) : _jsx(State, { of: task.state })), pick: true },

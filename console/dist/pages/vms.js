@@ -1,14 +1,14 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// Virtual machines, and one of them with what it stands on.
-import { Buttons, Creations, Many, More } from "../actions.js";
-import { ask } from "../api.js";
+// The list of VMs, and the detail page of a VM.
+import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+import { callApi } from "../api.js";
 import { Charts } from "../charts.js";
-import { pose } from "../dialog.js";
+import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { History } from "../history.js";
 import { Icon } from "../icons.js";
-import { Age, Facts, Gone, Part, State, Text } from "../parts.js";
-import { all, frozen, may, nodeName, one } from "../store.js";
+import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
+import { all, readOnlyReason, may, nodeName, one } from "../store.js";
 import { Table } from "../table.js";
 const diskSize = (vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
@@ -24,16 +24,16 @@ export const machineColumns = [
     { title: "Addresses", by: addresses, wide: true, rare: true },
     { title: "Why", by: (vm) => vm.reason ?? "", show: (vm) => _jsx(Text, { of: vm.reason ?? "" }), wide: true, rare: true },
 ];
-export const Machines = () => (_jsx(Table, { title: "Machines", rows: all("vm"), id: (vm) => vm.name, sort: "machine", columns: machineColumns, tools: _jsx(Creations, { of: "vm" }), many: (vms) => _jsx(Many, { of: "vm", them: vms, name: (vm) => vm.name }), act: (vm) => _jsx(More, { of: "vm", it: vm, name: vm.name }), empty: all("image").length ? "There is no machine yet." : _jsxs(_Fragment, { children: ["There is no machine yet, and no image to make one of: ", _jsx("a", { href: "/settings?tab=images", children: "add one" }), "."] }) }));
-/** Takes a disk or an interface away, once the guest lets it go. */
-const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!frozen.value, "aria-label": `Take away ${what}`, onClick: () => pose({
+export const Machines = () => (_jsx(Table, { title: "Machines", rows: all("vm"), id: (vm) => vm.name, sort: "machine", columns: machineColumns, tools: _jsx(Creations, { of: "vm" }), many: (vms) => _jsx(BulkActions, { of: "vm", them: vms, name: (vm) => vm.name }), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }), empty: all("image").length ? "There is no machine yet." : _jsxs(_Fragment, { children: ["There is no machine yet, and no image to make one of: ", _jsx("a", { href: "/settings?tab=images", children: "add one" }), "."] }) }));
+/** Button that detaches a disk or an interface once the guest releases it. */
+const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Take away ${what}`, onClick: () => openDialog({
         title: `Take ${what} away from ${vm.name}?`, about: "It goes once the guest lets it. A volume stays, with what it holds.",
-        verb: "Take away", isDangerous: true, act: async () => void (await ask("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
+        verb: "Take away", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
     }), children: _jsx(Icon, { of: "close" }) }));
 export function Machine({ name }) {
     const vm = one("vm", name);
     if (!vm)
-        return _jsx(Gone, { what: "machine", name: name, list: "/vms" });
+        return _jsx(NotFound, { what: "machine", name: name, list: "/vms" });
     const { next, ended } = vm;
     const changes = next && [next.cpus !== vm.cpus && `${next.cpus} processors`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
@@ -44,12 +44,12 @@ export function Machine({ name }) {
                     ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Made from", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
                     ["Made", _jsx(Age, { at: vm.created_ms })],
                     ["Ended last", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.how.replaceAll("-", " ")}${ended.why && ended.why !== ended.how ? ` (${ended.why})` : ""}`],
-                ] }), _jsxs("div", { class: "beside", children: [_jsx(Part, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "It has no disk.", act: (disk) => _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` }), columns: [
+                ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "It has no disk.", act: (disk) => _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` }), columns: [
                                 { title: "Volume", by: (disk) => disk.volume, show: (disk) => _jsx("a", { href: `/volumes/${disk.volume}`, children: disk.volume }) },
                                 { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => _jsx(State, { of: disk.leaves ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown"), children: disk.leaves ? "goes" : undefined }) },
                                 { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true },
                                 { title: "Bus", by: (disk) => disk.bus, wide: true },
-                            ] }) }), _jsx(Part, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "It is on no network.", act: (one) => _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` }), columns: [
+                            ] }) }), _jsx(Section, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "It is on no network.", act: (one) => _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` }), columns: [
                                 { title: "Network", by: (one) => one.network },
                                 { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: "no agent says them" }) },
                                 { title: "Hardware", by: (one) => one.mac, show: (one) => _jsx("code", { children: one.mac }), wide: true },

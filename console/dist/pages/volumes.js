@@ -1,14 +1,14 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// Volumes, and one of them with its copies and who uses it.
-import { Buttons, Creations, Many, More, ownerOf } from "../actions.js";
+// The list of volumes, and the detail page of a volume with its copies and clients.
+import { Buttons, Creations, BulkActions, ActionMenu, ownerOf } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Age, Facts, Gone, Part, State } from "../parts.js";
+import { Age, Facts, NotFound, Section, State } from "../parts.js";
 import { all, cluster, nodeName, one } from "../store.js";
 import { Table } from "../table.js";
-/** For which machine or image each volume is there: looked up once for a whole list. */
+/** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners() {
     const of = new Map(all("image").map((image) => [image.volume, `image ${image.name}`]));
     for (const vm of all("vm"))
@@ -18,7 +18,7 @@ function owners() {
 }
 export function Volumes() {
     const of = owners();
-    return (_jsx(Table, { title: "Volumes", rows: all("volume"), id: (volume) => volume.name, sort: "volume", empty: "There is no volume yet.", tools: _jsx(Creations, { of: "volume" }), many: (volumes) => _jsx(Many, { of: "volume", them: volumes, name: (volume) => volume.name }), act: (volume) => _jsx(More, { of: "volume", it: volume, name: volume.name }), columns: [
+    return (_jsx(Table, { title: "Volumes", rows: all("volume"), id: (volume) => volume.name, sort: "volume", empty: "There is no volume yet.", tools: _jsx(Creations, { of: "volume" }), many: (volumes) => _jsx(BulkActions, { of: "volume", them: volumes, name: (volume) => volume.name }), act: (volume) => _jsx(ActionMenu, { of: "volume", it: volume, name: volume.name }), columns: [
             { title: "Volume", by: (volume) => volume.name, show: (volume) => _jsx("a", { href: `/volumes/${volume.name}`, children: volume.name }) },
             { title: "State", by: (volume) => volume.health, show: (volume) => _jsx(State, { of: volume.health }), pick: true },
             { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
@@ -31,27 +31,27 @@ export function Volumes() {
 const Copy = ({ of: { node, state, resync } }) => (_jsxs(State, { of: state, children: [nodeName(node), state !== "in-sync" && ` ${state}`, resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`] }));
 export function Volume({ name }) {
     const volume = one("volume", name);
-    // Segments change with the map; a copy that is brought up to date is looked at as long as it is.
+    // Reload the segments when the cluster map changes, and poll while a copy resyncs.
     const again = `${volume?.revision} ${volume?.health} ${JSON.stringify(cluster.value?.segments)}`;
     const detail = useAnswer(`/volumes/${encodeURIComponent(name)}`, again);
     if (!volume)
-        return _jsx(Gone, { what: "volume", name: name, list: "/volumes" });
+        return _jsx(NotFound, { what: "volume", name: name, list: "/volumes" });
     const owner = ownerOf(volume);
     const { segments = [], sessions = [], urls = [] } = detail.is ?? {};
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: volume.name }), _jsx(State, { of: volume.health }), _jsx(Buttons, { of: "volume", it: volume })] }), _jsx(Facts, { of: [
                     ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
                     ["For", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
                     ["Made", _jsx(Age, { at: volume.created_ms })],
-                ] }), _jsx(Part, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Asking\u2026", columns: [
+                ] }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Asking\u2026", columns: [
                         { title: "Segment", by: (segment) => segment.index },
                         { title: "Owner", by: (segment) => nodeName(segment.owner) },
                         { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },
                         { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
-                    ] }) }), _jsx(Part, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.node} ${session.initiator}`, empty: "Nobody is connected.", columns: [
+                    ] }) }), _jsx(Section, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.node} ${session.initiator}`, empty: "Nobody is connected.", columns: [
                         { title: "Over", by: (session) => session.protocol },
                         { title: "Host", by: (session) => nodeName(session.node) },
                         { title: "Who", by: (session) => session.initiator || "a client" },
-                    ] }) }), _jsx(Part, { title: "Addresses for initiators", children: _jsx(Table, { rows: urls, id: (url) => url.node, empty: "Asking\u2026", columns: [
+                    ] }) }), _jsx(Section, { title: "Addresses for initiators", children: _jsx(Table, { rows: urls, id: (url) => url.node, empty: "Asking\u2026", columns: [
                         { title: "Host", by: (url) => nodeName(url.node) },
                         { title: "NBD", by: (url) => url.nbd, show: (url) => _jsx("code", { children: url.nbd }) },
                         { title: "iSCSI", by: (url) => url.iscsi, show: (url) => _jsx("code", { children: url.iscsi }), wide: true },

@@ -1,4 +1,4 @@
-// What is used of noVNC, which has no types of its own.
+// Types for the parts of noVNC that we use. noVNC ships none.
 declare module "@novnc/novnc" {
   export default class RFB extends EventTarget {
     constructor(target: HTMLElement, url: string, options?: { shared?: boolean });

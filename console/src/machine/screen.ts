@@ -1,4 +1,4 @@
-// A machine's screen, keyboard and mouse.
+// A VM's screen, keyboard and mouse.
 import RFB from "@novnc/novnc";
 import type { Open } from "./view.js";
 
@@ -6,7 +6,7 @@ const SHIFT = 0xffe1;
 const RETURN = 0xff0d;
 const TAB = 0xff09;
 
-/** The keys of an American keyboard, as most guests have it at first: the key, what it writes, and what it writes with Shift. */
+/** The US keyboard layout, which is the default of most guests. */
 const KEYS: [code: string, plain: string, shifted: string][] = [
   ..."abcdefghijklmnopqrstuvwxyz".split("").map((one): [string, string, string] => [`Key${one.toUpperCase()}`, one, one.toUpperCase()]),
   ...")!@#$%^&*(".split("").map((shifted, digit): [string, string, string] => [`Digit${digit}`, String(digit), shifted]),
@@ -19,7 +19,7 @@ function press(screen: RFB, char: string) {
   if (char === "\n") return screen.sendKey(RETURN, "Enter");
   if (char === "\t") return screen.sendKey(TAB, "Tab");
   const key = KEYS.find(([, plain, shifted]) => char === plain || char === shifted);
-  // No key has it: the guest gets the character, and may know what to do with it.
+  // The layout has no key for this character. Send only its keysym, which the guest may understand.
   if (!key) return screen.sendKey(point < 256 ? point : 0x1000000 + point, null);
   const isShifted = char !== key[1];
   if (isShifted) screen.sendKey(SHIFT, "ShiftLeft", true);
@@ -27,7 +27,7 @@ function press(screen: RFB, char: string) {
   if (isShifted) screen.sendKey(SHIFT, "ShiftLeft", false);
 }
 
-/** A guest's keyboard forgets what comes faster. */
+/** Delay between key presses. A guest's keyboard drops faster input. */
 const KEY_MS = 15;
 
 async function type(screen: RFB, text: string) {

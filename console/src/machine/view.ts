@@ -1,13 +1,13 @@
-// What the window of a machine shows: its screen, or its serial console.
+// The common interface of a VM's screen and its serial console.
 
 export interface View {
-  /** As if it were typed there. */
+  /** Sends text to the guest as keyboard input. */
   type(text: string): void;
-  /** Only where there is a keyboard that has these keys. */
+  /** Sends Ctrl-Alt-Del. Undefined for the serial console. */
   ctrlAltDel?(): void;
   focus(): void;
   close(): void;
 }
 
-/** `told` hears once that it is open, and once that it is not any more. */
+/** Opens a view. Calls `told` once when it connects and once when it disconnects. */
 export type Open = (place: HTMLElement, url: string, told: (isOpen: boolean) => void) => View;

@@ -1,11 +1,11 @@
-// The window of one machine: its screen or its serial console, as large as the window is, and found again after an interruption.
+// A window filled by a VM's screen or serial console. Reconnects after an interruption.
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { Refused, ask } from "../api.js";
+import { Refused, callApi } from "../api.js";
 import type { Vm } from "../types.js";
 import type { View } from "./view.js";
 
-const AGAIN_MS = 2000;
+const RECONNECT_MS = 2000;
 
 export function open(root: HTMLElement, name: string, which: string) {
   document.title = `${name} – ${which === "screen" ? "screen" : "serial console"}`;
@@ -22,7 +22,7 @@ function Window({ name, which }: { name: string; which: string }) {
     let [isWanted, timer] = [true, 0];
     const why = async () => {
       try {
-        const vm = await ask<Vm>("GET", `/vms/${encodeURIComponent(name)}`);
+        const vm = await callApi<Vm>("GET", `/vms/${encodeURIComponent(name)}`);
         return vm.state === "running" ? "interrupted" : `${name} is ${vm.state.replaceAll("-", " ")}`;
       } catch (error) {
         return (error as Refused).message;
@@ -43,7 +43,7 @@ function Window({ name, which }: { name: string; which: string }) {
         timer = setTimeout(() => {
           view.current?.close();
           void connect();
-        }, AGAIN_MS);
+        }, RECONNECT_MS);
       });
     };
     void connect();

@@ -1,12 +1,12 @@
-// What is wrong, what is muted, and what was.
+// The alarms page: active alarms, mutes and past alarms.
 import { AlarmList } from "../alarm.js";
 import { alarms } from "../alarms.js";
 import { useAnswer } from "../answer.js";
-import { ask } from "../api.js";
-import { complain } from "../dialog.js";
+import { callApi } from "../api.js";
+import { showError } from "../dialog.js";
 import { span, time } from "../format.js";
-import { Part, SeverityMark, Text } from "../parts.js";
-import { frozen, may } from "../store.js";
+import { Section, SeverityMark, Text } from "../parts.js";
+import { readOnlyReason, may } from "../store.js";
 import { Table } from "../table.js";
 import type { Alarm, Mute } from "../types.js";
 
@@ -14,7 +14,7 @@ export function Alarms() {
   const again = alarms.value.map((alarm) => `${alarm.id} ${alarm.muted_until_ms}`).join();
   const mutes = useAnswer<{ items: Mute[] }>("/mutes", again).is?.items ?? [];
   const past = (useAnswer<{ items: Alarm[] }>("/alarms", again).is?.items ?? []).filter((alarm) => alarm.ended_ms);
-  const unmute = (mute: Mute) => void ask("DELETE", `/mutes/${mute.id}`).catch(complain);
+  const unmute = (mute: Mute) => void callApi("DELETE", `/mutes/${mute.id}`).catch(showError);
   return (
     <>
       <header class="page">
@@ -23,19 +23,19 @@ export function Alarms() {
       </header>
       {alarms.value.length ? <AlarmList of={alarms.value} /> : <p class="empty">Nothing is wrong.</p>}
       {mutes.length > 0 && (
-        <Part title="Muted">
+        <Section title="Muted">
           <Table rows={mutes} id={(mute) => mute.id} empty="" texts
-            act={(mute) => may("operator") && <button disabled={!!frozen.value} onClick={() => unmute(mute)}>End</button>}
+            act={(mute) => may("operator") && <button disabled={!!readOnlyReason.value} onClick={() => unmute(mute)}>End</button>}
             columns={[
               { title: "What", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.noun} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
               { title: "Why", by: (mute) => mute.reason },
               { title: "Who", by: (mute) => mute.who, wide: true },
               { title: "Until", by: (mute) => mute.until_ms, show: (mute) => time(mute.until_ms) },
             ]} />
-        </Part>
+        </Section>
       )}
       {past.length > 0 && (
-        <Part title="Over">
+        <Section title="Over">
           <Table rows={past} id={(alarm) => alarm.id} empty="" sort="-ended" texts
             columns={[
               { title: "Severity", by: (alarm) => alarm.severity, show: (alarm) => <SeverityMark of={alarm.severity} /> },
@@ -43,7 +43,7 @@ export function Alarms() {
               { title: "Took", by: (alarm) => alarm.ended_ms! - alarm.since_ms, show: (alarm) => span(alarm.ended_ms! - alarm.since_ms), right: true, wide: true },
               { title: "Ended", by: (alarm) => alarm.ended_ms!, show: (alarm) => time(alarm.ended_ms!) },
             ]} />
-        </Part>
+        </Section>
       )}
     </>
   );

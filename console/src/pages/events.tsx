@@ -1,15 +1,15 @@
-// What happened, as every host has it in its log, and what happens now.
+// The events page: the merged event logs of all hosts, with live updates.
 import { useEffect, useState } from "preact/hooks";
-import { Refused, ask } from "../api.js";
+import { Refused, callApi } from "../api.js";
 import { time } from "../format.js";
 import { State, Text } from "../parts.js";
 import { nodeName } from "../store.js";
 import { Table } from "../table.js";
 import type { Event, Events as Told } from "../types.js";
 
-/** So many are shown, the newest. */
-const KEPT = 400;
-const AGAIN_MS = 3000;
+/** Maximum number of events shown. The newest are kept. */
+const MAX_EVENTS = 400;
+const RECONNECT_MS = 3000;
 
 export function Events() {
   const [events, setEvents] = useState<Event[]>();
@@ -19,11 +19,11 @@ export function Events() {
     let timer = 0;
     const follow = async () => {
       try {
-        const told = await ask<Told>("GET", `/events?last=${KEPT}`);
-        setEvents(told.items.slice(-KEPT));
+        const told = await callApi<Told>("GET", `/events?last=${MAX_EVENTS}`);
+        setEvents(told.items.slice(-MAX_EVENTS));
         setSilent(told.silent);
         stream = new EventSource(`/v1/events/follow?after=${told.next}`);
-        stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - KEPT), JSON.parse(data)]);
+        stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - MAX_EVENTS), JSON.parse(data)]);
         stream.onerror = again;
       } catch (error) {
         if ((error as Refused).status !== 401) again();
@@ -31,7 +31,7 @@ export function Events() {
     };
     const again = () => {
       stream?.close();
-      timer = setTimeout(follow, AGAIN_MS);
+      timer = setTimeout(follow, RECONNECT_MS);
     };
     void follow();
     return () => {

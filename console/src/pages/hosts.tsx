@@ -1,10 +1,10 @@
-// Hosts, and one host with what it carries.
-import { Buttons, Creations, Many, More } from "../actions.js";
+// The list of hosts, and the detail page of a host.
+import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Facts, Gone, Part, State, Used } from "../parts.js";
+import { Facts, NotFound, Section, State, UsageBar } from "../parts.js";
 import { type Nouns, all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Disk, Node, NodeDetail } from "../types.js";
@@ -20,14 +20,14 @@ export const hostState = (node: Node) => (
 
 const file = (path: string) => path.split("/").at(-1) ?? path;
 
-/** What a host said last of its disk counts only as long as it is heard. */
+/** Returns a disk's last reported state, or "unknown" while its host is down. */
 const diskState = (disk: Disk) => (one("node", disk.node)?.state === "down" ? "unknown" : disk.state);
 
-/** A disk in a line of its host: how full it is, and what is wrong with it. */
+/** Shows a disk's usage and state in its host's row. */
 export const DiskMark = ({ of: disk }: { of: Disk }) => (
   <span class={`disk ${diskState(disk)}`} title={`${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`}>
     {diskState(disk) !== "ok" && <State of={diskState(disk)} />}
-    {file(disk.path)} <Used free={disk.free} size={disk.size} />
+    {file(disk.path)} <UsageBar free={disk.free} size={disk.size} />
   </span>
 );
 
@@ -36,8 +36,8 @@ const memory = (node: Node) => all("vm").filter((vm) => vm.node === node.id).red
 export const Hosts = () => (
   <Table title="Hosts" rows={all("node")} id={(node) => node.id} sort="host" empty="There is no host."
     tools={<Creations of="node" />}
-    many={(nodes) => <Many of="node" them={nodes} name={(node) => node.name} />}
-    act={(node) => <More of="node" it={node} name={node.name} />}
+    many={(nodes) => <BulkActions of="node" them={nodes} name={(node) => node.name} />}
+    act={(node) => <ActionMenu of="node" it={node} name={node.name} />}
     columns={[
       { title: "Host", by: (node) => node.name, show: (node) => <a href={`/hosts/${node.id}`}>{node.name}</a> },
       { title: "State", by: (node) => node.state, show: hostState, pick: true },
@@ -53,7 +53,7 @@ export const Hosts = () => (
 export function Host({ id }: { id: string }) {
   const node = all("node").find((node) => String(node.id) === id || node.name === id);
   const detail = useAnswer<NodeDetail>(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
-  if (!node) return <Gone what="host" name={id} list="/hosts" />;
+  if (!node) return <NotFound what="host" name={id} list="/hosts" />;
   const disks = all("disk").filter((disk) => disk.node === node.id);
   return (
     <>
@@ -66,24 +66,24 @@ export function Host({ id }: { id: string }) {
         ["Number", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
         ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
       ]} />
-      <Part title="Disks" tools={cluster.value?.answered_by === node.id && <Creations of="disk" />}>
+      <Section title="Disks" tools={cluster.value?.answered_by === node.id && <Creations of="disk" />}>
         <Table rows={disks} id={(disk) => disk.id} empty="It has no disk." sort="path"
-          act={(disk: Nouns["disk"]) => <More of="disk" it={disk} name={file(disk.path)} />}
+          act={(disk: Nouns["disk"]) => <ActionMenu of="disk" it={disk} name={file(disk.path)} />}
           columns={[
             { title: "Path", by: (disk) => disk.path },
             { title: "State", by: diskState, show: (disk) => <State of={diskState(disk)} /> },
-            { title: "Used", by: (disk) => disk.free, show: (disk) => <Used free={disk.free} size={disk.size} /> },
+            { title: "Used", by: (disk) => disk.free, show: (disk) => <UsageBar free={disk.free} size={disk.size} /> },
             { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
             { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
             { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
             { title: "Pool", by: (disk) => disk.pool, wide: true },
             { title: "Id", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
           ]} />
-      </Part>
-      <Part title="Machines">
+      </Section>
+      <Section title="Machines">
         <Table rows={all("vm").filter((vm) => vm.node === node.id)} id={(vm) => vm.name} empty="No machine runs there." sort="machine"
-          columns={machineColumns.filter((column) => column.title !== "Host")} act={(vm) => <More of="vm" it={vm} name={vm.name} />} />
-      </Part>
+          columns={machineColumns.filter((column) => column.title !== "Host")} act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />} />
+      </Section>
       <Charts of={`node:${node.id}`} />
       <History noun="node" id={String(node.id)} named={node.name} again={node.state} />
     </>

@@ -1,23 +1,23 @@
-// The first page: one verdict, then what is wrong, then what there is.
+// The start page: overall health, then alarms, then the inventory.
 import { AlarmList } from "../alarm.js";
-import { alarms, isMuted, loud } from "../alarms.js";
+import { alarms, isMuted, urgentAlarms } from "../alarms.js";
 import { Charts } from "../charts.js";
 import { bytes, count, now, span } from "../format.js";
 import { Progress } from "../frame.js";
 import { Icon, type Shape } from "../icons.js";
-import { Age, Part, State, Text, Used } from "../parts.js";
-import { all, cluster, heard, link } from "../store.js";
+import { Age, Section, State, Text, UsageBar } from "../parts.js";
+import { all, cluster, lastMessageAt, link } from "../store.js";
 import { Table } from "../table.js";
 import { DiskMark, hostState } from "./hosts.js";
 
-/** In one line how it does. Never better than what was heard last. */
+/** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict(): [Shape, string, string] {
   const { health = "healthy" } = cluster.value ?? {};
-  if (link.value !== "live") return ["unknown", "Not known", `Nothing was heard for ${span(now.value - heard.value)}`];
+  if (link.value !== "live") return ["unknown", "Not known", `Nothing was heard for ${span(now.value - lastMessageAt.value)}`];
   const served = { healthy: "Nothing is missing", degraded: "Everything is served, something is missing", stalled: "Some reads and writes wait" }[health];
-  const critical = loud.value.filter((alarm) => alarm.severity === "critical").length;
+  const critical = urgentAlarms.value.filter((alarm) => alarm.severity === "critical").length;
   if (critical) return ["critical", `${count(critical, "thing needs", "things need")} you now`, served];
-  if (loud.value.length) return ["warning", `${count(loud.value.length, "thing needs", "things need")} you within days`, served];
+  if (urgentAlarms.value.length) return ["warning", `${count(urgentAlarms.value.length, "thing needs", "things need")} you within days`, served];
   const muted = alarms.value.filter(isMuted).length;
   return ["ok", health === "healthy" ? "All is well" : "It mends itself", muted ? `${served}; ${muted} muted` : served];
 }
@@ -43,7 +43,7 @@ export function Overview() {
         </div>
       </header>
       {alarms.value.length > 0 && <AlarmList of={alarms.value} />}
-      <Part title="Hosts and disks">
+      <Section title="Hosts and disks">
         <Table rows={nodes} id={(node) => node.id} empty="" sort="host"
           columns={[
             { title: "Host", by: (node) => node.name, show: (node) => <a href={`/hosts/${node.id}`}>{node.name}</a> },
@@ -51,27 +51,27 @@ export function Overview() {
             { title: "Machines", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
             { title: "Disks", by: () => "", show: (node) => <span class="disks">{all("disk").filter((disk) => disk.node === node.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
           ]} />
-      </Part>
+      </Section>
       <Charts />
       <div class="beside">
-        <Part title="Room">
+        <Section title="Room">
           <Table rows={all("pool")} id={(pool) => pool.name} empty="There is no pool." sort="pool"
             columns={[
               { title: "Pool", by: (pool) => pool.name },
-              { title: "Used", by: (pool) => pool.free, show: (pool) => <Used free={pool.free} size={pool.size} /> },
+              { title: "Used", by: (pool) => pool.free, show: (pool) => <UsageBar free={pool.free} size={pool.size} /> },
               { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
               { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true },
               { title: "Promised", by: (pool) => pool.promised, show: (pool) => bytes(pool.promised), right: true, wide: true },
             ]} />
-        </Part>
-        <Part title="Tasks" tools={<a href="/tasks">all</a>}>
+        </Section>
+        <Section title="Tasks" tools={<a href="/tasks">all</a>}>
           <Table rows={tasks} id={(task) => task.id} empty="Nothing was to do yet." sort="-begun" texts
             columns={[
               { title: "What", by: (task) => task.what, show: (task) => <Text of={task.what} /> },
               { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? <Progress of={task} /> : <State of={task.state} />) },
               { title: "Begun", by: (task) => task.began_ms, show: (task) => <Age at={task.began_ms} />, right: true },
             ]} />
-        </Part>
+        </Section>
       </div>
     </>
   );

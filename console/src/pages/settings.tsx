@@ -1,8 +1,8 @@
-// Images, networks and tokens: what is set up once.
-import { Creations, More } from "../actions.js";
+// The settings page: images, networks and tokens.
+import { Creations, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
-import { ask } from "../api.js";
-import { complain, note, pose } from "../dialog.js";
+import { callApi } from "../api.js";
+import { showError, note, openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
 import { Age, SeverityMark, State, Text } from "../parts.js";
 import { param } from "../place.js";
@@ -30,7 +30,7 @@ export function Settings() {
 const Images = () => (
   <Table title="Images" rows={all("image")} id={(image) => image.name} sort="image" tools={<Creations of="image" />}
     empty="There is no image yet. Machines are made from them."
-    act={(image) => <More of="image" it={image} name={image.name} />}
+    act={(image) => <ActionMenu of="image" it={image} name={image.name} />}
     columns={[
       { title: "Image", by: (image) => image.name, show: (image) => <>{image.name} {image.task && <State of="creating" />}</> },
       { title: "Size", by: (image) => image.size, show: (image) => bytes(image.size), right: true },
@@ -43,7 +43,7 @@ const Images = () => (
 const Networks = () => (
   <Table title="Networks" rows={all("network")} id={(network) => network.name} sort="network" tools={<Creations of="network" />} texts
     empty="There is no network yet. Machines without one reach others, and nobody reaches them."
-    act={(network) => <More of="network" it={network} name={network.name} />}
+    act={(network) => <ActionMenu of="network" it={network} name={network.name} />}
     columns={[
       { title: "Network", by: (network) => network.name },
       { title: "On", by: (network) => (network.uplink ? `${network.uplink}${network.vlan ? ` VLAN ${network.vlan}` : ""}` : network.bridge) },
@@ -59,14 +59,14 @@ const Networks = () => (
 function Targets() {
   const targets = useAnswer<{ items: AlarmTarget[] }>("/alarm-targets").is?.items ?? [];
   const path = ({ name }: AlarmTarget) => `/alarm-targets/${encodeURIComponent(name)}`;
-  const test = (target: AlarmTarget) => void ask("POST", `${path(target)}/test`).then(() => note(`${target.name} was sent a test`), complain);
+  const test = (target: AlarmTarget) => void callApi("POST", `${path(target)}/test`).then(() => note(`${target.name} was sent a test`), showError);
   return (
     <Table title="Who is told of alarms" rows={targets} id={(target) => target.name} sort="name" tools={<Creations of="target" />}
       empty="Nobody is told yet: alarms are seen by whoever looks here."
       act={(target) => (
         <span class="buttons">
           {may("operator") && <button onClick={() => test(target)}>Test</button>}
-          {may("admin") && <button class="risky" onClick={() => void ask("DELETE", path(target)).catch(complain)}>Delete</button>}
+          {may("admin") && <button class="risky" onClick={() => void callApi("DELETE", path(target)).catch(showError)}>Delete</button>}
         </span>
       )}
       columns={[
@@ -81,9 +81,9 @@ function Targets() {
 function Tokens() {
   const tokens = useAnswer<{ items: ApiToken[] }>("/api-tokens");
   const remove = ({ name }: ApiToken) =>
-    pose({
+    openDialog({
       title: `Take the token ${name} no more?`, about: "Whoever asks with it is refused from then on.", verb: "Delete", isDangerous: true,
-      act: async () => void (await ask("DELETE", `/api-tokens/${encodeURIComponent(name)}`)),
+      act: async () => void (await callApi("DELETE", `/api-tokens/${encodeURIComponent(name)}`)),
     });
   return (
     <Table title="API tokens" rows={tokens.is?.items ?? []} id={(token) => token.name} sort="token" tools={<Creations of="token" />}

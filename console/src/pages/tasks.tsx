@@ -1,5 +1,5 @@
-// What is under way, and what was.
-import { Buttons, Many } from "../actions.js";
+// The tasks page: running and finished tasks.
+import { Buttons, BulkActions } from "../actions.js";
 import { span } from "../format.js";
 import { Progress } from "../frame.js";
 import { Age, State, Text, outcome } from "../parts.js";
@@ -8,7 +8,7 @@ import { Table } from "../table.js";
 
 export const Tasks = () => (
   <Table title="Tasks" rows={all("task")} id={(task) => task.id} sort="-number" empty="Nothing was to do yet." texts
-    many={(tasks) => <Many of="task" them={tasks} name={(task) => task.what} />}
+    many={(tasks) => <BulkActions of="task" them={tasks} name={(task) => task.what} />}
     act={(task) => <Buttons of="task" it={task} />}
     columns={[
       { title: "Number", by: (task) => task.id, wide: true },

@@ -1,13 +1,13 @@
-// Virtual machines, and one of them with what it stands on.
-import { Buttons, Creations, Many, More } from "../actions.js";
-import { ask } from "../api.js";
+// The list of VMs, and the detail page of a VM.
+import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+import { callApi } from "../api.js";
 import { Charts } from "../charts.js";
-import { pose } from "../dialog.js";
+import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { History } from "../history.js";
 import { Icon } from "../icons.js";
-import { Age, Facts, Gone, Part, State, Text } from "../parts.js";
-import { all, frozen, may, nodeName, one } from "../store.js";
+import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
+import { all, readOnlyReason, may, nodeName, one } from "../store.js";
 import { type Column, Table } from "../table.js";
 import type { Vm } from "../types.js";
 
@@ -29,19 +29,19 @@ export const machineColumns: Column<Vm>[] = [
 
 export const Machines = () => (
   <Table title="Machines" rows={all("vm")} id={(vm) => vm.name} sort="machine" columns={machineColumns} tools={<Creations of="vm" />}
-    many={(vms) => <Many of="vm" them={vms} name={(vm) => vm.name} />}
-    act={(vm) => <More of="vm" it={vm} name={vm.name} />}
+    many={(vms) => <BulkActions of="vm" them={vms} name={(vm) => vm.name} />}
+    act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />}
     empty={all("image").length ? "There is no machine yet." : <>There is no machine yet, and no image to make one of: <a href="/settings?tab=images">add one</a>.</>} />
 );
 
-/** Takes a disk or an interface away, once the guest lets it go. */
+/** Button that detaches a disk or an interface once the guest releases it. */
 const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
   may("admin") && (
-    <button class="bare" disabled={!!frozen.value} aria-label={`Take away ${what}`}
+    <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Take away ${what}`}
       onClick={() =>
-        pose({
+        openDialog({
           title: `Take ${what} away from ${vm.name}?`, about: "It goes once the guest lets it. A volume stays, with what it holds.",
-          verb: "Take away", isDangerous: true, act: async () => void (await ask("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
+          verb: "Take away", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
         })
       }>
       <Icon of="close" />
@@ -50,7 +50,7 @@ const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
 
 export function Machine({ name }: { name: string }) {
   const vm = one("vm", name);
-  if (!vm) return <Gone what="machine" name={name} list="/vms" />;
+  if (!vm) return <NotFound what="machine" name={name} list="/vms" />;
   const { next, ended } = vm;
   const changes = next && [next.cpus !== vm.cpus && `${next.cpus} processors`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
   return (
@@ -71,7 +71,7 @@ export function Machine({ name }: { name: string }) {
         ["Ended last", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.how.replaceAll("-", " ")}${ended.why && ended.why !== ended.how ? ` (${ended.why})` : ""}`],
       ]} />
       <div class="beside">
-        <Part title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
+        <Section title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
           <Table rows={vm.disks} id={(disk) => disk.volume} empty="It has no disk."
             act={(disk) => <Remove vm={vm} what={`disk ${disk.volume}`} path={`disks/${encodeURIComponent(disk.volume)}`} />}
             columns={[
@@ -80,8 +80,8 @@ export function Machine({ name }: { name: string }) {
               { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true },
               { title: "Bus", by: (disk) => disk.bus, wide: true },
             ]} />
-        </Part>
-        <Part title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>
+        </Section>
+        <Section title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>
           <Table rows={vm.interfaces} id={(one) => one.mac} empty="It is on no network."
             act={(one) => <Remove vm={vm} what={`interface ${one.mac}`} path={`interfaces/${one.mac}`} />}
             columns={[
@@ -89,7 +89,7 @@ export function Machine({ name }: { name: string }) {
               { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || <span class="dim">no agent says them</span> },
               { title: "Hardware", by: (one) => one.mac, show: (one) => <code>{one.mac}</code>, wide: true },
             ]} />
-        </Part>
+        </Section>
       </div>
       <Charts of={`vm:${vm.name}`} />
       <History noun="vm" id={vm.name} again={`${vm.state} ${vm.node}`} />

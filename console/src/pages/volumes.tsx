@@ -1,15 +1,15 @@
-// Volumes, and one of them with its copies and who uses it.
-import { Buttons, Creations, Many, More, ownerOf } from "../actions.js";
+// The list of volumes, and the detail page of a volume with its copies and clients.
+import { Buttons, Creations, BulkActions, ActionMenu, ownerOf } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Age, Facts, Gone, Part, State } from "../parts.js";
+import { Age, Facts, NotFound, Section, State } from "../parts.js";
 import { all, cluster, nodeName, one } from "../store.js";
 import { Table } from "../table.js";
 import type { SegmentCopy, VolumeDetail } from "../types.js";
 
-/** For which machine or image each volume is there: looked up once for a whole list. */
+/** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners(): Map<string, string> {
   const of = new Map(all("image").map((image) => [image.volume, `image ${image.name}`]));
   for (const vm of all("vm")) for (const disk of vm.disks) of.set(disk.volume, vm.name);
@@ -20,8 +20,8 @@ export function Volumes() {
   const of = owners();
   return (
     <Table title="Volumes" rows={all("volume")} id={(volume) => volume.name} sort="volume" empty="There is no volume yet." tools={<Creations of="volume" />}
-      many={(volumes) => <Many of="volume" them={volumes} name={(volume) => volume.name} />}
-      act={(volume) => <More of="volume" it={volume} name={volume.name} />}
+      many={(volumes) => <BulkActions of="volume" them={volumes} name={(volume) => volume.name} />}
+      act={(volume) => <ActionMenu of="volume" it={volume} name={volume.name} />}
       columns={[
         { title: "Volume", by: (volume) => volume.name, show: (volume) => <a href={`/volumes/${volume.name}`}>{volume.name}</a> },
         { title: "State", by: (volume) => volume.health, show: (volume) => <State of={volume.health} />, pick: true },
@@ -44,10 +44,10 @@ const Copy = ({ of: { node, state, resync } }: { of: SegmentCopy }) => (
 
 export function Volume({ name }: { name: string }) {
   const volume = one("volume", name);
-  // Segments change with the map; a copy that is brought up to date is looked at as long as it is.
+  // Reload the segments when the cluster map changes, and poll while a copy resyncs.
   const again = `${volume?.revision} ${volume?.health} ${JSON.stringify(cluster.value?.segments)}`;
   const detail = useAnswer<VolumeDetail>(`/volumes/${encodeURIComponent(name)}`, again);
-  if (!volume) return <Gone what="volume" name={name} list="/volumes" />;
+  if (!volume) return <NotFound what="volume" name={name} list="/volumes" />;
   const owner = ownerOf(volume);
   const { segments = [], sessions = [], urls = [] } = detail.is ?? {};
   return (
@@ -62,7 +62,7 @@ export function Volume({ name }: { name: string }) {
         ["For", owner && (one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`)],
         ["Made", <Age at={volume.created_ms} />],
       ]} />
-      <Part title="Segments">
+      <Section title="Segments">
         <Table rows={segments} id={(segment) => segment.index} empty="Asking…"
           columns={[
             { title: "Segment", by: (segment) => segment.index },
@@ -70,23 +70,23 @@ export function Volume({ name }: { name: string }) {
             { title: "Copies", by: () => "", show: (segment) => <span class="copies">{segment.copies.map((copy) => <Copy key={copy.disk} of={copy} />)}</span>, grow: true },
             { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
           ]} />
-      </Part>
-      <Part title="Initiators">
+      </Section>
+      <Section title="Initiators">
         <Table rows={sessions} id={(session) => `${session.node} ${session.initiator}`} empty="Nobody is connected."
           columns={[
             { title: "Over", by: (session) => session.protocol },
             { title: "Host", by: (session) => nodeName(session.node) },
             { title: "Who", by: (session) => session.initiator || "a client" },
           ]} />
-      </Part>
-      <Part title="Addresses for initiators">
+      </Section>
+      <Section title="Addresses for initiators">
         <Table rows={urls} id={(url) => url.node} empty="Asking…"
           columns={[
             { title: "Host", by: (url) => nodeName(url.node) },
             { title: "NBD", by: (url) => url.nbd, show: (url) => <code>{url.nbd}</code> },
             { title: "iSCSI", by: (url) => url.iscsi, show: (url) => <code>{url.iscsi}</code>, wide: true },
           ]} />
-      </Part>
+      </Section>
       <Charts of={`volume:${volume.name}`} />
       <History noun="volume" id={volume.name} again={volume.health} />
     </>

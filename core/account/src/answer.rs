@@ -1,27 +1,29 @@
-//! The account: the conclusion first, then what happened in order, why, what does not fit, and what would decide more.
+//! The output types. An account has a conclusion, a timeline, causes, contradictions and a list of missing
+//! evidence.
 
 use crate::facts::{AccountFacts, Event};
 use alloc::{format, string::String, vec, vec::Vec};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-/// See the module's text. The names are those that the report of `holdfast diagnose` has.
+/// An explanation of what happened to a virtual machine, volume or node, and why. The field names match the
+/// report of `holdfast diagnose`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Account {
     /// Whether the cause is known.
     pub verdict: Verdict,
-    /// The conclusion.
+    /// A short summary of what happened and why.
     pub headline: String,
-    /// When that happened which it is about.
+    /// The time of the incident, in milliseconds since 1970.
     pub at_ms: Option<u64>,
-    /// What happened, in order.
+    /// The relevant events in chronological order.
     pub timeline: Vec<Claim>,
-    /// Why.
+    /// The causes of the incident.
     pub causes: Vec<Claim>,
-    /// What does not fit.
+    /// Findings that contradict the other evidence.
     pub contradictions: Vec<Claim>,
-    /// What would decide what is open.
+    /// Unavailable evidence that would answer the open questions.
     pub missing_evidence: Vec<Missing>,
 }
 
@@ -30,66 +32,66 @@ pub struct Account {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// It is.
+    /// The evidence shows the cause.
     CauseFound,
-    /// The evidence decides nothing.
+    /// The evidence is inconclusive.
     #[default]
     NothingConclusive,
 }
 
-/// A sentence, and what carries it.
+/// A statement with its supporting evidence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Claim {
-    /// When it became so.
+    /// The time to which the statement refers, in milliseconds since 1970.
     pub at_ms: u64,
-    /// The sentence.
+    /// The statement in plain language.
     pub text: String,
-    /// What carries it.
+    /// The records that support the statement.
     pub evidence: Vec<Evidence>,
 }
 
-/// What a host has on record.
+/// A record from one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Evidence {
-    /// Whose record it is.
+    /// The ID of the node that holds the record.
     pub node: u16,
-    /// When, by that host's clock.
+    /// The time of the record by that host's clock, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Where it stands.
+    /// The source of the record.
     pub source: Source,
-    /// What it says.
+    /// The content of the record.
     pub text: String,
 }
 
-/// Where evidence stands.
+/// The source of a piece of evidence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Source {
-    /// In the event log.
+    /// The event log.
     #[default]
     Event,
-    /// In the flight recorder.
+    /// The flight recorder.
     Recorder,
-    /// In the messages of the kernel that the flight recorder kept.
+    /// Kernel messages saved by the flight recorder.
     Kernel,
-    /// In the cluster's map.
+    /// The cluster map.
     Map,
 }
 
-/// Evidence that there is not.
+/// Evidence that is not available.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Missing {
-    /// Which.
+    /// A description of the missing evidence.
     pub what: String,
-    /// What it would decide.
+    /// The question that the evidence would answer.
     pub decides: String,
 }
 
-/// A time as people read it.
+/// Formats Unix milliseconds as `YYYY-MM-DD HH:MM:SS UTC`.
 pub fn format_utc(ms: u64) -> String {
     let time = i64::try_from(ms / 1000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
     let Some(time) = time else { return format!("{ms} ms after 1970") };
@@ -99,7 +101,7 @@ pub fn format_utc(ms: u64) -> String {
 }
 
 impl Missing {
-    /// The record of a host that does not answer.
+    /// Describes the missing records of an unreachable host.
     pub(crate) fn host(node: u16, decides: &str) -> Self {
         let what = format!("the event log and the flight recorder of node {node}, which does not answer");
         Self { what, decides: decides.into() }
@@ -107,31 +109,32 @@ impl Missing {
 }
 
 impl Claim {
-    /// A claim that evidence carries, from the first of it on.
+    /// Creates a claim with the time of its first piece of evidence.
     pub(crate) fn new(text: String, evidence: Vec<Evidence>) -> Self {
         Self { at_ms: evidence.first().map_or(0, |e| e.at_ms), text, evidence }
     }
 
-    /// An event, in its own words.
+    /// Creates a claim from an event's text, with the event as evidence.
     pub(crate) fn from_event(event: &Event) -> Self {
         Self::new(event.what.clone(), vec![event.evidence()])
     }
 }
 
 impl Account {
-    /// What is said where nothing is on record.
+    /// Returns the account for an object with no recorded incident.
     pub(crate) fn nothing(what: &str) -> Self {
         let headline = format!("Nothing is on record that happened to {what}.");
         Self { headline, ..Self::default() }
     }
 
-    /// The timeline in order, each claim once, and every host that did not answer named.
+    /// Sorts and deduplicates the timeline, and lists every unreachable host as missing evidence.
     pub(crate) fn finalise(&mut self, facts: &AccountFacts) {
         self.timeline.sort_by(|a, b| (a.at_ms, &a.text).cmp(&(b.at_ms, &b.text)));
         self.timeline.dedup();
         for host in facts.hosts.iter().filter(|host| host.events.is_none()) {
             let missing = Missing::host(host.node, "what it saw itself");
-            // What it would decide may have been said already.
+            // Skip a host that is already listed, because the existing entry says more precisely what its
+            // records would show.
             if self.missing_evidence.iter().all(|known| known.what != missing.what) {
                 self.missing_evidence.push(missing);
             }

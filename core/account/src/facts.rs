@@ -1,173 +1,167 @@
-//! What an account is made from: what the hosts have on record, and what the cluster's map says now.
+//! The input types: the records of the hosts, and the object's current state from the cluster map.
 
 use crate::answer::{Evidence, Source};
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
-/// An event counts for a time that was asked for if it came no later than so long after it: people name the minute.
+/// Time by which an event may follow `AccountFacts::at_ms` and still be selected. Users usually specify only
+/// the minute of an incident.
 const TIME_TOLERANCE_MS: u64 = 60_000;
 
-/// All that is known.
+/// All input needed to explain an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountFacts {
-    /// What the account is to be about.
+    /// The object to explain.
     pub object: Object,
-    /// The time that was asked for. None: the latest.
+    /// The time that the user asked about, in Unix milliseconds. `None` selects the latest incident.
     pub at_ms: Option<u64>,
-    /// The node that was asked, and when, in milliseconds since 1970: what is so now is so by its map.
+    /// The node that serves the request, and the request time in Unix milliseconds. The object's current
+    /// state comes from that node's map.
     pub asked: (u16, u64),
-    /// Every node.
+    /// The records of every node.
     pub hosts: Vec<HostRecords>,
 }
 
-/// What an account can be about, as it is now.
+/// The VM, node or volume to explain, with its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
-    /// A virtual machine.
     Vm(VmNow),
-    /// A node.
     Node(NodeNow),
-    /// A volume.
     Volume(VolumeNow),
 }
 
-/// A virtual machine.
+/// The current state of a VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VmNow {
-    /// Its name.
     pub name: String,
-    /// What it does: `running`, `waiting`.
+    /// The state as text, such as `running` or `waiting`.
     pub state: String,
-    /// Why, for people.
+    /// Human-readable reason for the state.
     pub reason: Option<String>,
 }
 
-/// A node.
+/// The current state of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeNow {
-    /// Its number.
     pub node: u16,
-    /// Control counts on it.
+    /// True if the control plane considers the node to be up.
     pub is_up: bool,
 }
 
-/// A volume.
+/// The current state of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeNow {
-    /// Its name.
     pub name: String,
-    /// Its number, by which events name it.
+    /// The volume ID, by which events refer to the volume.
     pub id: u64,
-    /// Its copies: nodes, and ids of disks.
+    /// Locations of the volume's copies, as `(node ID, disk ID)`.
     pub copies: Vec<(u16, String)>,
-    /// Some of it cannot be written now.
+    /// True if part of the volume cannot currently be written.
     pub is_stalled: bool,
 }
 
-/// What a host has on record.
+/// The events and flight recorder data of one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostRecords {
-    /// Its node.
     pub node: u16,
-    /// Its events. None: it does not answer.
+    /// The host's events. `None` if the host did not reply.
     pub events: Option<Vec<Event>>,
-    /// What its flight recorder has. None: it has nothing, or does not answer.
+    /// The host's flight recorder data. `None` if the host has none or did not reply.
     pub recorded: Option<RecorderHistory>,
 }
 
-/// An event of a host's log.
+/// An entry from a host's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When.
+    /// Time of the event, in Unix milliseconds.
     pub at_ms: u64,
-    /// The node that logged it.
+    /// The node that logged the event.
     pub node: u16,
-    /// What kind.
+    /// Event type, such as `vm-started`.
     pub kind: String,
-    /// What, for people.
+    /// Human-readable description.
     pub what: String,
-    /// Why, for people.
+    /// Human-readable reason.
     pub why: String,
-    /// What it is about, for programs.
+    /// Machine-readable attributes.
     pub about: BTreeMap<String, String>,
 }
 
-/// What a flight recorder has around a time.
+/// A summary of flight recorder data around a point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecorderHistory {
-    /// Times of which there is every second, oldest first. Between two of them there is nothing.
+    /// Periods with a sample for every second, oldest first. Nothing was recorded between them.
     pub stretches: Vec<RecordedPeriod>,
-    /// Nodes that were not heard.
+    /// Periods without heartbeats from other nodes.
     pub silences: Vec<Silence>,
-    /// Interfaces that got or lost their carrier.
+    /// Network interfaces that gained or lost their carrier.
     pub links: Vec<LinkChange>,
-    /// What the kernel complained of.
+    /// Warnings and errors from the kernel.
     pub kernel: Vec<KernelMessage>,
-    /// Disks with data of ours that owed answers and gave none.
+    /// Holdfast disks that had requests in flight but completed none.
     pub disks: Vec<StuckDisk>,
 }
 
-/// Seconds on record without a gap, of one daemon.
+/// A period that the flight recorder of one daemon incarnation covered without a gap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedPeriod {
-    /// Which boot of the host.
+    /// Identifier of the host's boot.
     pub boot: u32,
-    /// Which daemon of that boot.
+    /// Start time of the daemon, which identifies the daemon incarnation within the boot.
     pub began_ms: u64,
-    /// The first second.
+    /// Time of the first sample.
     pub from_ms: u64,
-    /// The last one.
+    /// Time of the last sample.
     pub to_ms: u64,
-    /// The memory that was free in that, in MiB.
+    /// Free memory in the last sample, in MiB.
     pub memory_free_mib: u32,
 }
 
-/// A node that was not heard.
+/// A period without heartbeats from a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
-    /// Which.
+    /// The silent node.
     pub node: u16,
-    /// When it was heard last.
+    /// Time of the last heartbeat before the silence.
     pub since_ms: u64,
-    /// When it was heard again.
+    /// Time when heartbeats resumed, if they did.
     pub until_ms: Option<u64>,
 }
 
-/// An interface that got or lost its carrier.
+/// A network interface that gained or lost its carrier.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkChange {
-    /// When.
+    /// Time of the change, in Unix milliseconds.
     pub at_ms: u64,
-    /// Its name.
+    /// Name of the interface.
     pub name: String,
-    /// It has one since.
+    /// True if the interface has a carrier after the change.
     pub up: bool,
 }
 
-/// A message of the kernel.
+/// A kernel log message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KernelMessage {
-    /// When.
+    /// Time of the message, in Unix milliseconds.
     pub at_ms: u64,
-    /// What it said.
     pub text: String,
 }
 
-/// A disk that owed answers and gave none.
+/// A disk that had requests in flight but completed none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StuckDisk {
     /// The device's name.
     pub name: String,
-    /// Since when.
+    /// Start of the hang, in Unix milliseconds.
     pub since_ms: u64,
-    /// For how long, in seconds.
+    /// Duration of the hang.
     pub seconds: u32,
-    /// How many answers it owed at most.
+    /// Peak number of requests in flight.
     pub queue: u32,
 }
 
 impl Event {
-    /// What the event says of that.
+    /// Returns the value of the attribute named `what`.
     pub fn about(&self, what: &str) -> Option<&str> {
         self.about.get(what).map(String::as_str)
     }
@@ -184,18 +178,18 @@ impl Event {
 }
 
 impl HostRecords {
-    /// Something that its flight recorder has.
+    /// Builds evidence that cites this host's flight recorder.
     pub(crate) fn recorder_evidence(&self, at_ms: u64, text: String) -> Evidence {
         Evidence { node: self.node, at_ms, source: Source::Recorder, text }
     }
 
-    /// What its kernel said in that time.
+    /// Returns this host's kernel messages in the inclusive time range.
     pub(crate) fn kernel(&self, from_ms: u64, to_ms: u64) -> impl Iterator<Item = &KernelMessage> {
         let all = self.recorded.iter().flat_map(|recorded| &recorded.kernel);
         all.filter(move |message| (from_ms..=to_ms).contains(&message.at_ms))
     }
 
-    /// A message of its kernel as evidence.
+    /// Builds evidence from one of this host's kernel messages.
     pub(crate) fn kernel_evidence(&self, message: &KernelMessage) -> Evidence {
         let KernelMessage { at_ms, text } = message.clone();
         Evidence { node: self.node, at_ms, source: Source::Kernel, text }
@@ -207,13 +201,13 @@ impl AccountFacts {
         self.hosts.iter().find(|host| host.node == node)
     }
 
-    /// The latest event of all hosts that is so, of those that count for the time that was asked for.
+    /// Returns the latest matching event on any host, up to the requested time plus `TIME_TOLERANCE_MS`.
     pub(crate) fn latest(&self, is_so: impl Fn(&Event) -> bool) -> Option<&Event> {
         let until = self.at_ms.map_or(u64::MAX, |at| at.saturating_add(TIME_TOLERANCE_MS));
         self.before(until, u64::MAX, is_so)
     }
 
-    /// The latest event that is so, at that time or so long before it.
+    /// Returns the latest matching event at `at_ms` or up to `within_ms` earlier.
     pub(crate) fn before(
         &self,
         at_ms: u64,
@@ -225,7 +219,7 @@ impl AccountFacts {
         all.filter(|event| time.contains(&event.at_ms) && is_so(event)).max_by_key(|event| event.at_ms)
     }
 
-    /// The first event that is so, at that time or so long after it.
+    /// Returns the earliest matching event at `at_ms` or up to `within_ms` later.
     pub(crate) fn after(&self, at_ms: u64, within_ms: u64, is_so: impl Fn(&Event) -> bool) -> Option<&Event> {
         let time = at_ms..=at_ms.saturating_add(within_ms);
         let all = self.hosts.iter().flat_map(|host| host.events.iter().flatten());

@@ -1,4 +1,5 @@
-//! What became of a host that the others did not hear, or whose daemon began anew: its own record decides, the others' say when.
+//! Determines what happened to a host whose heartbeats stopped or whose daemon restarted. The host's own
+//! records show the cause, and the other hosts' records show the time.
 
 use crate::answer::{Claim, Evidence, Missing, format_utc};
 use crate::facts::{
@@ -6,29 +7,30 @@ use crate::facts::{
 };
 use alloc::{format, string::String, vec, vec::Vec};
 
-/// Clocks of hosts, and what is noted once a second, may be apart by so much.
+/// Tolerance for clock skew between hosts and for the one-second sampling interval.
 const SKEW_TOLERANCE_MS: u64 = 5_000;
-/// Before a takeover, or a start of its daemon, a host was lost at most so long ago, if nobody heard when.
+/// Time span to search for a host's failure, counting back from a VM failover or a daemon start. It applies
+/// if no heartbeat record shows when the host failed.
 const LOST_WITHIN_MS: u64 = 60_000;
-/// What the kernel said so long before the end belongs to it.
+/// Time range before a host's failure in which kernel messages count as related.
 const KERNEL_LOOKBACK_MS: u64 = 60_000;
-/// Words of a kernel that gives up.
+/// Kernel log patterns that indicate a crash.
 const KERNEL_CRASH_PATTERNS: [&str; 4] = ["Kernel panic", "hard LOCKUP", "Oops:", "kernel BUG at"];
 
-/// See the module's text.
+/// The conclusion about what happened to a host.
 #[derive(Debug, Default)]
 pub(crate) struct Fate {
-    /// What became of it, as the rest of a sentence that begins with the host.
+    /// The rest of a sentence that starts with the host's name, such as "was reset".
     pub(crate) text: String,
-    /// Its cause is on record.
+    /// True if the records show the cause.
     pub(crate) is_known: bool,
-    /// The end, and what else is to be told of that time.
+    /// Claims about the failure and related observations.
     pub(crate) claims: Vec<Claim>,
     pub(crate) contradictions: Vec<Claim>,
     pub(crate) missing: Vec<Missing>,
 }
 
-/// Finds out what became of a node at that time or soon before.
+/// Determines what happened to `node` at or shortly before `around_ms`.
 pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
     let silences = silences(facts, node, around_ms);
     let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
@@ -50,7 +52,7 @@ pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
     fate
 }
 
-/// Who did not hear the node, of those times the latest that began before.
+/// Returns, for each host, the latest gap in `node`'s heartbeats that began by `around_ms`.
 fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecords, Silence)> {
     let of = |host| {
         let all = HostRecords::silences(host)
@@ -71,7 +73,8 @@ fn silence_claim(node: u16, silences: &[(&HostRecords, Silence)]) -> Option<Clai
     (!evidence.is_empty()).then(|| Claim::new(format!("The others stopped hearing node {node}."), evidence))
 }
 
-/// The gap in a host's record at the time at which it was heard last, or else the latest before that.
+/// Returns the periods before and after a gap in a host's recording. Searches around the last heartbeat if it
+/// is known, otherwise shortly before `around_ms`.
 fn gap(
     recorded: &RecorderHistory,
     heard: Option<u64>,
@@ -85,7 +88,7 @@ fn gap(
     pairs.rev().find(|(before, after)| before.to_ms <= to && after.from_ms >= from)
 }
 
-/// The kernel killed a process of that name or number, as it had no memory left.
+/// Finds the kernel's out-of-memory kill message for a process name or PID.
 pub(crate) fn find_oom_kill<'a>(
     host: &'a HostRecords,
     from_ms: u64,
@@ -106,7 +109,7 @@ impl HostRecords {
 }
 
 impl Fate {
-    /// It does not answer: what others know is all there is.
+    /// Handles a host whose records are unavailable, using only the other hosts' observations.
     fn explain_unreachable(&mut self, facts: &AccountFacts, node: u16, heard: Option<u64>, around_ms: u64) {
         let is_dead = |event: &Event| {
             event.is("liveness", "node", &format!("{node}")) && event.about("liveness") == Some("dead")
@@ -121,7 +124,8 @@ impl Fate {
         self.missing.push(Missing::host(node, decides));
     }
 
-    /// It answers, and has nothing on record of that time: it may have begun to record again just now.
+    /// Handles a reachable host whose flight recorder does not show what happened at `lost_ms`. For example,
+    /// the host has just come back and has not recorded anything since.
     fn explain_unrecorded(&mut self, node: u16, lost_ms: u64) {
         self.text = format!("was not heard any more from {} on", format_utc(lost_ms));
         let what = format!("a record of node {node} of that time");
@@ -131,7 +135,7 @@ impl Fate {
         });
     }
 
-    /// Its record ends there, and goes on later.
+    /// Handles a host whose recording stopped and later resumed.
     fn explain_gap(
         &mut self,
         facts: &AccountFacts,
@@ -201,7 +205,7 @@ impl Fate {
         self.claims.push(Claim::new(format!("Node {node} {}.", self.text), evidence));
     }
 
-    /// Its record has every second: it ran, and the others did not hear it.
+    /// Handles a host that recorded without a gap. It kept running, but its heartbeats did not arrive.
     fn explain_still_running(&mut self, host: &HostRecords, recorded: &RecorderHistory, lost_ms: u64) {
         let node = host.node;
         let near = |at: u64| at.abs_diff(lost_ms) <= LOST_WITHIN_MS;

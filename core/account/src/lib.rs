@@ -1,9 +1,12 @@
-//! What happened to a virtual machine, a volume or a node, and why: facts of all hosts in, an account out.
+//! Explains what happened to a VM, a volume or a node, and why. The input is the records of all hosts, and
+//! the output is a report called an account.
 //!
-//! Promises: every claim has the evidence that carries it, with its host and time; where nothing decides, the account says so and names
-//! what would. It does not: ask hosts for their facts (shell/node does), or read logs of others (tools/diagnose does).
+//! Every claim cites its evidence, with host and time. If the evidence is inconclusive, the account states
+//! this and lists the missing evidence. This crate does not collect the records (see shell/node) or read the
+//! logs of other systems (see tools/diagnose).
 //!
-//! The rules are plain: `fate` says what became of a host, and `vm`, `node` and `volume` what that did to each of them.
+//! The `fate` module determines what happened to a host. The `vm`, `node` and `volume` modules explain the
+//! effect on each type of object.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -21,7 +24,8 @@ pub use facts::{
     RecorderHistory, Silence, StuckDisk, VmNow, VolumeNow,
 };
 
-/// When that of importance happened to the object which the account is about. None: nothing is on record. It takes no more than events.
+/// Returns the time of the incident that the account will explain, or `None` if none is recorded. Needs only
+/// events, not flight recorder data.
 pub fn incident_time(facts: &AccountFacts) -> Option<u64> {
     match &facts.object {
         Object::Vm(vm) => vm::incident_time(facts, vm),
@@ -30,7 +34,7 @@ pub fn incident_time(facts: &AccountFacts) -> Option<u64> {
     }
 }
 
-/// What happened, and why.
+/// Builds the account of what happened to `facts.object`, and why.
 pub fn account(facts: &AccountFacts) -> Account {
     let mut account = match &facts.object {
         Object::Vm(vm) => vm::account(facts, vm),

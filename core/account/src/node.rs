@@ -1,14 +1,15 @@
-//! A node: why it was away, and whether it is back.
+//! Explains why a node was down, and whether it is up again.
 
 use crate::answer::{Account, Claim, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, NodeNow};
 use crate::fate::fate;
 use alloc::format;
 
-/// Between the loss of a node and what is said of it.
+/// Time span before a node's start, stop or failure that is searched for a failure detector event about that
+/// node.
 const LIVENESS_LOOKBACK_MS: u64 = 60_000;
 
-/// The others took it for lost, or its daemon began or ended.
+/// Returns the latest event in which the node was declared dead, or its daemon started or stopped.
 fn last<'a>(facts: &'a AccountFacts, node: &NodeNow) -> Option<&'a Event> {
     let number = format!("{}", node.node);
     facts.latest(|event| {
@@ -25,7 +26,8 @@ pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Account {
     let number = node.node;
     let Some(event) = last(facts, node) else { return Account::nothing(&format!("node {number}")) };
     let is_start = |event: &Event| event.kind == "node-started" && event.node == number;
-    // What a record tells of an end is in the daemon that began after it.
+    // Find the daemon start that ended the outage. A host can provide its records of a failure only once its
+    // daemon runs again.
     let start = if is_start(event) { Some(event) } else { facts.after(event.at_ms, u64::MAX, is_start) };
     let is_first =
         |start: &Event| facts.before(start.at_ms.saturating_sub(1), u64::MAX, |e| e.node == number).is_none();

@@ -1,17 +1,19 @@
-//! A virtual machine: why it was started anew, ended or moved, and what it waits for.
+//! Explains why a VM was restarted, exited or migrated, and why it is pending.
 
 use crate::answer::{Account, Claim, Evidence, Missing, Source, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, HostRecords, VmNow};
 use crate::fate::{Fate, fate, find_oom_kill};
 use alloc::{format, string::String, vec, vec::Vec};
 
-/// What happens to a machine.
+/// Event kinds that count as an incident for a VM.
 const INCIDENT_KINDS: [&str; 5] = ["vm-started", "vm-ended", "vm-migrated", "vm-reset", "vm-paused"];
-/// A command is carried out within so long: a guest takes its time to shut down.
+/// Maximum age of an operator's command that still counts as the cause of a VM event. A guest can take
+/// minutes to shut down.
 const COMMAND_MS: u64 = 600_000;
-/// A machine that ended by itself is started again within so long.
+/// Maximum time after a VM's exit within which a start counts as a restart.
 const RESTART_WINDOW_MS: u64 = 600_000;
-/// The kernel says that it killed a process so long before, or after, that is noticed.
+/// Maximum time between the kernel's out-of-memory kill message and a VM's exit event for the two to count as
+/// related.
 const OOM_WINDOW_MS: u64 = 10_000;
 
 fn last<'a>(facts: &'a AccountFacts, vm: &VmNow) -> Option<&'a Event> {
@@ -43,7 +45,7 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Account {
             _ => started(facts, name, event),
         },
     };
-    // What it waits for now is no part of what was asked for of an earlier time.
+    // Mention the current state only if the user did not request an earlier time.
     if facts.at_ms.is_none() && !["running", "stopped"].contains(&&*vm.state) {
         let reason = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let now = format!("Virtual machine {name} is {} now{reason}.", vm.state);
@@ -59,7 +61,7 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Account {
     account
 }
 
-/// What an event tells without any other.
+/// Builds an account from a single, self-explanatory event.
 fn from_single_event(event: &Event, what: String) -> Account {
     Account {
         verdict: Verdict::CauseFound,
@@ -71,7 +73,7 @@ fn from_single_event(event: &Event, what: String) -> Account {
     }
 }
 
-/// Its host was lost, and another one has it.
+/// Explains a restart on another host after node `gone` failed.
 fn taken_over(facts: &AccountFacts, name: &str, start: &Event, gone: u16) -> Account {
     let fate = fate(facts, gone, start.at_ms);
     let headline = format!(
@@ -93,7 +95,7 @@ fn taken_over(facts: &AccountFacts, name: &str, start: &Event, gone: u16) -> Acc
     }
 }
 
-/// It was started, and no host was lost for it: its process had ended, or somebody wanted it to run.
+/// Explains a start without a host failure: a restart after an exit, or an operator's command.
 fn started(facts: &AccountFacts, name: &str, start: &Event) -> Account {
     let of_it = |event: &Event, kind| event.is(kind, "vm", name);
     if let Some(end) = facts.before(start.at_ms, RESTART_WINDOW_MS, |event| of_it(event, "vm-ended")) {
@@ -122,7 +124,7 @@ fn started(facts: &AccountFacts, name: &str, start: &Event) -> Account {
     }
 }
 
-/// Its process ended, and no other host has taken it over.
+/// Explains the exit of a VM's process when no other host took over.
 fn ended(facts: &AccountFacts, name: &str, end: &Event) -> Account {
     let mut evidence = vec![end.evidence()];
     let (why, fate) = match end.about("how").unwrap_or_default() {
@@ -149,7 +151,8 @@ fn ended(facts: &AccountFacts, name: &str, end: &Event) -> Account {
     }
 }
 
-/// Why a process ended on a host that lives, with what carries that and what would say more.
+/// Returns the reason why a process exited on a running host. Appends the related records to `evidence` and
+/// the unavailable ones to `missing`.
 fn why_ended(
     facts: &AccountFacts,
     name: &str,
@@ -188,7 +191,8 @@ fn why_ended(
     }
 }
 
-/// The kernel killed that very process.
+/// Returns evidence that the kernel's out-of-memory killer killed the process whose PID is in the exit event
+/// `end`.
 fn oom_evidence(host: Option<&HostRecords>, end: &Event) -> Option<Evidence> {
     let (host, pid) = (host?, end.about("pid")?);
     let message =
@@ -196,11 +200,12 @@ fn oom_evidence(host: Option<&HostRecords>, end: &Event) -> Option<Evidence> {
     Some(host.kernel_evidence(message))
 }
 
-/// It went on with its memory on another host.
+/// Explains a live migration.
 fn migrated(facts: &AccountFacts, name: &str, moved: &Event) -> Account {
     let (from, to) = (moved.node, moved.about("node").unwrap_or("?"));
     let ordered = facts.before(moved.at_ms, COMMAND_MS, |event| event.is("vm-migrates", "vm", name));
-    // A host takes its time to empty.
+    // Check whether the source host was in maintenance. Search back without a time limit, because evacuating
+    // a host can take a long time.
     let is_about_it = |event: &Event| event.is("maintenance", "node", &format!("{from}"));
     let emptied =
         facts.before(moved.at_ms, u64::MAX, is_about_it).filter(|event| event.about("on") == Some("true"));

@@ -1,14 +1,15 @@
-//! A volume: since when its requests waited, and for which host or disk.
+//! Explains when a volume's I/O stalled, and which host or disk caused the stall.
 
 use crate::answer::{Account, Claim, Missing, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, StuckDisk, VolumeNow};
 use crate::fate::fate;
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 
-/// What made requests wait began so long before they did.
+/// Time range before a stall that is searched for its cause.
 const LOOKBACK_MS: u64 = 60_000;
 
-/// Requests waited: a segment could not commit, or too few copies of one were in reach.
+/// Returns true if the event reports a stall of the volume: a segment could not commit, or had too few
+/// reachable copies.
 fn is_stall(event: &Event, volume: &VolumeNow) -> bool {
     let is_so = event.is("replication", "state", "stalled") || event.kind == "segments-wait";
     is_so && mentions_volume(event, volume)
@@ -19,7 +20,7 @@ fn mentions_volume(event: &Event, volume: &VolumeNow) -> bool {
     event.about("volume").is_some_and(|volumes| volumes.split(' ').any(|of| of == id))
 }
 
-/// A disk with a copy did not answer.
+/// Returns true if the event reports an unresponsive disk that holds a copy of the volume.
 fn is_silent_disk(event: &Event, volume: &VolumeNow) -> bool {
     volume.copies.iter().any(|(_, disk)| event.is("disk-silent", "disk", disk))
 }
@@ -43,7 +44,7 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Account {
     account.timeline = account.causes.clone();
     account.timeline.push(Claim::from_event(last));
     account.verdict = if reasons.is_empty() { Verdict::NothingConclusive } else { Verdict::CauseFound };
-    // One wait is told of by several events: the first of them has its time.
+    // Several events report the same stall. The first of them gives the start time.
     let from = last.at_ms.saturating_sub(LOOKBACK_MS);
     let Some(began) = facts.after(from, LOOKBACK_MS, |event| is_stall(event, volume)) else {
         let what = reasons.join("; ");
@@ -72,7 +73,8 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Account {
     account
 }
 
-/// Disks with copies that did not answer then.
+/// Adds a cause to `account` for each of the volume's disks that was unresponsive. Returns a phrase about
+/// each disk for the account's headline.
 fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
     let mut reasons = Vec::new();
     for (node, disk) in &volume.copies {
@@ -94,7 +96,8 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut A
     reasons
 }
 
-/// Hosts with copies that were away then.
+/// Adds a cause to `account` for each host that holds a copy of the volume and was down. Returns a phrase
+/// about each host for the account's headline.
 fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
     let nodes: BTreeSet<u16> = volume.copies.iter().map(|(node, _)| *node).collect();
     let mut reasons = Vec::new();
@@ -102,7 +105,7 @@ fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut A
         let is_told = |event: &Event| event.is("liveness", "node", &format!("{node}"));
         let is_own =
             |event: &Event| event.node == node && ["node-started", "node-stopped"].contains(&&*event.kind);
-        // The last word on it before the wait counts, whenever that was.
+        // Use the node's last known state before the stall, however old it is.
         let word = facts.before(last.at_ms, u64::MAX, |event| is_told(event) || is_own(event));
         let is_away =
             |event: &&Event| event.about("liveness") == Some("dead") || event.kind == "node-stopped";

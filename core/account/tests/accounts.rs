@@ -1,15 +1,15 @@
-//! Facts in, accounts out: a line for each night that somebody asked about.
+//! Table-driven tests that build accounts from the records of typical incidents.
 
 use holdfast_account::*;
 
-/// 03:12:00 of some night.
+/// Base time of all scenarios: 03:12:00 UTC on an arbitrary day.
 const NIGHT: u64 = 1_800_000_000_000 / 86_400_000 * 86_400_000 + (3 * 60 + 12) * 60_000;
 
 fn at(seconds: u64) -> u64 {
     NIGHT + seconds * 1000
 }
 
-/// `node seconds kind what key=value…`
+/// Builds an event that `node` logged `seconds` after `NIGHT`.
 fn event(node: u16, seconds: u64, kind: &str, why: &str, about: &[(&str, &str)]) -> Event {
     let about = about.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
     Event { at_ms: at(seconds), node, kind: kind.into(), what: kind.into(), why: why.into(), about }
@@ -19,7 +19,8 @@ fn stretch(boot: u32, began_ms: u64, from: u64, to: u64) -> RecordedPeriod {
     RecordedPeriod { boot, began_ms, from_ms: at(from), to_ms: at(to), memory_free_mib: 64 }
 }
 
-/// Three hosts that ran all night and answer. Node 1 was lost by the others at the seventh second, unless it ran on itself.
+/// Builds the records of three reachable hosts, with `of_1` as node 1's flight recorder data. If `of_1` has
+/// any recorded period, the other hosts stop receiving node 1's heartbeats at second 7.
 fn hosts(events: Vec<Event>, of_1: RecorderHistory) -> Vec<HostRecords> {
     let is_lost = !of_1.stretches.is_empty();
     let silence = Silence { node: 1, since_ms: at(7), until_ms: Some(at(90)) };
@@ -53,7 +54,7 @@ fn ended(how: &str, why: &str) -> Event {
     event(1, 19, "vm-ended", why, &[WEB, ("how", how), ("pid", "4711")])
 }
 
-/// The account of these facts; every claim in it has evidence.
+/// Builds an account, and asserts that every claim has evidence and that the timeline is sorted.
 fn checked_account(object: Object, hosts: Vec<HostRecords>) -> Account {
     let account = account(&AccountFacts { object, at_ms: None, asked: (1, at(600)), hosts });
     for claim in account.timeline.iter().chain(&account.causes).chain(&account.contradictions) {

@@ -1,13 +1,13 @@
-//! The codes of problems, and the one table that says what each of them means.
+//! Problem codes, and the table that describes each of them.
 
 use crate::Severity;
 use serde::{Deserialize, Serialize};
 
-/// What kind a problem is of. Codes are what scripts, mutes and rules name: one is added, none gets another meaning.
+/// The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but
+/// existing ones never change their meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-#[allow(missing_docs, reason = "the table below says what each means")]
 pub enum Code {
     NoQuorum,
     ControlSlow,
@@ -43,25 +43,25 @@ pub enum Code {
     AlarmsUntold,
 }
 
-/// What the table says of a code.
+/// The description and defaults of a problem code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CodeInfo {
-    /// The code as it is written.
+    /// The code as text, such as `node-down`.
     pub word: &'static str,
-    /// How grave it is.
+    /// Default severity.
     pub severity: Severity,
-    /// A few words, as a heading.
+    /// Short heading.
     pub title: &'static str,
-    /// What it means for machines and data.
+    /// The effect on VMs and data.
     pub impact: &'static str,
-    /// What to do; empty: nothing.
+    /// Recommended action. Empty if there is none.
     pub advice: &'static str,
-    /// It becomes an alarm once it has lasted so long: what mends itself before wakes nobody.
+    /// Time that the problem must last before it becomes an alarm. A problem that ends sooner causes no
+    /// notification.
     pub hold_seconds: u64,
 }
 
 impl Code {
-    /// Every code.
     pub const ALL: [Code; 32] = [
         Code::NoQuorum,
         Code::ControlSlow,
@@ -97,12 +97,12 @@ impl Code {
         Code::AlarmsUntold,
     ];
 
-    /// The code of that word.
+    /// Looks up a code by its text form.
     pub fn named(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|code| code.entry().word == word)
     }
 
-    /// What the table says of it.
+    /// Returns the description and defaults of this code.
     pub const fn entry(self) -> CodeInfo {
         use Severity::{Critical, Info, Warning};
         let (word, severity, title, impact, advice) = match self {
@@ -354,7 +354,7 @@ impl Code {
             Code::WritesInDoubt | Code::DataLost | Code::DiskFull | Code::DiskFailed => 5,
             Code::ControlForgotten | Code::DiskSilent => 10,
             Code::NoQuorum | Code::WritesWait => 15,
-            // Longer than a daemon takes to start anew.
+            // Wait longer than a daemon restart takes, so that a restart raises no alarm.
             Code::NodeDown => 20,
             Code::DiskMissing | Code::ControlUnwritten => 30,
             Code::ControlSlow
@@ -365,13 +365,14 @@ impl Code {
             | Code::PathBroken
             | Code::VmWaits
             | Code::ClockOff => 60,
-            // Copies catch up after each restart.
+            // Allow time for the resync that follows every restart.
             Code::CopiesMissing | Code::ControlWritesSlow | Code::HaNoRoom => 120,
             Code::NodeRemoved => 300,
         }
     }
 
-    /// Whether what this code says may be all that is behind a problem of the other one: then only this is told.
+    /// Returns true if a problem with this code can be the sole cause of `effect`. The effect then gets no
+    /// notification of its own.
     pub const fn explains(self, effect: Code) -> bool {
         match self {
             Code::NodeDown | Code::NodeStopping | Code::NodeStopped => matches!(
@@ -410,7 +411,7 @@ mod tests {
         all.dedup();
         assert_eq!(all.len(), Code::ALL.len());
         for code in all {
-            // The words of the API are made by serde, those of the table by hand.
+            // The API's names come from serde, while the table's names are written by hand. They must match.
             let written = serde_json::to_value(code).expect("it can be written");
             assert_eq!(written, code.entry().word.to_string());
             assert_eq!(Code::named(code.entry().word), Some(code));

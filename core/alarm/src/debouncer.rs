@@ -1,36 +1,37 @@
-//! The watchman looks at the problems of each moment and says which alarms begin, and which are over. What lasts only for a moment is none; what
-//! comes and goes is one alarm.
+//! Decides from the current problems which alarms begin and end. A brief problem raises no alarm, and a
+//! flapping problem raises only one.
 
 use crate::{Alarm, AlarmChange, AlarmRegistry, Code, Problem, Subject};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
-/// An alarm is over when its problem was not seen for so long.
+/// Time for which a problem must be absent before its alarm ends.
 const CLEAR_SECONDS: u64 = 20;
-/// What there is to say of an alarm is written anew so often: counts change all the time.
+/// Minimum interval between updates of an alarm's summary. Summaries contain numbers, such as segment counts,
+/// that change constantly.
 const SUMMARY_UPDATE_SECONDS: u64 = 60;
 
-/// See the module's text.
+/// Timers that turn lasting problems into alarms, and end alarms whose problem has cleared.
 #[derive(Clone, Debug, Default)]
 pub struct Debouncer {
-    /// Since when there are problems that are no alarms yet.
+    /// Start time of each problem that is not an alarm yet.
     first_seen: BTreeMap<(Code, Subject), UnixSeconds>,
-    /// When the problems of alarms were seen last.
+    /// Time when each alarm's problem was last present.
     last_seen: BTreeMap<u64, UnixSeconds>,
-    /// When alarms were written anew last.
+    /// Time when each alarm's text was last updated.
     last_updated: BTreeMap<u64, UnixSeconds>,
 }
 
 impl Debouncer {
-    /// What is to change in the book, by what is wrong now. None: nothing.
+    /// Compares the current problems with the active alarms. Returns the required registry change, if any.
     pub fn evaluate(
         &mut self,
         now: UnixSeconds,
         problems: &[Problem],
         book: &AlarmRegistry,
     ) -> Option<AlarmChange> {
-        // Nothing was later than now: the clock has been set back.
+        // Clamp timestamps in the future, which appear when the clock is set back.
         let times = self
             .first_seen
             .values_mut()
@@ -42,7 +43,8 @@ impl Debouncer {
         let (mut changed, mut ended) = (Vec::new(), Vec::new());
         for alarm in &active {
             let Some(problem) = find(alarm) else {
-                // One who has just begun to look gives it the same time.
+                // End the alarm once its problem has been absent for `CLEAR_SECONDS`. If this debouncer has
+                // never seen the problem, as after a leader change, count from now.
                 let seen = *self.last_seen.entry(alarm.id).or_insert(now);
                 if now.0 >= seen.0 + CLEAR_SECONDS {
                     ended.push(alarm.id);
@@ -88,7 +90,8 @@ mod tests {
         Problem::new(Code::NodeDown, Subject::new(Noun::Node, node), "node does not answer".to_string())
     }
 
-    /// Looks each second and applies what comes of it; when alarms began and ended.
+    /// Evaluates the problems once per second and applies the changes. Returns the times when alarms were
+    /// raised and ended.
     fn watch(seconds: core::ops::Range<u64>, wrong: impl Fn(u64) -> bool) -> Vec<String> {
         let (mut watchman, mut book, mut said) = (Debouncer::default(), AlarmRegistry::default(), Vec::new());
         for second in seconds {

@@ -1,8 +1,13 @@
-//! Problems and alarms. A problem is what is wrong now; an alarm is a problem that lasts, with a number, a history, and whoever was told of it.
+//! Problems and alarms. A problem is something that is currently wrong. An alarm is a lasting problem, with
+//! an ID, a history and a notification state.
 //!
-//! Three parts, all pure: the [`Watchman`] says which alarms begin and end, by the problems of each moment; the [`Book`] has them, the same on
-//! every node; [`due`] says what is to be told of them now. Promise: one incident is one message. It does not: find problems (holdfast-health
-//! does), or send anything (shell/node does).
+//! The crate has three parts, all free of side effects:
+//!
+//! - [`Debouncer`] decides from the current problems which alarms begin and end.
+//! - [`AlarmRegistry`] stores the alarms, identically on every node.
+//! - [`due_messages`] returns the notifications to send, with one message per incident.
+//!
+//! This crate does not detect problems (see holdfast-health) or send messages (see shell/node).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -1,41 +1,44 @@
-//! What is told of alarms, and when: one message for what happens together, none for what only follows from something that was told.
+//! Decides which alarm notifications to send, and when.
+//!
+//! Alarms raised close together share one message. An alarm that is only an effect of another alarm gets no
+//! message of its own.
 
 use crate::{Alarm, AlarmRegistry, Severity};
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
-/// What happens within so long after the first alarm is told together with it.
+/// Delay after the first alarm, during which further alarms are grouped into the same message.
 pub const COLLECT_SECONDS: u64 = 10;
-/// What follows from something that is over may take so long to be over, too: copies catch up.
+/// Time for which an ended alarm still suppresses notifications for the alarms that it caused. For example,
+/// copies still need to resync after their node is back.
 const EFFECT_GRACE_SECONDS: u64 = 600;
-/// Of a critical alarm that nobody has taken up those who were told hear again after so long.
+/// Interval between reminders for an unacknowledged critical alarm.
 const REMIND_SECONDS: u64 = 86_400;
 
-/// What a message is about.
+/// The reason for a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
-    /// Alarms that are new.
+    /// New alarms were raised.
     Raised,
-    /// Alarms that were told, and that nobody has taken up.
+    /// Critical alarms from an earlier message are still unacknowledged.
     Reminder,
-    /// Alarms that are over.
+    /// Alarms have ended.
     Ended,
-    /// Nothing: somebody wants to know whether it arrives.
+    /// A delivery test, without alarms.
     Test,
 }
 
-/// Something to be told.
+/// A notification about alarms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// What it is about.
     pub kind: MessageKind,
-    /// The alarms, the gravest first.
+    /// The alarms, most severe first.
     pub alarms: Vec<Alarm>,
-    /// What else is wrong, and follows from these.
+    /// Active alarms that another alarm has caused, and that get no message of their own.
     pub effects: Vec<Alarm>,
 }
 
-/// What is to be told now.
+/// Returns the notifications that are due at `now`.
 pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     let is_explained = |effect: &Alarm| {
         let may_be_behind =
@@ -48,7 +51,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
             && alarm.acknowledged_by.is_empty()
             && book.muted_until(alarm, now).is_none()
     };
-    // What was in the future was so by a clock that was off.
+    // Use the absolute difference, because a wrong clock may have left a timestamp in the future.
     let is_collected = |since: UnixSeconds| now.0.abs_diff(since.0) >= COLLECT_SECONDS;
     let never = UnixSeconds(0);
     let candidates: Vec<&Alarm> = book.active().filter(may_be_told).collect();
@@ -106,7 +109,8 @@ mod tests {
         assert_eq!(book.apply(change), Ok(true));
     }
 
-    /// What is told until then, each second, as codes.
+    /// Delivers the due messages for each second in the range. Returns each message's kind, alarm codes and
+    /// number of effects.
     fn deliver(
         book: &mut AlarmRegistry,
         seconds: core::ops::Range<u64>,

@@ -1,21 +1,21 @@
-//! A problem as everybody is told of it.
+//! The representation of a problem in the API and in alarms.
 
 use crate::Code;
 use alloc::string::{String, ToString};
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// How grave a problem is, by what follows from it.
+/// The severity of a problem, based on its impact.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
-    /// It ends by itself, or somebody wants it so.
+    /// The condition is intentional or resolves automatically.
     #[default]
     Info,
-    /// Nothing stands still. Somebody has to act within days.
+    /// Service continues, but an operator should act within days.
     Warning,
-    /// Data or machines stand still, or one more fault does it.
+    /// Data or virtual machines are unavailable, or will be after one more fault.
     Critical,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Display for Severity {
     }
 }
 
-/// What there is in a cluster.
+/// The type of an object in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -37,44 +37,42 @@ pub enum Noun {
     /// The cluster itself.
     #[default]
     Cluster,
-    /// A node, by its number.
+    /// A node, identified by its ID.
     Node,
-    /// A disk, by its id.
+    /// A disk, identified by its ID.
     Disk,
-    /// A pool, by its name.
+    /// A pool, identified by its name.
     Pool,
-    /// A volume, by its name.
+    /// A volume, identified by its name.
     Volume,
-    /// A virtual machine, by its name.
+    /// A virtual machine, identified by its name.
     Vm,
-    /// An image, by its name.
+    /// An image, identified by its name.
     Image,
-    /// A network, by its name.
+    /// A network, identified by its name.
     Network,
-    /// A task, by its number.
+    /// A task, identified by its ID.
     Task,
-    /// The way between two nodes, by both numbers, as `1-2`.
+    /// The network path between two nodes, identified by both node IDs, such as `1-2`.
     Path,
-    /// An alarm, by its number.
+    /// An alarm, identified by its ID.
     Alarm,
 }
 
-/// What a problem is about.
+/// The object that a problem affects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Subject {
-    /// What it is.
+    /// The type of the object.
     pub noun: Noun,
-    /// Which one; empty for the cluster.
+    /// The name or ID of the object. Empty for the cluster itself.
     pub id: String,
 }
 
 impl Subject {
-    /// The cluster.
     pub fn cluster() -> Self {
         Self::default()
     }
-    /// One of its parts.
     pub fn new(noun: Noun, id: impl ToString) -> Self {
         Self { noun, id: id.to_string() }
     }
@@ -102,37 +100,37 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Something that is wrong.
+/// A current problem in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Problem {
-    /// What kind of problem.
+    /// The type of the problem.
     pub code: Code,
-    /// How grave it is.
+    /// The severity of the problem.
     pub severity: Severity,
-    /// What it is about.
+    /// The affected object.
     pub subject: Subject,
-    /// What is wrong, in one line.
+    /// A one-line description of the problem.
     pub summary: String,
-    /// What to do, in one line; empty: nothing.
+    /// The recommended action, in one line. Empty if there is none.
     pub advice: String,
-    /// Since when, in milliseconds since 1970, as the node that answers saw it.
+    /// The time when the problem began according to the responding node, in milliseconds since 1970.
     pub since_ms: Option<u64>,
 }
 
 impl Problem {
-    /// A problem as the table has it.
+    /// Creates a problem with the default severity and advice of `code`.
     pub fn new(code: Code, subject: Subject, summary: String) -> Self {
         let entry = code.entry();
         Self { code, severity: entry.severity, subject, summary, advice: entry.advice.into(), since_ms: None }
     }
-    /// The same with another advice.
+    /// Replaces the default advice.
     #[must_use]
     pub fn advice(mut self, advice: impl Into<String>) -> Self {
         self.advice = advice.into();
         self
     }
-    /// What makes it the same problem at another time.
+    /// Returns the key that identifies the same problem over time.
     pub fn key(&self) -> (Code, &Subject) {
         (self.code, &self.subject)
     }

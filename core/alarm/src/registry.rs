@@ -1,4 +1,5 @@
-//! The book of alarms: those that there are, those that were, what is muted, and who is told. A value, the same on every node.
+//! The alarm registry: active and ended alarms, mutes and notification targets. The registry is a plain value
+//! that is identical on every node.
 
 use crate::{Code, Problem, Severity, Subject};
 use alloc::collections::BTreeMap;
@@ -7,121 +8,113 @@ use alloc::vec::Vec;
 use holdfast_types::{Growing, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
-/// So many alarms that ended are kept.
+/// Maximum number of ended alarms to retain.
 const MAX_ENDED_ALARMS: usize = 500;
-/// For so long at most.
+/// Maximum time for which an ended alarm is retained.
 const RETENTION_SECONDS: u64 = 90 * 86_400;
-/// The most mutes at a time, and the most targets.
+/// Maximum number of mutes, and separately of targets.
 const MAX_ENTRIES: usize = 256;
 
-/// A problem that lasts, or lasted.
+/// A problem that lasted long enough to be reported. The alarm is either active or ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
-    /// Its number, from 1, never reused.
+    /// Unique ID, starting at 1 and never reused.
     pub id: u64,
-    /// What kind of problem.
     pub code: Code,
-    /// How grave it is.
     pub severity: Severity,
-    /// What it is about.
     pub subject: Subject,
-    /// What is wrong.
+    /// Description of the problem.
     pub summary: String,
-    /// What to do.
+    /// Recommended action for the operator.
     pub advice: String,
-    /// Since when it is so.
+    /// Time when the problem began.
     pub since: UnixSeconds,
-    /// When it became an alarm.
+    /// Time when the problem became an alarm.
     pub raised: UnixSeconds,
-    /// When it was over.
+    /// Time when the alarm ended. `None` while it is active.
     pub ended: Option<UnixSeconds>,
-    /// When somebody was told last; zero: nobody was.
+    /// Time of the last notification, or zero if none was sent.
     pub notified: UnixSeconds,
-    /// Those who were told know that it is over.
+    /// True if a notification about the alarm's end was sent.
     pub end_notified: bool,
-    /// Who has taken it up; empty: nobody.
+    /// The user who acknowledged the alarm. Empty if it is unacknowledged.
     pub acknowledged_by: String,
-    /// When.
+    /// Time of the acknowledgement.
     pub acknowledged: UnixSeconds,
 }
 
 impl Alarm {
-    /// Whether it is so still.
     pub fn is_active(&self) -> bool {
         self.ended.is_none()
     }
-    /// The same as that of its problem.
+    /// Returns the key that matches this alarm to its problem; see [`Problem::key`].
     pub fn key(&self) -> (Code, &Subject) {
         (self.code, &self.subject)
     }
 }
 
-/// Alarms that nobody is told of for a while.
+/// A rule that temporarily suppresses notifications for matching alarms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mute {
-    /// Its number.
     pub id: u64,
-    /// Of this kind; any when not given.
+    /// The alarm code to mute. `None` matches all codes.
     pub code: Option<Code>,
-    /// About this; anything when not given.
+    /// The subject to mute. `None` matches all subjects.
     pub subject: Option<Subject>,
-    /// Until then.
+    /// Expiry time of the mute.
     pub until: UnixSeconds,
-    /// Why.
+    /// The reason that the operator gave.
     pub reason: String,
-    /// Who wants it so.
+    /// The user who created the mute.
     pub who: String,
 }
 
-/// Somebody, or something, that is told of alarms.
+/// A recipient of alarm notifications.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotificationTarget {
-    /// Its name.
     pub name: String,
-    /// How.
+    /// The delivery method and its settings.
     pub kind: DeliveryMethod,
-    /// Only of alarms that are at least so grave.
+    /// Minimum severity of the alarms that this target receives.
     pub min_severity: Severity,
 }
 
-/// How a target is told.
+/// The method by which notifications are delivered to a target.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeliveryMethod {
-    /// By e-mail.
+    /// E-mail over SMTP.
     Mail {
-        /// The server, as `smtp://HOST:PORT`, or `smtps://` where TLS begins at once.
+        /// Server URL: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for implicit TLS.
         server: String,
-        /// Its user; empty: it asks for none.
+        /// SMTP user name. Empty if the server needs no authentication.
         user: String,
-        /// The user's password.
         password: String,
-        /// Who sends it.
+        /// Sender address.
         from: String,
-        /// Who gets it.
+        /// Recipient addresses.
         to: Vec<String>,
     },
-    /// By a POST of JSON.
+    /// HTTP POST with a JSON body.
     Webhook {
-        /// Where to.
         url: String,
-        /// What signs it; empty: nothing does.
+        /// Key for the HMAC signature of the body. Empty disables signing.
         secret: String,
     },
-    /// To a chat that takes `{"text": …}`, as Slack, Mattermost, Rocket.Chat and Teams do.
+    /// A chat service that accepts `{"text": …}`, such as Slack, Mattermost, Rocket.Chat or Teams.
     Chat {
-        /// Its incoming webhook.
+        /// URL of the incoming webhook.
         url: String,
     },
-    /// To an Alertmanager.
+    /// A Prometheus Alertmanager.
     Alertmanager {
-        /// Its address, as `http://HOST:9093`.
+        /// Base URL, such as `http://HOST:9093`.
         url: String,
     },
 }
 
 impl core::fmt::Debug for DeliveryMethod {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        // Addresses of chats are secrets, too.
+        // Hide all fields, because even chat URLs are secrets.
         f.write_str(match self {
             DeliveryMethod::Mail { .. } => "Mail(..)",
             DeliveryMethod::Webhook { .. } => "Webhook(..)",
@@ -131,81 +124,75 @@ impl core::fmt::Debug for DeliveryMethod {
     }
 }
 
-/// A change of the book.
+/// A change to the alarm registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlarmChange {
-    /// What came of a look at the problems.
+    /// Applies the result of comparing the current problems with the active alarms.
     Evaluated {
-        /// Problems that are alarms from now on.
+        /// Problems that become new alarms.
         raised: Vec<Problem>,
-        /// Alarms of which there is something else to say by now.
+        /// Alarms whose severity or text has changed, by ID.
         changed: Vec<(u64, Problem)>,
-        /// Alarms that are over.
+        /// IDs of the alarms that have ended.
         ended: Vec<u64>,
-        /// The time.
         now: UnixSeconds,
     },
-    /// Somebody was told of these.
+    /// Records that a notification was sent.
     Notified {
-        /// Their numbers.
+        /// IDs of the alarms in the notification.
         alarms: Vec<u64>,
-        /// The time.
         now: UnixSeconds,
     },
-    /// Somebody has taken it up.
+    /// Acknowledges an alarm.
     Acknowledge {
-        /// Its number.
+        /// ID of the alarm.
         alarm: u64,
-        /// Who.
+        /// The acknowledging user.
         who: String,
-        /// The time.
         now: UnixSeconds,
     },
-    /// Nobody is to be told of such alarms for a while. Its number is given by the book.
+    /// Adds a mute. The registry assigns its ID.
     Mute(Mute),
-    /// They are to be told again.
+    /// Removes a mute.
     Unmute {
-        /// Its number.
+        /// ID of the mute.
         mute: u64,
     },
-    /// Somebody is to be told, or in another way.
+    /// Adds or replaces a notification target.
     SetTarget(NotificationTarget),
-    /// Somebody is to be told no more.
-    DeleteTarget {
-        /// Its name.
-        name: String,
-    },
+    /// Removes a notification target.
+    DeleteTarget { name: String },
 }
 
-/// What a change names does not exist.
+/// Error for a change that refers to a nonexistent alarm, mute or target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryNotFound {
-    /// What it would be.
+    /// The kind of entry, such as "alarm".
     pub what: &'static str,
-    /// Its name or number.
+    /// Name or ID of the entry.
     pub name: String,
 }
 
-/// See the module's text.
+/// The cluster's alarms, mutes and notification targets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlarmRegistry {
-    /// The last number that was given to an alarm or a mute.
+    /// The last ID assigned to an alarm or a mute.
     pub last_id: u64,
-    /// Alarms by number.
+    /// Alarms by ID.
     pub alarms: BTreeMap<u64, Growing<Alarm>>,
-    /// Mutes by number.
+    /// Mutes by ID.
     pub mutes: BTreeMap<u64, Growing<Mute>>,
     /// Targets by name.
     pub targets: BTreeMap<String, Growing<NotificationTarget>>,
 }
 
 impl AlarmRegistry {
-    /// The alarms that are so still.
+    /// Returns the alarms that have not ended.
     pub fn active(&self) -> impl Iterator<Item = &Alarm> {
         self.alarms.values().map(|alarm| &**alarm).filter(|alarm| alarm.is_active())
     }
 
-    /// Until when nobody is told of an alarm.
+    /// Returns the latest expiry time of the mutes that match `alarm`, or `None` if it is not muted.
     pub fn muted_until(&self, alarm: &Alarm, now: UnixSeconds) -> Option<UnixSeconds> {
         let is_meant = |mute: &&Growing<Mute>| {
             mute.until > now
@@ -215,7 +202,8 @@ impl AlarmRegistry {
         self.mutes.values().filter(is_meant).map(|mute| mute.until).max()
     }
 
-    /// Changes the book. A repeat changes nothing. Whether it did.
+    /// Applies a change and returns true if the registry changed. A retry of the same change has no further
+    /// effect.
     pub fn apply(&mut self, change: AlarmChange) -> Result<bool, EntryNotFound> {
         let missing = |what, name: String| Err(EntryNotFound { what, name });
         match change {
@@ -225,7 +213,9 @@ impl AlarmRegistry {
             AlarmChange::Notified { alarms, now } => {
                 let mut is_news = false;
                 for id in alarms {
-                    // Its end is news by a clock that was set back, too: else it were told again and again.
+                    // Accept the notification if it is newer than the last one, or if it is the first to
+                    // report the alarm's end. Without the second test, the end would be reported repeatedly
+                    // after the clock is set back.
                     let is_new =
                         |alarm: &Alarm| alarm.notified < now || alarm.end_notified == alarm.is_active();
                     let Some(alarm) = self.alarms.get_mut(&id).filter(|alarm| is_new(alarm)) else {

@@ -1,13 +1,18 @@
-//! Registered sessions that nobody holds any more. An initiator, or its host's daemon, died with requests under way: what it
-//! left may still arrive, so control keeps its session until another of the same nexus has fenced it. Many initiators
-//! have another nexus each time they start (libiscsi's ISIDs are random), and would leave one more each time.
+//! Finds initiator sessions that are still registered in the cluster map but no longer open.
+//!
+//! When an initiator or its host's daemon dies, the session's in-flight requests may still arrive. The
+//! control plane therefore keeps the session until a later session of the same nexus (initiator name and
+//! ISID) has fenced it. Many initiators use a new nexus on every start (libiscsi's ISIDs are random). Without
+//! this cleanup, their sessions would accumulate.
 
 use crate::{ClusterMap, FenceTarget, SessionKey};
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{NodeId, SessionId};
 
-/// Those that are for this node to fence and to end: of its own gateway, and of nodes that were removed for the first that is
-/// left. `open` are the sessions of its daemon, asked for after the map.
+/// Returns the abandoned sessions that `node` must fence and end.
+///
+/// Each node handles the sessions of its own gateway. The node with the lowest ID also handles the sessions
+/// of removed nodes. `open` lists the daemon's open sessions and must be read after `map`.
 pub fn abandoned_sessions(
     map: &ClusterMap,
     node: NodeId,
@@ -16,7 +21,7 @@ pub fn abandoned_sessions(
     let Some(run) = map.nodes.get(&node).map(|n| n.incarnation) else { return BTreeMap::new() };
     let is_first = map.nodes.keys().next() == Some(&node);
     let is_abandoned = |of: &FenceTarget| match of.gateway.node == node {
-        // An earlier daemon's sessions had the same numbers.
+        // Session IDs are reused across daemon incarnations, so check the incarnation too.
         true => of.gateway.incarnation < run || !open.contains(&of.session),
         false => is_first && !map.nodes.contains_key(&of.gateway.node),
     };

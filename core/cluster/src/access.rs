@@ -1,21 +1,21 @@
-//! Who may ask the API, and which requests were answered already.
+//! API tokens, their roles, and the records that deduplicate retried API requests.
 
 use crate::{TokenHash, UnixSeconds};
 use alloc::{string::String, vec::Vec};
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// What the holder of a token may do. Each may do what those before it may.
+/// The permissions of a token. Each role includes the permissions of the roles listed before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// To look.
+    /// Read-only access.
     #[default]
     Viewer,
-    /// To start, stop and move virtual machines, too, and to answer alarms.
+    /// May also start, stop and migrate virtual machines, and respond to alarms.
     Operator,
-    /// Everything.
+    /// Full access.
     Admin,
 }
 
@@ -29,24 +29,22 @@ impl fmt::Display for Role {
     }
 }
 
-/// A token of the API with a name. Its secret is nowhere in the map.
+/// A named API token. The cluster map stores only the hash of its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
-    /// Its name, which events have as who did something.
+    /// The token's name. The event log uses it to identify who made a request.
     pub name: String,
-    /// What its secret hashes to.
+    /// Hash of the token's secret.
     pub hash: TokenHash,
-    /// What its holder may do.
     pub role: Role,
-    /// When it was made.
     pub created: UnixSeconds,
-    /// It is not taken from then on.
+    /// The time from which the token is rejected. `None` means that it never expires.
     pub expires: Option<UnixSeconds>,
-    /// When it was used last, to the hour; zero: never.
+    /// Time of the last use, accurate to one hour. Zero if the token was never used.
     pub used: UnixSeconds,
 }
 
-/// The SHA-256 of the key that a client gave a request, so that it can repeat it.
+/// The SHA-256 of the idempotency key that a client attached to a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RequestKey(pub [u8; 32]);
 
@@ -56,17 +54,18 @@ impl fmt::Debug for RequestKey {
     }
 }
 
-/// A request that its client may repeat.
+/// The stored state of an API request that has an idempotency key and may be retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotentRequest {
-    /// What was asked for, hashed: another request under the same key is a mistake.
+    /// Hash of the request. Reusing the key for a different request is an error.
     pub request_hash: u64,
-    /// The random number of the attempt that is carried out.
+    /// Random ID of the attempt that executes the request. Other attempts with the same idempotency key
+    /// cannot claim the key or store a response.
     pub attempt: u64,
-    /// When it came.
+    /// The time when the request arrived.
     pub began: UnixSeconds,
-    /// The HTTP status of its answer; zero: it has none yet.
+    /// HTTP status of the response. Zero while there is no response yet.
     pub status: u16,
-    /// The answer.
+    /// Body of the response.
     pub body: Vec<u8>,
 }

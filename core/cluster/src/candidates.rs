@@ -1,11 +1,11 @@
-//! The disks of a pool that may take a copy, as holdfast-placement wants them.
+//! Converts the disks of a pool into candidates for holdfast-placement.
 
 use crate::{ClusterMap, Disk, DiskState, NodeState};
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_placement::Candidate;
 use holdfast_types::{DiskId, ReplicaRef};
 
-/// Those that serve and have room, on nodes whose daemon ran at least once.
+/// Returns the pool's healthy disks that are not full, skipping nodes whose daemon has never started.
 pub(crate) fn candidates(map: &ClusterMap, pool: &str) -> Vec<Candidate> {
     let mut on_disk: BTreeMap<DiskId, u64> = BTreeMap::new();
     for copy in map.segments.values().flat_map(|s| &s.members) {

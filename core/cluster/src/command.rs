@@ -1,7 +1,9 @@
-//! What may be proposed to control, and what it answers. Most commands are safe to propose twice: a repeat
-//! finds its effect in the map and gets the same answer, or is a compare-and-set that the first one made stale;
-//! [`Command::is_repeatable`] says which.
-//! The order of variants is part of the format of the log: append, never insert.
+//! The commands that can be proposed to the control plane, and their results.
+//!
+//! Most commands are safe to propose twice; see [`Command::is_idempotent`]. A retry either finds its effect
+//! in the map and returns the same result, or fails as a stale compare-and-set.
+//!
+//! The order of variants is part of the log format: append, never insert.
 
 use crate::{
     AddedDisk, ApiToken, Chap, DesiredState, Format, HostCapabilities, IdempotentRequest, Interface, Network,
@@ -15,16 +17,17 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// A change of the cluster map, or several at once.
+/// A change to the cluster map, or a batch of changes.
 pub type Command = CommandOf<Vec<SingleCommand>>;
-/// One change of the cluster map: no batch. That a batch holds these is what bounds the depth of what is decoded.
+/// A command that is not a batch. Batches contain only this type, which bounds the recursion depth of
+/// decoding.
 pub type SingleCommand = CommandOf<NoBatch>;
-/// What a command came to.
+/// The result of a command or a batch.
 pub type CommandResult = ResultOf<Vec<Result<SingleResult, crate::CommandError>>>;
-/// What a single command came to.
+/// The result of a command that is not a batch.
 pub type SingleResult = ResultOf<NoBatch>;
 
-/// Stands where a batch may not be: there is no value of it, and none is decoded.
+/// An uninhabited type that prevents nested batches from being constructed or decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoBatch {}
 
@@ -40,169 +43,380 @@ impl From<NoBatch> for Vec<SingleCommand> {
     }
 }
 
-/// A node that is to be admitted.
+/// A node to be admitted to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewNode {
-    /// Its name.
     pub name: String,
-    /// Where it is reached.
     pub address: String,
-    /// Its key.
     pub key: KeyHash,
 }
 
-/// The commands; `B` is what a batch is.
+/// The control plane's commands. `B` is the payload type of a batch.
+///
+/// In the docs of a variant, "Returns" names the [`ResultOf`] variant that it produces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "fields are named as in the map, where they are explained")]
 pub enum CommandOf<B> {
-    /// Names the cluster and admits its first node; makes the pool `default`. -> `Node`
-    Bootstrap { cluster: ClusterId, name: String, first: NewNode },
-    /// Admits a node without a token. A repeat with all that is said of a node gets that node. -> `Node`
+    /// Names the cluster, admits its first node and creates the pool `default`. Returns `Node`.
+    Bootstrap {
+        cluster: ClusterId,
+        name: String,
+        first: NewNode,
+    },
+    /// Admits a node without a token. A retry with the same name, address and key gets the same node. Returns
+    /// `Node`.
     AddNode(NewNode),
-    /// A run of a node's daemon started. A repeat of the nonce gets the same run. -> `Incarnation`
-    NodeStarted { node: NodeId, boot_nonce: u64, address: String },
-    /// The node's gateway was fenced and goes on under a new number. -> `Incarnation`
-    GatewayRenewed { node: NodeId, incarnation: ProcessIncarnation },
-    /// This run of the node does not answer, or says itself that it is about to end.
-    NodeDown { node: NodeId, incarnation: ProcessIncarnation },
-    /// This run of the node answers after all.
-    NodeUp { node: NodeId, incarnation: ProcessIncarnation },
-    /// This run of the node is about to stop.
-    NodeStopping { node: NodeId, incarnation: ProcessIncarnation },
-    /// The node is gone for good; refused while it answers or its disks carry copies. A repeat finds it removed.
-    RemoveNode { node: NodeId },
-    /// A formatted disk joins a pool. -> `DiskIncarnation`
-    AddDisk { disk: DiskId, node: NodeId, size: u64, path: String, pool: String, boot_nonce: u64 },
-    /// A disk was opened and found with `expect_nonce`. Another nonce than the last one is an older copy of the
-    /// disk: it gets a new incarnation. -> `DiskIncarnation`
-    DiskOpened { disk: DiskId, expect_nonce: u64, new_nonce: u64 },
-    /// A flush or too much else failed.
-    DiskFailed { disk: DiskId, incarnation: DiskIncarnation },
-    /// Its node runs and does not find it.
-    DiskMissing { disk: DiskId, incarnation: DiskIncarnation },
-    /// It was wiped or found regressed, and starts empty. -> `DiskIncarnation`
-    NewDiskIncarnation { disk: DiskId, expect: DiskIncarnation, boot_nonce: u64 },
-    /// How much room it has.
-    DiskFree { disk: DiskId, size: u64, free: u64 },
-    /// Makes a pool.
-    CreatePool { name: String },
-    /// Makes a volume; its copies are placed by the map as it is when this is applied. -> `Volume`
-    CreateVolume { name: String, size: u64, copies: u8, pool: String, created: UnixSeconds },
+    /// Registers a new daemon incarnation. A retry with the same nonce gets the same incarnation. Returns
+    /// `Incarnation`.
+    NodeStarted {
+        node: NodeId,
+        boot_nonce: u64,
+        address: String,
+    },
+    /// Assigns a new incarnation to a node's gateway after the previous one was fenced. Returns
+    /// `Incarnation`.
+    GatewayRenewed {
+        node: NodeId,
+        incarnation: ProcessIncarnation,
+    },
+    /// Reports that this daemon incarnation is unresponsive or is about to exit.
+    NodeDown {
+        node: NodeId,
+        incarnation: ProcessIncarnation,
+    },
+    /// Reports that this daemon incarnation responds again.
+    NodeUp {
+        node: NodeId,
+        incarnation: ProcessIncarnation,
+    },
+    /// Reports that this daemon incarnation is shutting down.
+    NodeStopping {
+        node: NodeId,
+        incarnation: ProcessIncarnation,
+    },
+    /// Removes a node permanently. Fails while the node responds or its disks hold copies. A retry succeeds.
+    RemoveNode {
+        node: NodeId,
+    },
+    /// Adds a formatted disk to a pool. Returns `DiskIncarnation`.
+    AddDisk {
+        disk: DiskId,
+        node: NodeId,
+        size: u64,
+        path: String,
+        pool: String,
+        boot_nonce: u64,
+    },
+    /// Reports that a disk was opened and contained `expect_nonce`. If the map has a different nonce, the
+    /// disk's content is outdated and the disk gets a new incarnation. Returns `DiskIncarnation`.
+    DiskOpened {
+        disk: DiskId,
+        expect_nonce: u64,
+        new_nonce: u64,
+    },
+    /// Reports that a disk failed a flush or had too many other errors.
+    DiskFailed {
+        disk: DiskId,
+        incarnation: DiskIncarnation,
+    },
+    /// Reports that a running node cannot find its disk.
+    DiskMissing {
+        disk: DiskId,
+        incarnation: DiskIncarnation,
+    },
+    /// Reports that a disk was wiped or has regressed to an older state, and starts empty. Returns
+    /// `DiskIncarnation`.
+    NewDiskIncarnation {
+        disk: DiskId,
+        expect: DiskIncarnation,
+        boot_nonce: u64,
+    },
+    /// Reports a disk's size and free space, in bytes.
+    DiskFree {
+        disk: DiskId,
+        size: u64,
+        free: u64,
+    },
+    CreatePool {
+        name: String,
+    },
+    /// Creates a volume. Its copies are placed when the command is applied. Returns `Volume`.
+    CreateVolume {
+        name: String,
+        size: u64,
+        copies: u8,
+        pool: String,
+        created: UnixSeconds,
+    },
     /// Grows a volume.
-    ResizeVolume { volume: VolumeId, size: u64 },
-    /// Deletes a volume; leaves tombstones.
-    DeleteVolume { volume: VolumeId },
-    /// A deleted segment's copy on this disk is freed.
-    SegmentFreed { segment: SegmentKey, disk: DiskId },
-    /// A change of a segment's ownership or membership. -> `Segment`
+    ResizeVolume {
+        volume: VolumeId,
+        size: u64,
+    },
+    /// Deletes a volume and leaves tombstones for its segments.
+    DeleteVolume {
+        volume: VolumeId,
+    },
+    /// Reports that a disk has freed a copy that is listed in a tombstone.
+    SegmentFreed {
+        segment: SegmentKey,
+        disk: DiskId,
+    },
+    /// Changes a segment's ownership or membership. Returns `Segment`.
     Segment(SegmentCommand),
-    /// Makes a join token known.
-    CreateToken { hash: TokenHash, expires: UnixSeconds },
-    /// Admits a node by a token. A repeat with the same name and address gets the same node, until that node has
-    /// started: a join that is tried again has another key. -> `Node`
-    UseToken { hash: TokenHash, now: UnixSeconds, node: NewNode },
-    /// A nexus that logged in when its gateway knew the map of version `seen` writes to a volume through this
-    /// gateway from now on. -> `Fence`
-    RegisterSession { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, seen: u64 },
-    /// The earlier sessions that `RegisterSession` named are fenced in the logs.
-    SessionFenced { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId },
-    /// The nexus logged out in good order.
-    EndSession { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId },
+    /// Registers a join token.
+    CreateToken {
+        hash: TokenHash,
+        expires: UnixSeconds,
+    },
+    /// Admits a node with a join token. Until the node first starts, a retry with the same name and address
+    /// gets the same node. A retried join may present a new key. Returns `Node`.
+    UseToken {
+        hash: TokenHash,
+        now: UnixSeconds,
+        node: NewNode,
+    },
+    /// Records that an initiator's nexus writes to a volume through `gateway`. `seen` is the map version that
+    /// the gateway knew at login. Returns `Fence` with the earlier sessions to fence.
+    RegisterSession {
+        nexus: String,
+        gateway: GatewayId,
+        session: SessionId,
+        volume: VolumeId,
+        seen: u64,
+    },
+    /// Reports that the earlier sessions returned by `RegisterSession` are fenced in the segment logs.
+    SessionFenced {
+        nexus: String,
+        gateway: GatewayId,
+        session: SessionId,
+        volume: VolumeId,
+    },
+    /// Reports that an initiator's session has ended and has no requests in flight.
+    EndSession {
+        nexus: String,
+        gateway: GatewayId,
+        session: SessionId,
+        volume: VolumeId,
+    },
     /// Sets or clears the CHAP account.
-    SetChap { chap: Option<Chap> },
-    /// Several at once: each succeeds or is refused on its own. -> `Batch`
+    SetChap {
+        chap: Option<Chap>,
+    },
+    /// Applies several commands. Each succeeds or fails independently. Returns `Batch`.
     Batch(B),
-    /// A session that was registered under the gateway's number `was` goes on under a later one: its node was taken
-    /// for dead, and its initiator stayed. -> `Fence`
-    RenewSession { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, was: GatewayId },
-    /// The copy `from`, which is in no S, is given up, and `to` is a member in its place: a learner, to be resynced.
-    /// A compare-and-set on the granted epoch. -> `Segment`
-    ReplaceCopy { segment: SegmentKey, expect: Epoch, from: ReplicaRef, to: ReplicaRef },
-    /// The disk is gone for good; refused while it serves or carries copies.
-    RemoveDisk { disk: DiskId },
-    /// The node is gone for good with its disks, which count as failed. Refused while it answers, and, unless that is
-    /// accepted, where it leaves too few copies of a segment's S. A repeat finds it so.
-    NodeLost { node: NodeId, accept_loss: bool },
-    /// Of the volume's segments of which too few copies of S are left, those that are left are S from now on:
-    /// acknowledged writes may be lost.
-    Salvage { volume: VolumeId },
-    /// The disk is gone for good and counts as failed. Refused while it serves and is not slow; else as `NodeLost`.
-    DiskLost { disk: DiskId, accept_loss: bool },
-    /// The API's admin token has this hash from now on; join tokens that were not used are void.
-    RotateAdminToken { hash: TokenHash },
-    /// The disk owes its node answers and gives none, or gives some again.
-    DiskSilent { disk: DiskId, incarnation: DiskIncarnation, silent: bool },
-    /// The disk takes too long to answer, or keeps up again.
-    DiskSlow { disk: DiskId, incarnation: DiskIncarnation, slow: bool },
-    /// Every node knows this format: what is new in it may be proposed.
-    RaiseFormat { to: Format },
-    /// What a host has for virtual machines.
-    SetHostCapabilities { node: NodeId, facts: Growing<HostCapabilities> },
-    /// Makes a virtual machine, its disks, and the task that fills them. A repeat of its identity finds it. -> `Vm`
+    /// Moves a session from the gateway incarnation `was` to a later one. Used when a node was declared dead
+    /// but the initiator stayed connected. Returns `Fence`.
+    RenewSession {
+        nexus: String,
+        gateway: GatewayId,
+        session: SessionId,
+        volume: VolumeId,
+        was: GatewayId,
+    },
+    /// Replaces the member `from` with the learner `to`, which must then be resynced. `from` must not be in
+    /// the active or granted in-sync set. This is a compare-and-set on the granted epoch. Returns `Segment`.
+    ReplaceCopy {
+        segment: SegmentKey,
+        expect: Epoch,
+        from: ReplicaRef,
+        to: ReplicaRef,
+    },
+    /// Removes a disk permanently. Fails while the disk serves I/O or holds copies.
+    RemoveDisk {
+        disk: DiskId,
+    },
+    /// Declares a node permanently lost and marks its disks as failed. Fails while the node responds. Without
+    /// `accept_loss`, also fails if a segment would keep too few in-sync copies. A retry succeeds.
+    NodeLost {
+        node: NodeId,
+        accept_loss: bool,
+    },
+    /// Shrinks the in-sync set S to the surviving copies, in each of the volume's segments that has too few
+    /// survivors for an activation. Acknowledged writes may be lost.
+    Salvage {
+        volume: VolumeId,
+    },
+    /// Declares a disk permanently lost and marks it as failed. Fails while the disk serves I/O and is not
+    /// slow. `accept_loss` works as in `NodeLost`.
+    DiskLost {
+        disk: DiskId,
+        accept_loss: bool,
+    },
+    /// Replaces the hash of the API's admin token and revokes unused join tokens.
+    RotateAdminToken {
+        hash: TokenHash,
+    },
+    /// Reports that a disk has stopped completing I/O requests, or has resumed.
+    DiskSilent {
+        disk: DiskId,
+        incarnation: DiskIncarnation,
+        silent: bool,
+    },
+    /// Reports that a disk has become slow, or has recovered.
+    DiskSlow {
+        disk: DiskId,
+        incarnation: DiskIncarnation,
+        slow: bool,
+    },
+    /// Records that every node supports the format version `to`. The commands that this version adds may then
+    /// be proposed.
+    RaiseFormat {
+        to: Format,
+    },
+    /// Reports a host's capabilities for running VMs.
+    SetHostCapabilities {
+        node: NodeId,
+        facts: Growing<HostCapabilities>,
+    },
+    /// Creates a VM, its disks, and the task that fills them. A retry with the same UUID gets the same VM.
+    /// Returns `Vm`.
     CreateVm(Growing<NewVm>),
-    /// Deletes a virtual machine that does not run, and its disks.
-    DeleteVm { vm: VmId },
-    /// What a virtual machine is to do.
-    SetVmDesiredState { vm: VmId, wanted: DesiredState, now: UnixSeconds },
-    /// The machine's process is a new one from now on, on that node; `expect` is the one that it had. A compare-and-set.
-    StartVm { vm: VmId, expect: Option<ProcessId>, node: NodeId, now: UnixSeconds },
-    /// A process of a virtual machine has ended.
-    VmEnded { vm: VmId, process: ProcessId, ended: Growing<VmExit> },
-    /// Makes an image, its volume, and the task that fills it. -> `Task`
+    /// Deletes a stopped VM and its disks.
+    DeleteVm {
+        vm: VmId,
+    },
+    /// Sets the desired state of a VM.
+    SetVmDesiredState {
+        vm: VmId,
+        wanted: DesiredState,
+        now: UnixSeconds,
+    },
+    /// Assigns the VM a new process on `node`. This is a compare-and-set: `expect` must be the VM's current
+    /// process.
+    StartVm {
+        vm: VmId,
+        expect: Option<ProcessId>,
+        node: NodeId,
+        now: UnixSeconds,
+    },
+    /// Reports that a VM process has exited.
+    VmEnded {
+        vm: VmId,
+        process: ProcessId,
+        ended: Growing<VmExit>,
+    },
+    /// Creates an image, its volume, and the task that fills the volume. Returns `Task`.
     CreateImage(Growing<NewImage>),
-    /// Deletes an image.
-    DeleteImage { name: String },
-    /// A task has ended; with an error, what it was to make is deleted.
-    EndTask { task: TaskId, error: String, now: UnixSeconds },
-    /// The machine is to go on on that node, with its memory; `expect` is the process that it has. -> `Task`
-    MigrateVm { vm: VmId, expect: ProcessId, node: NodeId, task: Growing<NewTask>, now: UnixSeconds },
-    /// The guest stands still, and the process that its memory goes to has the machine's disks from now on.
-    SwitchVm { vm: VmId, process: ProcessId },
-    /// That process has the whole memory: it goes on, and the other one never does.
-    VmLoaded { vm: VmId, process: ProcessId, now: UnixSeconds },
-    /// The node is to have no virtual machines, or may have some again.
-    SetMaintenance { node: NodeId, on: bool, now: UnixSeconds },
-    /// Until then the machines of a host that does not answer are started nowhere else.
-    DisarmHa { until: UnixSeconds },
-    /// Makes a network of virtual machines; control names the bridge of one that has an uplink.
+    DeleteImage {
+        name: String,
+    },
+    /// Ends a task. If `error` is not empty, the VM or image that the task was creating is deleted.
+    EndTask {
+        task: TaskId,
+        error: String,
+        now: UnixSeconds,
+    },
+    /// Starts a live migration to `node`. `expect` must be the VM's current process. Returns `Task`.
+    MigrateVm {
+        vm: VmId,
+        expect: ProcessId,
+        node: NodeId,
+        task: Growing<NewTask>,
+        now: UnixSeconds,
+    },
+    /// Passes ownership of the VM's disks to the migration target `process` while the guest is paused.
+    SwitchVm {
+        vm: VmId,
+        process: ProcessId,
+    },
+    /// Reports that the migration target has loaded all memory. The guest then resumes on the target, and can
+    /// no longer resume on the source.
+    VmLoaded {
+        vm: VmId,
+        process: ProcessId,
+        now: UnixSeconds,
+    },
+    /// Turns maintenance mode on or off. A node in maintenance should run no VMs.
+    SetMaintenance {
+        node: NodeId,
+        on: bool,
+        now: UnixSeconds,
+    },
+    /// Suspends HA until the given time: the VMs of an unresponsive host are not restarted elsewhere.
+    DisarmHa {
+        until: UnixSeconds,
+    },
+    /// Creates a VM network. If the network has an uplink, the control plane chooses the bridge name.
     CreateNetwork(Growing<Network>),
-    /// Deletes a network that no virtual machine uses.
-    DeleteNetwork { name: String },
-    /// Changes a virtual machine; one that runs has some of it from its next start on only.
-    ChangeVm { vm: VmId, change: Growing<VmChange> },
-    /// Gives a virtual machine another disk, also while it runs. -> `Volume`
-    AddVmDisk { vm: VmId, disk: Growing<AddedDisk> },
-    /// Gives a virtual machine another network interface, also while it runs.
-    AddVmInterface { vm: VmId, interface: Growing<Interface> },
-    /// Takes a device away from a virtual machine: at once from one that does not run, else as soon as its guest lets it.
-    RemoveVmDevice { vm: VmId, device: VmDevice },
-    /// The guest of that process has let the device go.
-    VmDeviceGone { vm: VmId, device: VmDevice, process: ProcessId },
-    /// Makes a token of the API known.
+    /// Deletes a network that no VM uses.
+    DeleteNetwork {
+        name: String,
+    },
+    /// Changes a VM's settings. For a running VM, hardware changes take effect at the next start.
+    ChangeVm {
+        vm: VmId,
+        change: Growing<VmChange>,
+    },
+    /// Adds a disk to a VM, which may be running. Returns `Volume`.
+    AddVmDisk {
+        vm: VmId,
+        disk: Growing<AddedDisk>,
+    },
+    /// Adds a network interface to a VM, which may be running.
+    AddVmInterface {
+        vm: VmId,
+        interface: Growing<Interface>,
+    },
+    /// Removes a device from a VM: immediately if the VM is stopped, otherwise when the guest releases the
+    /// device.
+    RemoveVmDevice {
+        vm: VmId,
+        device: VmDevice,
+    },
+    /// Reports that the guest in `process` has released the device.
+    VmDeviceGone {
+        vm: VmId,
+        device: VmDevice,
+        process: ProcessId,
+    },
     CreateApiToken(Growing<ApiToken>),
-    /// The token is not taken any more.
-    DeleteApiToken { name: String },
-    /// The token was used.
-    ApiTokenUsed { name: String, at: UnixSeconds },
-    /// Begins a task that makes nothing. -> `Task`
-    BeginTask { task: Growing<NewTask>, now: UnixSeconds },
-    /// A task has ended well, with a result.
-    TaskDone { task: TaskId, result: String, now: UnixSeconds },
-    /// A request that may be repeated is about to be carried out; refused if another attempt is or was.
-    BeginRequest { key: RequestKey, request: Growing<IdempotentRequest> },
-    /// It was answered.
-    EndRequest { key: RequestKey, answer: Growing<IdempotentRequest> },
-    /// It was not carried out: it may be tried anew.
-    ForgetRequest { key: RequestKey, attempt: u64 },
-    /// As a batch, and refused if the map has another version by now. -> `Batch`
-    AtVersion { version: u64, commands: B },
-    /// Changes the book of alarms.
+    DeleteApiToken {
+        name: String,
+    },
+    /// Records the time of an API token's last use.
+    ApiTokenUsed {
+        name: String,
+        at: UnixSeconds,
+    },
+    /// Starts a task that creates no VM or image. Returns `Task`.
+    BeginTask {
+        task: Growing<NewTask>,
+        now: UnixSeconds,
+    },
+    /// Records the success and the result of a task.
+    TaskDone {
+        task: TaskId,
+        result: String,
+        now: UnixSeconds,
+    },
+    /// Claims an idempotency key before the request is executed. Fails if another attempt has claimed the
+    /// key.
+    BeginRequest {
+        key: RequestKey,
+        request: Growing<IdempotentRequest>,
+    },
+    /// Stores the response to a request under its idempotency key.
+    EndRequest {
+        key: RequestKey,
+        answer: Growing<IdempotentRequest>,
+    },
+    /// Releases the idempotency key of a request that was not executed, so that it can be retried.
+    ForgetRequest {
+        key: RequestKey,
+        attempt: u64,
+    },
+    /// Applies a batch only if the map is still at `version`. Returns `Batch`.
+    AtVersion {
+        version: u64,
+        commands: B,
+    },
+    /// Changes the alarm registry.
     Alarm(Growing<holdfast_alarm::AlarmChange>),
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
-    /// Whether a repeat, after an answer that was lost, brings the same answer or at least does no harm. The
-    /// others would report their own first success as an error.
+    /// Returns true if the command can be retried after a lost response: the retry gets the same result or is
+    /// harmless. For other commands, the retry of a successful attempt would report an error.
     pub fn is_idempotent(&self) -> bool {
         match self {
             CommandOf::DeleteVm { .. }
@@ -228,7 +442,7 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
         }
     }
 
-    /// The first format that has it: an earlier build cannot read it.
+    /// Returns the first format that supports this command. Builds with an older format cannot decode it.
     pub fn format(&self) -> Format {
         match self {
             CommandOf::RaiseFormat { .. } => Format::AGREED,
@@ -276,34 +490,31 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
 /// A session whose requests must be fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceTarget {
-    /// Its gateway.
     pub gateway: GatewayId,
-    /// The session on it.
     pub session: SessionId,
 }
 
-/// What commands came to; `B` is the answer to a batch.
+/// The result of a successful command. `B` is the result type of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResultOf<B> {
-    /// Done, or so already.
+    /// The change was applied, or was already in effect.
     Done,
-    /// The node of that number was admitted.
+    /// ID of the admitted node.
     Node(NodeId),
-    /// The run has this number.
+    /// The incarnation assigned to the daemon or gateway.
     Incarnation(ProcessIncarnation),
-    /// The disk is in this incarnation.
+    /// The disk's current incarnation.
     DiskIncarnation(DiskIncarnation),
-    /// The volume has this number.
+    /// ID of the created or attached volume.
     Volume(VolumeId),
-    /// What became of a segment's command.
     Segment(SegmentCommandResult),
-    /// These must be fenced before the session writes.
+    /// Earlier sessions that must be fenced before this session writes.
     Fence(Vec<FenceTarget>),
-    /// What each command of a batch came to.
+    /// The result of each command in a batch.
     Batch(B),
-    /// The virtual machine has this number.
+    /// ID of the created VM.
     Vm(VmId),
-    /// The task has this number.
+    /// ID of the started task.
     Task(TaskId),
 }
 
@@ -335,13 +546,15 @@ mod tests {
         let batch = Command::Batch(vec![SingleCommand::RemoveNode { node: NodeId(1) }]);
         let bytes = postcard::to_allocvec(&batch).expect("it can be written");
         assert_eq!(postcard::from_bytes::<Command>(&bytes), Ok(batch));
-        // A batch of one batch of one batch ...: the number of the variant, then a length of one.
+        // Deeply nested batches must fail to decode. Build them by repeating a batch's first two bytes: the
+        // variant index and a length of one.
         let nested = bytes[..2].repeat(1 << 20);
         assert!(postcard::from_bytes::<Command>(&nested).is_err());
         let result = CommandResult::Batch(vec![Ok(done)]);
         let bytes = postcard::to_allocvec(&result).expect("it can be written");
         assert_eq!(postcard::from_bytes::<CommandResult>(&bytes), Ok(result));
-        // Here each is also marked as a success.
+        // Deeply nested batch results must fail to decode too. Each level has three bytes: the variant index,
+        // a length of one and the `Ok` tag.
         let nested = bytes[..3].repeat(1 << 20);
         assert!(postcard::from_bytes::<CommandResult>(&nested).is_err());
     }

@@ -1,27 +1,29 @@
-//! The failure detector: heartbeats in, verdicts out.
+//! The failure detector, which derives each node's liveness from its heartbeats.
 //!
-//! Every node sends a small message to every other at a short interval, over connections of their own. A node
-//! that was not heard for a while is suspect, then dead. A refused connection says more than silence: the host
-//! answers and nobody listens, so the process is gone; it is believed after a short time, because a restarting
-//! process that keeps its socket is not refused. Nobody is declared dead by a node that was itself asleep: after
-//! a gap in its own ticks, everyone gets a full term again. And what is thought of a node is about one run of its
-//! daemon: that the earlier one is gone says nothing of the next.
+//! Every node sends frequent heartbeats to every other node over dedicated connections. A silent node first
+//! becomes suspect, then dead. A refused connection is stronger evidence than silence: the host is up but the
+//! process has exited. Refusals therefore have a shorter timeout. A daemon restart causes no refusals if the
+//! listening socket stays open meanwhile.
 //!
-//! It does not decide anything: the leader of control acts on its own detector's verdicts.
+//! After a gap in its own ticks, the detector restarts the timeouts, so a paused node does not declare others
+//! dead. Liveness is tracked per daemon incarnation, and a new incarnation starts as alive.
+//!
+//! The detector only reports liveness. Each node runs a detector, and the control plane's leader uses its own
+//! to mark nodes as down or up.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
 
-/// The terms of the failure detector.
+/// Timeouts of the failure detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DetectorConfig {
-    /// How often a heartbeat is sent.
+    /// Interval between heartbeats.
     pub interval: Duration,
-    /// Unheard for so long: suspect. Five heartbeats.
+    /// Duration of silence after which a node is suspect. The default is five heartbeats.
     pub suspect_after: Duration,
-    /// Unheard for so long: dead.
+    /// Duration of silence after which a node is dead.
     pub dead_after: Duration,
-    /// Refused, and unheard, for so long: dead.
+    /// Duration after which a silent node that also refuses connections is dead.
     pub refused_after: Duration,
 }
 
@@ -36,37 +38,36 @@ impl Default for DetectorConfig {
     }
 }
 
-/// What the detector thinks of a node.
+/// The state of a node according to the failure detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Liveness {
-    /// Heard lately, or given a first term.
+    /// The node sent a heartbeat recently, or is in its initial grace period.
     Alive,
-    /// Silent for some heartbeats.
+    /// The node has missed several heartbeats.
     Suspect,
-    /// Silent for too long, or its process is gone.
+    /// The node has been silent for too long, or its process has exited.
     Dead,
 }
 
-/// A change of mind.
+/// A change in a node's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessChange {
-    /// About this node.
     pub node: NodeId,
-    /// What is thought of it now.
+    /// The node's new state.
     pub liveness: Liveness,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Peer {
-    /// This run of it.
+    /// The daemon incarnation being monitored.
     run: ProcessIncarnation,
     last_heartbeat: Time,
-    /// Since when every attempt to connect was refused.
+    /// The time since which every connection attempt has been refused.
     refused: Option<Time>,
     liveness: Liveness,
 }
 
-/// Watches the other nodes.
+/// A failure detector that monitors the other nodes.
 #[derive(Clone, Debug)]
 pub struct Detector {
     config: DetectorConfig,
@@ -75,7 +76,7 @@ pub struct Detector {
 }
 
 impl Detector {
-    /// Watches nobody yet.
+    /// Creates a detector that monitors no nodes yet.
     pub fn new(now: Time, config: DetectorConfig) -> Self {
         assert!(config.interval.0 > 0, "heartbeats have an interval");
         assert!(config.refused_after >= config.interval, "a refusal is confirmed by the next attempt");
@@ -84,7 +85,8 @@ impl Detector {
         Self { config, peers: BTreeMap::new(), ticked: now }
     }
 
-    /// Watches exactly these runs. A new one gets a full term before it is judged: it has just said that it is there.
+    /// Sets the daemon incarnations to monitor. A new incarnation has just announced itself, so it starts as
+    /// alive with a full timeout.
     pub fn watch(
         &mut self,
         now: Time,
@@ -103,7 +105,7 @@ impl Detector {
         verdicts
     }
 
-    /// A heartbeat arrived.
+    /// Records a received heartbeat.
     pub fn heartbeat(&mut self, now: Time, from: NodeId) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.last_heartbeat = peer.last_heartbeat.max(now);
@@ -111,14 +113,14 @@ impl Detector {
         }
     }
 
-    /// A connection to the node was refused: its host answers, and nobody listens.
+    /// Records a refused connection: the node's host is up, but no process is listening.
     pub fn refused(&mut self, now: Time, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.refused.get_or_insert(now);
         }
     }
 
-    /// Looks at the clock, and says whom it thinks of differently now. To be called once per interval.
+    /// Evaluates the timeouts and returns the liveness changes. Call once per heartbeat interval.
     pub fn tick(&mut self, now: Time) -> Vec<LivenessChange> {
         if now.since(self.ticked) >= self.config.suspect_after {
             self.restart_timeouts(now);
@@ -136,13 +138,13 @@ impl Detector {
         verdicts
     }
 
-    /// What it thought of the node at the last tick. Of a node that it does not watch: nothing.
+    /// Returns the node's liveness as of the last tick, or `None` if the node is not monitored.
     pub fn liveness(&self, node: NodeId) -> Option<Liveness> {
         self.peers.get(&node).map(|p| p.liveness)
     }
 
-    /// This process did not run for a while; what it did not hear meanwhile means nothing. Whoever was dead
-    /// before stays so until it is heard.
+    /// Restarts the timeouts after this process was paused and could not receive heartbeats. Dead nodes stay
+    /// dead until their next heartbeat.
     fn restart_timeouts(&mut self, now: Time) {
         for peer in self.peers.values_mut().filter(|p| p.liveness != Liveness::Dead) {
             peer.last_heartbeat = peer.last_heartbeat.max(now);
@@ -182,7 +184,8 @@ mod tests {
         detector
     }
 
-    /// Ticks every 100 ms up to `until`, hearing `alive` each time; all verdicts with their time in ms.
+    /// Ticks every 100 ms up to `until`, with heartbeats from the `alive` nodes. Returns each liveness change
+    /// with its time in ms.
     fn run(d: &mut Detector, from: u64, until: u64, alive: &[NodeId]) -> Vec<(u64, u16, Liveness)> {
         let mut all = Vec::new();
         for t in (from..=until).step_by(100) {
@@ -229,7 +232,8 @@ mod tests {
     fn a_detector_that_was_frozen_declares_nobody_dead_for_it() {
         let mut d = watching(&[A, B]);
         run(&mut d, 0, 1000, &[A, B]);
-        // Thirty seconds pass without a tick.
+        // The detector is frozen for thirty seconds. The timeouts of the silent node B must count only from
+        // the end of that pause.
         assert_eq!(run(&mut d, 31_000, 31_900, &[A]), vec![(31_500, 3, Liveness::Suspect)]);
         assert_eq!(run(&mut d, 32_000, 32_000, &[A]), vec![(32_000, 3, Liveness::Dead)]);
     }

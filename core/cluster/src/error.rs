@@ -1,5 +1,5 @@
-//! Why a command was refused. All of these are the proposer's to correct; each says what is and what is
-//! allowed, in words for people.
+//! Errors for rejected commands. Each points to a problem that the command's proposer must correct. The
+//! messages are written for users and state the problem and the allowed values.
 
 use crate::TaskId;
 use alloc::{format, string::String};
@@ -7,9 +7,8 @@ use holdfast_types::{ClusterId, DiskId, NodeId, SegmentKey, Size, VmId, VolumeId
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Why a command was refused. The map is as it was.
+/// The reason why a command was rejected. The map is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
-#[allow(missing_docs, reason = "the message of each variant says what its fields mean")]
 pub enum CommandError {
     #[error("this is cluster {have}, it was set up already")]
     AlreadyBootstrapped { have: ClusterId },
@@ -126,27 +125,24 @@ fn copies_text(copies: u8) -> String {
 fn size_fault(size: u64, block: u64, max: u64) -> String {
     match size > max {
         true => format!("{} is too large: the largest has {}", Size(size), Size(max)),
-        // As it is: rounded it would look right.
+        // Print the exact size, because a rounded size would look valid.
         false => format!("{size} bytes is not possible: sizes are multiples of {}, above 0", Size(block)),
     }
 }
 
-/// What is wrong with a name.
+/// The reason why a name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum NameFault {
-    /// It has no characters.
     #[error("it is empty; 1 to 63 characters are allowed")]
     Empty,
-    /// It has too many.
     #[error("it has {chars} characters; 1 to 63 are allowed")]
     TooLong {
-        /// How many.
+        /// Length of the name, in characters.
         chars: usize,
     },
-    /// One of its characters is not allowed.
     #[error("'{bad}' is in it; a to z, 0 to 9 and '-' are allowed")]
     BadCharacter {
-        /// The first of these.
+        /// The first invalid character.
         bad: char,
     },
 }

@@ -1,28 +1,30 @@
-//! Which commands and which fields of the map a build of Holdfast knows. Hosts are upgraded one by one, so that for a while
-//! control has nodes of two builds. What the earlier one cannot read is proposed only once every node has said that it knows it;
-//! the map has from then on what they agreed on, and an earlier build refuses it by name (docs/decisions/0036).
+//! Format versions, which define the commands and map fields that a build of Holdfast supports.
+//!
+//! Hosts are upgraded one at a time, so the control plane temporarily runs two builds. Commands of a new
+//! format are proposed only after every node has reported support for it. The map then records the agreed
+//! format, and an older build rejects the map with an explicit error (docs/decisions/0036).
 
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// A format of control's commands and map. A later one has everything that an earlier one has.
+/// A format version of the control plane's commands and map. Each version is a superset of the earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Format(pub u16);
 
 impl Format {
-    /// The first one, which no map names.
+    /// The initial format, implied when a map records none.
     pub const FIRST: Format = Format(0);
-    /// Has `RaiseFormat`: the cluster agrees on a format.
+    /// Adds `RaiseFormat`, with which the cluster agrees on a format.
     pub const AGREED: Format = Format(1);
-    /// Has virtual machines.
+    /// Adds VMs.
     pub const VMS: Format = Format(2);
-    /// Has live migration and networks.
+    /// Adds live migration and networks.
     pub const MIGRATION: Format = Format(3);
-    /// Has virtual machines whose devices change, CD-ROMs, UEFI, and disks made of files.
+    /// Adds VM device changes, CD-ROMs, UEFI, and disks imported from files.
     pub const DEVICES: Format = Format(4);
-    /// Has tokens of the API with names, requests that can be repeated, and tasks that say who began them.
+    /// Adds named API tokens, idempotent requests, and the requester of a task.
     pub const ACCESS: Format = Format(5);
-    /// The latest that this build knows.
+    /// The latest format that this build supports.
     pub const KNOWN: Format = Format::ACCESS;
 }
 

@@ -1,10 +1,11 @@
-//! The cluster map, the one pure function that changes it, the failure detector, and the choice of paths.
+//! The cluster map, the pure function that changes it, the failure detector, and path selection.
 //!
-//! Promise: [`apply`] gives the same map and the same answer on every node for the same command, and breaks
-//! none of the invariants of replication.md that control answers for (granted epochs only rise, two
-//! configurations per segment, nothing deleted without a tombstone). It does not: agree on the order of
-//! commands (shell/consensus), look at a clock, or reach a node. Where copies go is planned by
-//! holdfast-placement, which knows neither the map nor a command.
+//! Promise: for the same command, [`apply`] produces the same map and the same result on every node. It
+//! preserves the control plane's invariants from replication.md: granted epochs only rise, each segment has
+//! two configurations, and every deletion leaves a tombstone.
+//!
+//! This crate does not order commands (shell/consensus does), read a clock, or contact a node. Copy placement
+//! is planned by holdfast-placement, which depends on neither the map nor the commands.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -1,72 +1,73 @@
-//! The bounds of the cluster map. Each is one constant; docs/operations.md lists those that a user meets.
+//! Limits of the cluster map. The user-visible limits are also listed in docs/operations.md.
 
-/// The longest name of a cluster, node, pool or volume, in characters.
+/// Maximum length of a cluster, node, pool or volume name, in characters.
 pub const MAX_NAME_CHARS: usize = 63;
-/// The largest volume: it bounds the segments that one command creates.
+/// Maximum size of a volume. This bounds the number of segments that one command creates.
 pub const MAX_VOLUME_BYTES: u64 = 64 << 40;
-/// The most copies of a volume. Five survive two lost hosts without a stall.
+/// Maximum number of copies of a volume. Five copies survive the loss of two hosts without a stall.
 pub const MAX_COPIES: u8 = 5;
-/// How many times a pool's raw size, divided by the copies, the volumes in it may add up to. Volumes are thin;
-/// beyond this a typing mistake is more likely than a plan.
+/// Maximum ratio of a pool's provisioned size, counting all copies, to its raw size. Thin provisioning allows
+/// overcommitment, but a volume size that exceeds this ratio is probably a typing mistake.
 pub const OVERCOMMIT: u64 = 10;
-/// The most nodes ever admitted to a cluster.
+/// Maximum number of nodes ever admitted to a cluster, including removed nodes.
 pub const MAX_NODES: usize = 1024;
-/// The most disks of a cluster.
+/// Maximum number of disks in a cluster.
 pub const MAX_DISKS: usize = 16_384;
-/// The most pools of a cluster.
+/// Maximum number of pools in a cluster.
 pub const MAX_POOLS: usize = 256;
-/// The most unexpired, unused join tokens.
+/// Maximum number of unused join tokens.
 pub const MAX_TOKENS: usize = 256;
-/// The most tokens of the API with a name.
+/// Maximum number of named API tokens.
 pub const MAX_API_TOKENS: usize = 256;
-/// So many requests that may be repeated are remembered.
+/// Maximum number of idempotent API requests that the map stores.
 pub const MAX_REQUESTS: usize = 1024;
-/// For so long.
+/// Retention time of an idempotent API request.
 pub const REQUEST_RETENTION_SECONDS: u64 = 24 * 3600;
-/// The longest answer to one of them that is remembered, and the longest result of a task.
+/// Maximum size of a stored API response or task result.
 pub const MAX_ANSWER_BYTES: usize = 64 << 10;
-/// The most initiator sessions that are registered at a time.
+/// Maximum number of registered initiator sessions.
 pub const MAX_SESSIONS: usize = 65_536;
-/// The most sessions that ended and are remembered, so that a login that was delayed is told from a new one.
+/// Maximum number of ended sessions that are retained to distinguish a delayed login from a new one.
 pub const MAX_ENDED_SESSIONS: usize = 256;
-/// The longest name of an initiator's nexus, in bytes (an iSCSI name has at most 223, then the ISID).
+/// Maximum length of a nexus name: an iSCSI name of up to 223 bytes, followed by the ISID.
 pub const MAX_NEXUS_BYTES: usize = 256;
-/// The longest address or path, in bytes.
+/// Maximum length of an address or path.
 pub const MAX_TEXT_BYTES: usize = 4096;
-/// The most commands of a batch.
+/// Maximum number of commands in a batch.
 pub const MAX_BATCH: usize = 4096;
-/// A disk with less than this part of its size free takes no new segments.
+/// A disk accepts no new segments when its free space is below `size / FULL_FRACTION`.
 pub const FULL_FRACTION: u64 = 64;
-/// Control hears of a disk's free room when such a part of the disk was taken or given back.
+/// A disk's free space is reported to the control plane when it changes by
+/// `size / FREE_SPACE_REPORT_FRACTION`.
 pub const FREE_SPACE_REPORT_FRACTION: u64 = 100;
-/// RFC 3720 8.2.1 wants CHAP secrets of 96 bits and more.
+/// Allowed lengths of a CHAP secret. RFC 3720 8.2.1 requires at least 96 bits.
 pub const CHAP_SECRET_BYTES: core::ops::RangeInclusive<usize> = 12..=255;
-/// The most virtual machines of a cluster.
+/// Maximum number of VMs in a cluster.
 pub const MAX_VMS: usize = 16_384;
-/// The most processors of a virtual machine.
+/// Maximum number of CPUs per VM.
 pub const MAX_VM_CPUS: u16 = 255;
-/// The most memory of a virtual machine, in MiB: 4 TiB.
+/// Maximum memory per VM (4 TiB).
 pub const MAX_VM_MEMORY_MIB: u32 = 4 << 20;
-/// The most disks of a virtual machine.
+/// Maximum number of disks per VM.
 pub const MAX_VM_DISKS: usize = 16;
-/// Of these so many can be SATA disks, and the first of them only.
+/// Maximum number of SATA disks per VM. Only the first `MAX_VM_SATA_DISKS` disks can use SATA.
 pub const MAX_VM_SATA_DISKS: usize = 4;
-/// The most CD-ROMs of a virtual machine: one to install from, and one with drivers.
+/// Maximum number of CD-ROMs per VM: one for the installer and one for drivers.
 pub const MAX_VM_CDROMS: usize = 2;
-/// The most network interfaces of a virtual machine.
+/// Maximum number of network interfaces per VM.
 pub const MAX_VM_INTERFACES: usize = 8;
-/// The longest text that a guest is told when it boots first: its name, keys and user-data.
+/// Maximum size of a guest's first-boot configuration: its name, keys and user-data.
 pub const MAX_SEED_BYTES: usize = 64 << 10;
-/// The most images.
+/// Maximum number of images in a cluster.
 pub const MAX_IMAGES: usize = 1024;
-/// The most networks of virtual machines.
+/// Maximum number of VM networks in a cluster.
 pub const MAX_NETWORKS: usize = 1024;
-/// The most tasks that go on at a time.
+/// Maximum number of tasks in progress.
 pub const MAX_TASKS: usize = 256;
-/// So many tasks that ended are remembered.
+/// Number of ended tasks that the map retains.
 pub const ENDED_TASKS: usize = 200;
-/// A guest that was shutting down when its machine was asked to run takes no longer for that: then the machine starts anew. One that shuts down
-/// later means it.
+/// Time window after a start request for a VM that is still shutting down. If the guest powers off within the
+/// window, the VM restarts. A later shutdown counts as deliberate, and the VM stays stopped.
 pub const RESTART_WINDOW_SECONDS: u64 = 120;
-/// A virtual machine that crashed and has run for so long since starts anew at once when it crashes again.
+/// Uptime after which a VM's crash count resets, so that it restarts immediately after the next crash.
 pub const CRASH_RESET_SECONDS: u64 = 600;

@@ -1,7 +1,9 @@
-//! What is left of a set when disks and nodes are gone for good, and the set that goes on with it. A copy is left while
-//! its disk has not failed and was not emptied; one that is away or missing may come back. Where a seal quorum is left
-//! nothing is lost: it has every acknowledged write. Where fewer are, an acknowledged write may have been on the others
-//! only: to go on without it is for an operator to say, never for a plan.
+//! Computes which copies of an in-sync set S survive the permanent loss of disks and nodes.
+//!
+//! A copy survives unless its disk has failed or was emptied; an unreachable or missing disk may return. A
+//! seal quorum is enough copies to overlap every write quorum, so a surviving seal quorum has every
+//! acknowledged write. With fewer survivors, an acknowledged write may have existed only on the lost copies.
+//! Only an operator, never a planner, may decide to continue in that case.
 
 use crate::{ClusterMap, Disk, DiskState};
 use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, vec::Vec};
@@ -9,32 +11,36 @@ use holdfast_types::{
     DiskId, Epoch, Grant, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo, seal_quorum,
 };
 
-/// Every disk that control knows.
+/// All disks in the cluster map.
 type Disks = BTreeMap<DiskId, Disk>;
 
-/// No disk is lost but those that have failed.
+/// An empty set for the `lost` argument of `survivors`. Only disks that the map already shows as failed or
+/// emptied then count as lost.
 pub(crate) static NO_DISKS: BTreeSet<DiskId> = BTreeSet::new();
 
-/// What the loss of nodes does to a volume, as far as the map knows.
+/// The effect of lost nodes or disks on one volume, according to the cluster map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// Its name.
+    /// Name of the volume.
     pub volume: String,
-    /// How many segments it has.
+    /// Total number of segments in the volume.
     pub segments: usize,
-    /// Of how many so few in-sync copies are left that acknowledged writes may be lost.
+    /// Number of segments whose surviving in-sync copies may lack acknowledged writes. A write needs only a
+    /// quorum, so it may have reached only the lost copies.
     pub in_doubt: usize,
-    /// Of how many no in-sync copy is left.
+    /// Number of segments with no surviving in-sync copy.
     pub gone: usize,
 }
 
-/// What is lost with the disks that have failed.
+/// Returns the volumes that have or may have lost data because of failed disks.
 pub fn losses(map: &ClusterMap) -> Vec<Loss> {
     losses_by(map, |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
 }
 
-/// What is lost with these nodes, by a map that may lack the last commands that were answered: that a set that it knows
-/// to be granted was activated may be among these, so that what is left of that one counts as well.
+/// Returns the volumes that would or might lose data if `nodes` were permanently lost.
+///
+/// Checks each segment's granted in-sync set as well as its active one. The map may lack the last committed
+/// commands, so a pending grant may in fact have been activated.
 pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
     let lost = map.disks.values().filter(|d| nodes.contains(&d.node)).map(|d| d.id).collect();
     losses_by(map, |info| {
@@ -50,8 +56,10 @@ pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
     })
 }
 
-/// Of how many segments acknowledged writes may be on this disk only, or on others that have failed as well. A failed disk is
-/// not to start anew, thus empty, while there are any: one write that failed is no reason to erase the last copy.
+/// Counts the segments whose acknowledged writes may exist only on this disk or on other failed disks.
+///
+/// A failed disk must not start a new, empty incarnation while the count is above zero. Otherwise a single
+/// write error could fail the disk and cause the last copy of the data to be discarded.
 pub fn segments_needing_disk(map: &ClusterMap, disk: DiskId) -> usize {
     let Some(disk) = map.disks.get(&disk) else { return 0 };
     let without = BTreeSet::from([disk.id]);
@@ -76,18 +84,19 @@ fn losses_by(map: &ClusterMap, left: impl Fn(&SegmentInfo) -> Survivors) -> Vec<
     map.volumes.values().map(loss).filter(|l| l.in_doubt + l.gone > 0).collect()
 }
 
-/// How much of S is left.
+/// A classification of how many copies of an in-sync set S survive. The threshold is the seal quorum: enough
+/// copies to overlap every write quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Survivors {
-    /// A seal quorum, which has every acknowledged write.
+    /// A seal quorum survives and has every acknowledged write.
     Enough,
-    /// Fewer.
+    /// Some copies survive, but fewer than a seal quorum.
     TooFew,
-    /// No copy that was in sync.
+    /// No in-sync copy survives.
     None,
 }
 
-/// How much of a set is left without these disks.
+/// Classifies the part of `set` that survives without the `lost` disks.
 pub(crate) fn survivors(disks: &Disks, set: &[ReplicaRef], lost: &BTreeSet<DiskId>) -> Survivors {
     match remaining(disks, set, lost).count() {
         0 => Survivors::None,
@@ -108,16 +117,20 @@ fn remaining<'a>(
     set.iter().filter(has_content).copied()
 }
 
-/// What is left of S, which is something, is S from now on. The copies that are gone return only empty, so that none of
-/// them meets a log that went on without what it had.
+/// Shrinks the in-sync set S to its surviving copies. Panics if there are none.
+///
+/// The survivors can safely continue the log. A lost copy can only return empty, so its old records never
+/// conflict with their new ones.
 pub(crate) fn shrink_to_survivors(disks: &Disks, info: &mut SegmentInfo) {
     info.active.set = remaining(disks, &info.active.set, &NO_DISKS).collect();
     assert!(!info.active.set.is_empty(), "S is never empty");
-    // A copy that lagged is behind the START record that a write quorum had.
+    // Reset the recorded position of the epoch's START record, because the next activation must exceed that
+    // position. A lagging survivor may never have received the record.
     info.active.tail = LogPosition::ZERO;
 }
 
-/// A grant of S, `after` the one that stands, to nobody that runs: the next one follows it as after any owner's death.
+/// Leaves the segment without a live owner, so that a normal takeover follows. Raises the granted epoch by
+/// `after` and grants the active set to daemon incarnation zero, which never runs.
 pub(crate) fn disown(info: &mut SegmentInfo, after: u64) {
     let set = info.active.set.clone();
     let owner = set.first().map_or(info.granted.owner, |r| r.node);

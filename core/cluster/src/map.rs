@@ -1,4 +1,5 @@
-//! The cluster map: all that control knows. A value; [`crate::apply`] is the only way to change it.
+//! The cluster map, which is the entire state of the control plane. It is a plain value that only
+//! [`crate::apply`] changes.
 
 use crate::{
     ApiToken, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities, IdempotentRequest, Image,
@@ -14,19 +15,19 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Everything that control knows. Segments are shared between copies of the map, so that a copy costs a
-/// reference count for each and not three allocations.
+/// The entire state of the control plane. Clones of the map share their segments, so cloning costs one
+/// reference count per segment instead of three allocations.
 ///
-/// Fields are written in this order. A new one goes to the end, and its default is written as zero bytes (0, false, None, empty), which is
-/// what a map of an earlier build reads as there; no other value is proposed before the format that has it is agreed on
-/// ([`Format`]). The records in the map keep their fields.
+/// Fields are serialised in declaration order, so a new field must go at the end. Its default must encode as
+/// zeros (0, false, `None`, empty), because fields missing from an older map are read as zeros. Other values
+/// may be proposed only after the cluster has agreed on the [`Format`] that adds the field. Nested records
+/// such as [`Node`] and [`Disk`] cannot gain fields in this way.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMap {
-    /// The cluster; zero before [`crate::Command::Bootstrap`].
+    /// The cluster ID. Zero before [`crate::Command::Bootstrap`].
     pub cluster: ClusterId,
-    /// Its name.
     pub name: String,
-    /// Counts the applied commands that changed the map.
+    /// Number of applied commands that changed the map.
     pub version: u64,
     /// Every node that was admitted and not removed.
     pub nodes: BTreeMap<NodeId, Node>,
@@ -34,93 +35,90 @@ pub struct ClusterMap {
     pub disks: BTreeMap<DiskId, Disk>,
     /// Pools by name.
     pub pools: BTreeMap<String, Pool>,
-    /// Volumes.
     pub volumes: BTreeMap<VolumeId, Volume>,
-    /// Segments of these volumes.
     pub segments: BTreeMap<SegmentId, Arc<SegmentInfo>>,
-    /// Copies that are to be freed: all those of a deleted segment, and those of a live one that were replaced.
-    /// Absence from the map is never a reason to free (replication.md H19); presence here is.
+    /// Copies to be freed: all copies of deleted segments, and replaced copies of live segments. A copy is
+    /// freed because it is listed here, never because it is absent from the map (replication.md H19).
     pub tombstones: BTreeMap<SegmentKey, Tombstone>,
     /// Join tokens by the SHA-256 of their secret.
     pub tokens: BTreeMap<TokenHash, Token>,
-    /// Initiator sessions: through which gateway each nexus writes to each volume now.
+    /// The current initiator session for each pair of nexus and volume.
     pub sessions: BTreeMap<SessionKey, Session>,
-    /// The newest registration that was forgotten: a login that knew no later map may be older than it.
+    /// The map version up to which registrations may have been evicted from `sessions`. A login of an unknown
+    /// nexus is rejected if it saw only an earlier map, because an evicted session may have superseded it.
     pub sessions_forgotten: u64,
-    /// When set, iSCSI logins must pass CHAP with it.
+    /// The CHAP account that iSCSI logins must authenticate with, if set.
     pub chap: Option<Chap>,
-    /// The number of the node that is admitted next. Never reused.
+    /// ID of the next node to be admitted. IDs are never reused.
     pub next_node: u16,
-    /// The number of the volume that is created next. Never reused.
+    /// ID of the next volume to be created. IDs are never reused.
     pub next_volume: u64,
-    /// What the API's admin token hashes to, once it was replaced. None: it is the one that `init` made.
+    /// Hash of the API's admin token after a rotation. `None` means that the token created by `init` is still
+    /// valid.
     pub admin_token: Option<TokenHash>,
-    /// What every node knows, and an earlier build does not.
+    /// The format version of commands and map that the cluster has agreed on. Every node supports it.
     pub format: Format,
-    /// Who may write to the disks of virtual machines.
+    /// The process that may write to each volume that backs a VM disk or an image.
     pub writers: BTreeMap<VolumeId, Growing<VolumeWriter>>,
-    /// Virtual machines.
     pub vms: BTreeMap<VmId, Growing<Vm>>,
-    /// How many there ever were: the last one's number.
+    /// The last VM ID that was assigned.
     pub last_vm: u64,
     /// Images by name.
     pub images: BTreeMap<String, Growing<Image>>,
-    /// Tasks: those that go on, and the last ones that ended.
+    /// Tasks in progress, and the most recent tasks that have ended.
     pub tasks: BTreeMap<TaskId, Growing<Task>>,
-    /// The last task's number.
+    /// The last task ID that was assigned.
     pub last_task: u64,
-    /// What the hosts have for virtual machines.
+    /// Each host's capabilities for running VMs.
     pub hosts: BTreeMap<NodeId, Growing<HostCapabilities>>,
-    /// Hosts that are to have no virtual machines, and since when.
+    /// Nodes in maintenance mode, with the time when they entered it. These nodes should run no VMs.
     pub maintenance: BTreeMap<NodeId, UnixSeconds>,
-    /// Until then the machines of a host that does not answer are started nowhere else.
+    /// The time until which HA is suspended: the VMs of an unresponsive host are not restarted elsewhere.
     pub disarmed_until: UnixSeconds,
-    /// Networks of virtual machines by name.
+    /// VM networks by name.
     pub networks: BTreeMap<String, Growing<Network>>,
-    /// Tokens of the API with a name. The admin's has none.
+    /// API tokens by name. The admin token has no name and is not listed.
     pub api_tokens: BTreeMap<String, Growing<ApiToken>>,
-    /// Requests that their clients may repeat.
+    /// Recent API requests by idempotency key.
     pub requests: BTreeMap<RequestKey, Growing<IdempotentRequest>>,
-    /// Alarms, and who is told of them. None: there never was any of that.
+    /// Alarms and their notification targets. `None` until the registry is first changed.
     pub alarms: Option<Growing<AlarmRegistry>>,
 }
 
-/// A host of the cluster.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its number.
     pub id: NodeId,
-    /// Its name, unique in the cluster.
+    /// The node's name, unique in the cluster.
     pub name: String,
-    /// Where it is reached: an IP address. Never its identity.
+    /// The node's IP address. Never used to identify the node.
     pub address: String,
-    /// The current run of its daemon; zero before the first.
+    /// The current daemon incarnation. Zero before the first start.
     pub incarnation: ProcessIncarnation,
-    /// What control thinks of it.
     pub state: NodeState,
-    /// The random number that the current run gave at its start: a repeat of it is the same run.
+    /// Random value that the daemon chose at startup. It identifies a retried `NodeStarted` command.
     pub boot_nonce: u64,
-    /// The highest run number that was given out, to the daemon or to its gateway.
+    /// The highest incarnation assigned so far to the daemon or its gateway.
     pub highest_incarnation: u64,
-    /// Its key: who shows a certificate for the node with another one is not the node.
+    /// Hash of the node's key. A certificate for this node with any other key is rejected.
     pub key: KeyHash,
 }
 
-/// What control thinks of a node.
+/// The state of a node according to the control plane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {
-    /// It answers.
+    /// The node responds.
     Up,
-    /// It does not, or never started.
+    /// The node does not respond, or has never started.
     Down,
-    /// It answers and is about to stop: it hands over what it owns and gets nothing new.
+    /// The node responds but is shutting down. It hands over its segments and receives no new ones.
     Stopping,
-    /// It does not answer, as it was asked to stop.
+    /// The node was shut down on request.
     Stopped,
 }
 
 impl NodeState {
-    /// Whether it answers as far as control knows.
+    /// Returns true if the control plane considers the node responsive.
     pub fn is_responsive(self) -> bool {
         match self {
             NodeState::Up | NodeState::Stopping => true,
@@ -132,44 +130,41 @@ impl NodeState {
 /// A disk of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
-    /// Its id.
     pub id: DiskId,
-    /// The node that carries it.
     pub node: NodeId,
-    /// The generation of its content.
+    /// The incarnation of the disk's content. It increases each time the disk restarts empty.
     pub incarnation: DiskIncarnation,
-    /// Its state.
     pub state: DiskState,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// Bytes free, reported now and then.
+    /// Free space in bytes, as last reported.
     pub free: u64,
-    /// The device or file on its node.
+    /// Path of the device or file on the disk's node.
     pub path: String,
-    /// The random number of its last opening: an older copy of the disk does not know it (replication.md H20).
+    /// Random value chosen when the disk was last opened. An outdated image of the disk has a different value
+    /// (replication.md H20).
     pub boot_nonce: u64,
-    /// The pool it belongs to.
     pub pool: String,
-    /// Its node says that it takes too long to answer. Ask [`ClusterMap::is_slow`].
+    /// True if the node reports the disk as slow. For decisions, use [`ClusterMap::is_slow`].
     pub slow: bool,
 }
 
 impl Disk {
-    /// Whether copies on it are written and read.
+    /// Returns true if the disk serves reads and writes.
     pub fn serves(&self) -> bool {
         matches!(self.state, DiskState::Ok | DiskState::Full)
     }
-    /// Whether a disk of its size takes no new segments with so much free.
+    /// Returns true if `free` bytes are too few for this disk to accept new segments.
     pub const fn is_nearly_full(&self, free: u64) -> bool {
         free < self.size / FULL_FRACTION
     }
-    /// Whether control should hear that so much is free now: often enough to be useful, seldom enough not to fill the
-    /// log of consensus.
+    /// Returns true if `free` differs enough from the recorded value to be reported. The threshold keeps the
+    /// reports from filling the Raft log.
     pub fn should_report_free(&self, free: u64) -> bool {
         let is_far = free.abs_diff(self.free) >= (self.size / FREE_SPACE_REPORT_FRACTION).max(1);
         is_far || (free == 0) != (self.free == 0)
     }
-    /// What is free at least, by what control heard last.
+    /// Returns a lower bound of the free space, allowing for changes too small to be reported.
     pub fn free_lower_bound(&self) -> u64 {
         self.free.saturating_sub(self.size / FREE_SPACE_REPORT_FRACTION)
     }
@@ -178,48 +173,44 @@ impl Disk {
 /// The state of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskState {
-    /// It serves.
+    /// The disk serves I/O.
     Ok,
-    /// It serves and takes no new segments.
+    /// The disk serves I/O but accepts no new segments.
     Full,
-    /// It failed; it returns only in a new incarnation (replication.md H21).
+    /// The disk has failed and can return only in a new incarnation (replication.md H21).
     Failed,
-    /// Its node runs and does not find it.
+    /// The node is running but cannot find the disk.
     Missing,
-    /// It owes its node answers and gives none. What it holds is there, and nobody can have it.
+    /// The disk has stopped completing I/O requests. Its data is intact but unreachable.
     Silent,
 }
 
-/// Disks that volumes are placed on.
+/// A group of disks on which volumes are placed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pool {
-    /// Its name.
     pub name: String,
 }
 
 /// A virtual disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// Its number.
     pub id: VolumeId,
-    /// Its name, unique in the cluster.
+    /// The volume's name, unique in the cluster.
     pub name: String,
-    /// Its size in bytes, a multiple of a block.
+    /// Size in bytes, a multiple of the block size.
     pub size: u64,
-    /// The pool its copies are in.
     pub pool: String,
-    /// How many copies of each segment.
+    /// Number of copies of each segment.
     pub copies: u8,
-    /// Changes never: the source of the SCSI serial number and NAA identifier.
+    /// Immutable ID from which the SCSI serial number and NAA identifier are derived.
     pub unique_id: u64,
-    /// When it was created.
     pub created: UnixSeconds,
 }
 
-/// A deleted segment, or the replaced copies of a live one.
+/// The copies of a segment that must be freed, because the segment was deleted or the copies were replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
-    /// The copies that are not freed yet.
+    /// The copies that have not been freed yet.
     pub copies: Vec<ReplicaRef>,
 }
 
@@ -233,52 +224,50 @@ impl fmt::Debug for TokenHash {
     }
 }
 
-/// A join token. Its secret is nowhere in the map.
+/// A join token. The cluster map stores only the hash of its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Not valid from this moment on.
+    /// The time from which the token is rejected.
     pub expires: UnixSeconds,
-    /// The node that it admitted.
+    /// The node that joined with this token. `None` while the token is unused.
     pub used: Option<NodeId>,
 }
 
 /// An initiator's nexus and the volume that it writes to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionKey {
-    /// What the initiator calls itself, the same over every gateway.
+    /// The name by which the initiator identifies itself; for iSCSI, its initiator name and ISID. It is the
+    /// same on every gateway.
     pub nexus: String,
-    /// The volume.
     pub volume: VolumeId,
 }
 
 impl SessionKey {
-    /// The initiator's part of the nexus: `NAME,i,0xISID` (RFC 7143 4.2.7.1).
+    /// Returns the initiator name: the `NAME` part of the nexus `NAME,i,0xISID` (RFC 7143 4.2.7.1).
     pub fn initiator(&self) -> &str {
         self.nexus.rsplit_once(",i,").map_or(&self.nexus, |(name, _)| name)
     }
 }
 
-/// Through which gateway a nexus writes, and which earlier ones are not fenced yet (replication.md H13).
+/// The current session of a nexus, and its predecessors that are not fenced yet (replication.md H13).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// The gateway.
     pub gateway: GatewayId,
-    /// The session on it.
     pub session: SessionId,
-    /// The version of the map that this registration made: a login that knew only an earlier one came before it.
+    /// The map version at which this session was registered. Another login of the nexus is rejected as
+    /// outdated if its gateway knew only an earlier version.
     pub registered: u64,
-    /// It logged out with nothing under way. What is kept of it is only that it came after others.
+    /// True if the session logged out with no requests in flight. The record is kept only to reject older
+    /// logins.
     pub ended: bool,
-    /// Earlier sessions that must be in every touched segment's log as fenced before this one writes.
+    /// Earlier sessions that must be fenced in a segment's log before this session writes to that segment.
     pub unfenced: Vec<crate::FenceTarget>,
 }
 
 /// The CHAP account of the cluster. Its secret is never printed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chap {
-    /// The name that the initiator gives.
     pub user: String,
-    /// The secret.
     pub secret: String,
 }
 
@@ -289,44 +278,41 @@ impl fmt::Debug for Chap {
 }
 
 impl ClusterMap {
-    /// The volume of that name.
     pub fn volume_named(&self, name: &str) -> Option<&Volume> {
         self.volumes.values().find(|v| v.name == name)
     }
-    /// The node of that name.
     pub fn node_named(&self, name: &str) -> Option<&Node> {
         self.nodes.values().find(|n| n.name == name)
     }
-    /// The virtual machine of that name.
     pub fn vm_named(&self, name: &str) -> Option<&Growing<Vm>> {
         self.vms.values().find(|vm| vm.name == name)
     }
-    /// What a volume is for, where it is not a user's own: the disk of a virtual machine, or an image.
+    /// Describes the VM or image that uses the volume, for error messages. Returns `None` for a standalone
+    /// volume.
     pub fn used_by(&self, volume: VolumeId) -> Option<String> {
         let is_disk = |vm: &&Growing<Vm>| vm.definition.volumes().any(|its| its == volume);
         let vm = self.vms.values().find(is_disk).map(|vm| format!("the disk of virtual machine {}", vm.name));
         let image = self.images.values().find(|image| image.volume == volume);
         vm.or_else(|| image.map(|image| format!("the image {}", image.name)))
     }
-    /// The segments of a volume, in order.
+    /// Returns the volume's segments in index order.
     pub fn segments_of(&self, volume: VolumeId) -> impl Iterator<Item = &Arc<SegmentInfo>> {
         let first = SegmentId { volume, index: 0 };
         let last = SegmentId { volume, index: u32::MAX };
         self.segments.range(first..=last).map(|(_, info)| info)
     }
-    /// Whether there was a node of that number once: it is not coming back under it.
+    /// Returns true if this ID belonged to a removed node. The ID never becomes valid again.
     pub fn was_removed(&self, node: NodeId) -> bool {
         (1..self.next_node).contains(&node.0) && !self.nodes.contains_key(&node)
     }
-    /// Every node that was removed.
+    /// Returns the IDs of all removed nodes.
     pub fn removed_nodes(&self) -> impl Iterator<Item = NodeId> {
         (1..self.next_node).map(NodeId).filter(|node| self.was_removed(*node))
     }
-    /// The disks of a node.
     pub fn disks_of(&self, node: NodeId) -> impl Iterator<Item = &Disk> {
         self.disks.values().filter(move |d| d.node == node)
     }
-    /// How many segments each node owns.
+    /// Returns the number of segments that each node owns.
     pub fn owned_by_node(&self) -> BTreeMap<NodeId, u64> {
         let mut owned = BTreeMap::new();
         for info in self.segments.values() {
@@ -334,7 +320,7 @@ impl ClusterMap {
         }
         owned
     }
-    /// What every gateway serves.
+    /// Returns the volumes and the CHAP account that every gateway serves.
     pub fn exports(&self) -> Exports {
         let export = |v: &Volume| Export { volume: v.id, size: v.size, unique_id: v.unique_id };
         Exports {
@@ -343,14 +329,15 @@ impl ClusterMap {
             not_joined: false,
         }
     }
-    /// Whether the copy can answer as far as control knows: its node is not down, its disk serves and is not silent, and in
-    /// that incarnation.
+    /// Returns true if, according to the map, the copy is intact, its node responds, and its disk is not
+    /// silent.
     pub fn reachable(&self, copy: &ReplicaRef) -> bool {
         let node_up = self.nodes.get(&copy.node).is_some_and(|n| n.state.is_responsive());
         let answers = self.disks.get(&copy.disk).is_some_and(|d| d.state != DiskState::Silent);
         node_up && answers && self.intact(copy)
     }
-    /// Whether some segment's write quorum cannot do without this node although it could have another set.
+    /// Returns true if some segment would lose its write quorum without `node`, but has another reachable
+    /// in-sync copy. Dropping the node from the in-sync set lets such a segment continue.
     pub fn is_needed(&self, node: NodeId) -> bool {
         self.segments.values().any(|segment| {
             let set = &segment.active.set;
@@ -359,15 +346,18 @@ impl ClusterMap {
             mine && others > 0 && others < write_quorum(set.len())
         })
     }
-    /// Whether the disk serves and is slow where others are not, so that it is better owned elsewhere what it holds. Where
-    /// most of a pool are slow, too much is asked of them, or they lie on the same device: there is no better place.
+    /// Returns true if the disk serves I/O but is slow compared with its pool, so its segments should be
+    /// owned elsewhere.
+    ///
+    /// Returns false if most of the pool is slow. The disks are then overloaded or share a device, and moving
+    /// ownership would not help.
     pub fn is_slow(&self, disk: DiskId) -> bool {
         let Some(disk) = self.disks.get(&disk).filter(|d| d.slow && d.serves()) else { return false };
         let serving = || self.disks.values().filter(|d| d.serves() && d.pool == disk.pool);
         2 * serving().filter(|d| d.slow).count() <= serving().count()
     }
-    /// Whether the copy exists, be its node up or down and its disk silent or not: its disk is not lost and in that
-    /// incarnation.
+    /// Returns true if the copy's data exists: its disk is in the same incarnation and is neither failed nor
+    /// missing. The node may be down, and the disk may be silent.
     pub fn intact(&self, copy: &ReplicaRef) -> bool {
         self.disks.get(&copy.disk).is_some_and(|d| {
             d.node == copy.node

@@ -1,6 +1,6 @@
-//! Spreads numbers that lie close together over all numbers: the finalizer of MurmurHash3.
+//! An integer hash that spreads nearby values over the whole range: the finaliser of MurmurHash3.
 
-/// Mixes a number, and a second one that may be small and counted up.
+/// Hashes `seed` together with `counted`, which may be a small sequential value.
 pub(crate) fn mix(seed: u64, counted: u64) -> u64 {
     let mut x = seed ^ counted.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);

@@ -1,4 +1,4 @@
-//! Networks of virtual machines: on each host a bridge, which is the host's own or is made by Holdfast.
+//! VM networks. A network is a bridge on each host, either pre-existing or created by Holdfast.
 
 use crate::{HostCapabilities, UnixSeconds};
 use alloc::{format, string::String};
@@ -6,33 +6,34 @@ use core::fmt;
 use holdfast_types::growing;
 use serde::{Deserialize, Serialize};
 
-/// The longest name of a network device, in bytes (IFNAMSIZ of the kernel, without its final zero).
+/// Maximum length of a network device name: the kernel's IFNAMSIZ without the terminating NUL.
 pub const MAX_DEVICE_BYTES: usize = 15;
-/// The VLANs that there are (IEEE 802.1Q).
+/// Valid VLAN IDs (IEEE 802.1Q).
 pub const VLANS: core::ops::RangeInclusive<u16> = 1..=4094;
-/// The network behind the host's address, which is there always: QEMU's own. An interface names it by no name.
+/// Name of QEMU's user-mode network, which shares the host's address and always exists. An interface selects
+/// it with an empty network name.
 pub const USER_NETWORK: &str = "user";
 
-/// A network of virtual machines.
+/// A network that VMs can attach to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
-    /// Its name, unique in the cluster.
+    /// The network's name, unique in the cluster.
     pub name: String,
-    /// The bridge that it is on each host.
+    /// Name of the network's bridge on each host.
     pub bridge: String,
-    /// What Holdfast makes that bridge on. None: the bridge is each host's own.
+    /// The uplink on which Holdfast creates the bridge. `None` means that each host provides the bridge
+    /// itself.
     #[serde(with = "growing::optional")]
     pub uplink: Option<Uplink>,
-    /// When it was added.
     pub created: UnixSeconds,
 }
 
-/// What leads from the bridges of a network to each other.
+/// The device and VLAN that connect a network's bridges across hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Uplink {
-    /// The device, of that name on every host.
+    /// Name of the network device, identical on every host.
     pub device: String,
-    /// The VLAN on it; None: what has no tag.
+    /// The VLAN ID. `None` means untagged traffic.
     pub vlan: Option<u16>,
 }
 
@@ -46,7 +47,7 @@ impl fmt::Display for Uplink {
 }
 
 impl HostCapabilities {
-    /// Why a machine that needs this bridge cannot run there: a sentence about the host. None: it can.
+    /// Returns a message that explains why the host lacks this bridge, or `None` if the bridge exists.
     pub fn lacks_bridge(&self, bridge: &str) -> Option<String> {
         if self.bridges.iter().any(|has| has == bridge) {
             return None;
@@ -60,12 +61,12 @@ impl HostCapabilities {
     }
 }
 
-/// The name of a bridge that Holdfast makes. No other one ever had that number.
+/// Returns the name of a bridge that Holdfast creates. `number` must never be reused.
 pub(crate) fn bridge_name(number: u64) -> String {
     format!("hfb-{number:x}")
 }
 
-/// Whether a device may have that name: the kernel allows it, and `ip` takes it for no option.
+/// Returns true if the kernel accepts `name` for a device and `ip` does not mistake it for an option.
 pub(crate) fn is_device_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | ':' | '%');
     let is_dots = matches!(name, "." | "..");

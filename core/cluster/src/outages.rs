@@ -1,38 +1,41 @@
-//! What control's leader has waited for long enough: nodes that stay away, disks that stay silent, and copies that cannot
-//! be built because their disk is full. The map has no clock: every node counts, leading or not, and whoever leads goes by
-//! what it saw itself. A daemon that starts gives everybody a full term.
+//! Tracks the grace periods that pass before copies are replaced. They apply to down nodes, unresponsive
+//! (silent) disks, and copies that cannot be rebuilt because their disk is full.
 //!
-//! A copy waits for room while it is in no S and on a disk that takes no new segments. It is given up when that
-//! lasted, and no copy of its disk got into S meanwhile: a host that is back with a full disk and many copies is not
-//! to lose those that are merely at the end of the queue.
+//! The map has no clock, so every node measures these times, and the leader uses its own measurements. A
+//! daemon restart resets all grace periods.
+//!
+//! A copy is waiting for space while it is outside the in-sync set S and its disk accepts no new segments.
+//! Its grace period restarts whenever another copy on the disk enters S. A host that returns with a full disk
+//! therefore keeps the copies that are merely queued for resync.
 
 use crate::{ClusterMap, DiskState};
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
-/// A copy, and of which segment.
+/// A copy together with the key of its segment.
 pub type CopyKey = (SegmentKey, ReplicaRef);
 
-/// What is not waited for any more.
+/// The nodes, disks and copies whose outage has outlasted the grace period, so that the affected copies may
+/// be replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpiredOutages {
-    /// Nodes that do not answer.
+    /// Unresponsive nodes.
     pub nodes: BTreeSet<NodeId>,
-    /// Disks that do not, of nodes that do.
+    /// Disks that have stopped completing I/O requests.
     pub disks: BTreeSet<DiskId>,
-    /// Copies in no S, on disks that are full.
+    /// Copies that are outside the in-sync set S and on full disks.
     pub copies: BTreeSet<CopyKey>,
 }
 
 impl ExpiredOutages {
-    /// These nodes, every disk that is silent and every copy that waits for room now: what there will be no place for, if
-    /// nothing changes.
+    /// Treats `nodes`, all silent disks and all copies waiting for space as already expired. Used to predict
+    /// which copies could not be placed if nothing changes.
     pub fn without_grace_period(map: &ClusterMap, nodes: BTreeSet<NodeId>) -> Self {
         Self { nodes, disks: silent_disks(map).collect(), copies: waiting_for_space(map) }
     }
 }
 
-/// Since when is waited for what.
+/// The times since which nodes have been down, disks have been silent, and copies have waited for space.
 #[derive(Clone, Debug, Default)]
 pub struct OutageTracker {
     nodes: BTreeMap<NodeId, Time>,
@@ -41,7 +44,7 @@ pub struct OutageTracker {
 }
 
 impl OutageTracker {
-    /// Takes note of a map. To be called for each that comes.
+    /// Starts and clears timers according to `map`. Call for every new map.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         let away = map.nodes.values().filter(|n| n.incarnation.0 > 0 && !n.state.is_responsive());
         let nodes = away.map(|n| (n.id, self.nodes.get(&n.id).copied().unwrap_or(now))).collect();
@@ -56,7 +59,7 @@ impl OutageTracker {
         (self.nodes, self.disks, self.copies) = (nodes, disks, copies);
     }
 
-    /// What was waited for that long.
+    /// Returns the outages that have lasted at least `after`.
     pub fn expired(&self, now: Time, after: Duration) -> ExpiredOutages {
         let late = |since: &Time| now.since(*since) >= after;
         ExpiredOutages {
@@ -71,7 +74,7 @@ fn silent_disks(map: &ClusterMap) -> impl Iterator<Item = DiskId> {
     map.disks.values().filter(|d| d.state == DiskState::Silent).map(|d| d.id)
 }
 
-/// Copies in no S that can be reached, on disks that take no new segments.
+/// Returns the reachable copies that are outside the in-sync set S and on full disks.
 fn waiting_for_space(map: &ClusterMap) -> BTreeSet<CopyKey> {
     let is_full = |disk: &DiskId| map.disks.get(disk).is_some_and(|d| d.state == DiskState::Full);
     if map.disks.values().all(|d| d.state != DiskState::Full) {
@@ -86,7 +89,7 @@ fn waiting_for_space(map: &ClusterMap) -> BTreeSet<CopyKey> {
     map.segments.values().flat_map(|info| of(info)).collect()
 }
 
-/// Whether the copy counts, or does once what is granted is activated.
+/// Returns true if the copy is in the active or the granted in-sync set.
 fn in_some_set(info: &SegmentInfo, copy: &ReplicaRef) -> bool {
     info.active.set.iter().chain(&info.granted.set).any(|r| r.disk == copy.disk)
 }

@@ -1,32 +1,32 @@
-//! Whether the way to a node loses packets, by what the kernel had to send it again.
+//! Detects packet loss on the path to a node from the kernel's retransmission counters.
 //!
-//! A cable, a transceiver or a port that is about to fail lets most packets through, and each that it drops costs whoever
-//! waits for it 200 ms or more. No silence shows that, so the packets on the connection of heartbeats are counted,
-//! whose number does not depend on load: some 22 in a second. Losses count by the half seconds that have any: what
-//! drops many packets at once, and is over, loses no more than that.
+//! A failing cable, transceiver or port passes most packets, but each dropped packet adds a delay of 200 ms
+//! or more. Heartbeat timeouts do not reveal this. Packets are counted on the heartbeat connection, which
+//! carries about 22 per second regardless of load. The detector counts half-second periods with any loss, so
+//! a short burst counts only once.
 
 use alloc::collections::VecDeque;
 use holdfast_types::{Duration, Packets, Time};
 
 const PERIOD: Duration = Duration::from_millis(500);
-/// The periods that are looked at: 30 seconds.
+/// Number of periods in the sliding window (30 seconds).
 const PERIODS: u64 = 60;
-/// So many of them with losses: the way loses packets. With one in ten lost that takes 4 seconds; of one in two hundred
-/// it is as good as nothing.
+/// Number of periods with packet loss in the sliding window at which a path counts as lossy. A loss rate of
+/// 10% reaches this number in 4 seconds. A rate of 0.5% normally stays below it.
 const LOSSY_FROM: usize = 5;
-/// No more than so many: it does not.
+/// Number of periods with loss at or below which a lossy path becomes clean again.
 const CLEAN_TO: usize = 1;
 
-/// See the module's text.
+/// A sliding-window detector of packet loss on one path.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PacketLoss {
-    /// By the number of the period, the oldest first.
+    /// Packet counts by period index, oldest first.
     periods: VecDeque<(u64, Packets)>,
     is_lossy: bool,
 }
 
 impl PacketLoss {
-    /// So many were counted since the last time.
+    /// Records the packets counted since the previous call.
     pub(crate) fn record(&mut self, now: Time, packets: Packets) {
         let period = now.0 / PERIOD.0;
         match self.periods.back_mut() {
@@ -35,7 +35,7 @@ impl PacketLoss {
         }
     }
 
-    /// Looks at the clock and at what was counted. Whether the way is another one in that.
+    /// Advances the window and re-evaluates the path. Returns true if it changed between lossy and clean.
     pub(crate) fn evaluate(&mut self, now: Time) -> bool {
         let first = (now.0 / PERIOD.0 + 1).saturating_sub(PERIODS);
         while self.periods.front().is_some_and(|(period, _)| *period < first) {
@@ -46,7 +46,7 @@ impl PacketLoss {
         core::mem::replace(&mut self.is_lossy, is_lossy) != is_lossy
     }
 
-    /// What was sent lately and what became of it, if the way loses packets.
+    /// Returns the packet counts of the window if the path is lossy.
     pub(crate) fn lossy(&self) -> Option<Packets> {
         self.is_lossy.then(|| self.periods.iter().fold(Packets::default(), |sum, (_, p)| sum.plus(*p)))
     }
@@ -62,7 +62,8 @@ mod tests {
         Packets { sent: 11, lost }
     }
 
-    /// Half seconds with so many lost in each, after those before; when it was lossy first and clean first again.
+    /// Simulates the half-second periods `from..to`, losing `losses(n)` packets in period `n`. Returns the
+    /// first period in which the state changes.
     fn run(loss: &mut PacketLoss, from: u64, to: u64, losses: impl Fn(u64) -> u32) -> Option<u64> {
         (from..to).find(|n| {
             loss.record(Time(n * HALF), lost(losses(*n)));
@@ -83,7 +84,8 @@ mod tests {
     #[test]
     fn a_burst_is_no_steady_loss() {
         let mut loss = PacketLoss::default();
-        // What is sent again and again after a pause that doubles: four times in three seconds.
+        // A single burst must not make the path lossy. With exponential backoff, its retransmissions fall
+        // into only four periods within three seconds.
         assert_eq!(run(&mut loss, 0, 60, |n| if [10, 11, 13, 16].contains(&n) { 7 } else { 0 }), None);
         assert_eq!(run(&mut loss, 100, 300, |n| u32::from(n % 15 == 0)), None, "four in thirty seconds");
     }

@@ -1,35 +1,40 @@
-//! Which way leads to each other node: directly, or through a third one.
+//! Selects the path to each peer: direct, or relayed through a third node.
 //!
-//! A network may break between two hosts that both reach all others: one link of a bond, a rule of a firewall, a
-//! switch that drops large packets. Each of the two would take the other for dead, and the cluster would lose a node
-//! that works. So a node that hears nothing directly from another one sends its beats through a third as well, and
-//! asks by them for the other's beats. What comes that way shows that the host lives and that its path is broken;
-//! then everything that goes there is relayed, until beats have come directly again for a while.
+//! The network can fail between two hosts that both reach all others. Causes include one link of a bond, a
+//! firewall rule, or a switch that drops large packets. Each host would consider the other dead, and the
+//! cluster would lose a working node.
 //!
-//! A path that loses packets is gone around as well, if there is a third node to which and from which none get lost:
-//! where it is one host's own cable that loses them, every way there does, and the direct one is the shortest.
+//! A node that receives no direct heartbeats from a peer is called deaf to that peer. It then also sends its
+//! heartbeats through a relay, and asks the peer to do the same. A relayed heartbeat proves that the peer is
+//! alive and the direct path is broken. All traffic to the peer is then relayed until direct heartbeats have
+//! been stable for a while.
 //!
-//! A node that is really gone is asked for seldom: the pause between attempts doubles. After a gap in its own ticks
-//! this node was asleep and everybody gets a full term, as in the failure detector.
+//! A lossy path is bypassed too, if a third node has loss-free paths to both ends. If a host's own cable
+//! loses packets, all its paths do, so the direct path is kept.
+//!
+//! Relay attempts to a dead node back off exponentially. After a gap in its own ticks, this node restarts all
+//! timeouts, like the failure detector.
 
 use crate::packets::PacketLoss;
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{Duration, NodeId, Packets, PeerPath, Time};
 
-/// The terms by which paths are chosen.
+/// Timeouts for path selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PathConfig {
-    /// Not heard directly for so long: beats are relayed as well. Three heartbeats; less than makes a node suspect.
+    /// Time without direct heartbeats after which heartbeats are also relayed. The default is three
+    /// heartbeats, shorter than the time until a node is suspect.
     pub doubt_after: Duration,
-    /// Not heard directly for so long, but through a relay: the path is broken.
+    /// Time without direct heartbeats after which the direct path is broken, provided that relayed heartbeats
+    /// arrive.
     pub broken_after: Duration,
-    /// Heard directly for so long without a gap: the path is whole again.
+    /// Duration of uninterrupted direct heartbeats after which the direct path is used again.
     pub recovered_after: Duration,
-    /// Not heard at all for so long: no way is known any more.
+    /// Time without any heartbeat after which the path is unknown.
     pub unknown_after: Duration,
-    /// The pause between attempts to get through by a relay, doubled up to the most.
+    /// Initial delay between attempts to reach a peer through a relay. It doubles up to `max_retry`.
     pub retry: Duration,
-    /// See `retry`.
+    /// Maximum delay between attempts to reach a peer through a relay.
     pub max_retry: Duration,
 }
 
@@ -46,43 +51,43 @@ impl Default for PathConfig {
     }
 }
 
-/// Another way than before.
+/// A change of the path to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PathChange {
-    /// To this node.
     pub node: NodeId,
-    /// The way that led there before. None: none was known.
+    /// The previous path, or `None` if it was unknown.
     pub was: Option<PeerPath>,
-    /// The way that leads there now.
+    /// The new path, or `None` if it is unknown.
     pub path: Option<PeerPath>,
-    /// What is wrong with the direct way, if another one is taken.
+    /// The fault of the direct path, if the new path is relayed.
     pub fault: Option<PathFault>,
 }
 
-/// What is wrong with a direct way.
+/// The reason why a direct path is not used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathFault {
-    /// Nothing comes by it.
+    /// No heartbeats arrive over the path.
     Silent,
-    /// Packets that are sent by it get lost.
+    /// The path loses outgoing packets.
     Lossy,
-    /// The other end finds fault with it.
+    /// The peer reports the path as faulty.
     ReportedByPeer,
 }
 
-/// What there is to tell of the way to a node.
+/// An event about the path to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathEvent {
-    /// Another one is taken.
+    /// A different path was selected.
     Changed(PathChange),
-    /// The direct one loses packets now: so many of those lately sent.
+    /// The direct path has started losing packets. Includes the recent packet counts.
     Lossy(NodeId, Packets),
-    /// It does not any more.
+    /// The direct path has stopped losing packets.
     Clean(NodeId),
 }
 
 impl PathEvent {
-    /// That a node is reached directly from the first is nothing to tell, and that it is not heard is told elsewhere.
+    /// Returns true if the event should be reported. A first direct connection is routine, and an unreachable
+    /// node is reported elsewhere.
     pub fn should_report(&self) -> bool {
         match self {
             PathEvent::Changed(PathChange { was, path, .. }) => {
@@ -96,23 +101,23 @@ impl PathEvent {
 #[derive(Clone, Debug)]
 struct Peer {
     direct: Time,
-    /// Since when it was heard directly without a gap, and heard this node so.
+    /// The time since which direct heartbeats have arrived without a gap in both directions.
     direct_since: Option<Time>,
     relayed: Option<Time>,
-    /// It says that it does not hear this node directly: since when, and when it did so last.
+    /// Times of the peer's first and latest report that it receives no direct heartbeats from this node.
     deaf: Option<(Time, Time)>,
     path: Option<PeerPath>,
     packets: PacketLoss,
-    /// Its direct way loses packets, and a third node is on one that does not.
+    /// True if the direct path is lossy and a loss-free relay exists.
     bypassed: bool,
-    /// The nodes that it reaches badly or not at all, as it says.
+    /// The nodes to which the peer reports a lossy or broken direct path.
     poor: Vec<NodeId>,
-    /// The next attempt to get through by a relay.
+    /// Time of the next attempt to reach the peer through a relay.
     retry_at: Time,
     pause: Duration,
 }
 
-/// Chooses the path to each other node.
+/// The path selector, which tracks the path to each peer.
 #[derive(Clone, Debug)]
 pub struct Paths {
     me: NodeId,
@@ -122,14 +127,14 @@ pub struct Paths {
 }
 
 impl Paths {
-    /// Those of node `me`, which knows of nobody yet.
+    /// Creates the path selector for node `me`, with no peers yet.
     pub fn new(now: Time, me: NodeId, config: PathConfig) -> Self {
         assert!(config.broken_after >= config.doubt_after, "no path is broken that is not in doubt");
         assert!(config.max_retry >= config.retry && config.retry.0 > 0, "attempts have a pause");
         Self { me, config, peers: BTreeMap::new(), ticked: now }
     }
 
-    /// Watches exactly these. A new one gets a full term.
+    /// Sets the peers to track. A new peer starts with a full timeout.
     pub fn watch(&mut self, now: Time, nodes: impl IntoIterator<Item = NodeId>) {
         let fresh = Peer {
             direct: now,
@@ -148,8 +153,8 @@ impl Paths {
         self.peers = nodes.into_iter().map(kept).collect();
     }
 
-    /// A beat came that way. `deaf`: it says that its sender does not take the direct way to this node for whole; `poor`:
-    /// the nodes that it reaches badly or not at all.
+    /// Records a heartbeat that arrived over `path`. `deaf` is true if the sender considers the direct path
+    /// to this node faulty. `poor` lists the nodes to which the sender's direct path is lossy or broken.
     pub fn record_heartbeat(
         &mut self,
         now: Time,
@@ -178,24 +183,26 @@ impl Paths {
         }
     }
 
-    /// So many packets were sent to the node directly since the last time.
+    /// Records the packets sent directly to the node since the previous call.
     pub fn sent(&mut self, now: Time, to: NodeId, packets: Packets) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.packets.record(now, packets);
         }
     }
 
-    /// The nodes to which packets get lost, and how many of those lately sent.
+    /// Returns the peers whose direct path is lossy, with their recent packet counts.
     pub fn lossy(&self) -> Vec<(NodeId, Packets)> {
         self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.packets.lossy()?))).collect()
     }
 
-    /// Whether this node does not take the direct way to that one for whole, which its beats are to say.
+    /// Returns true if this node considers the direct path to `node` faulty. Heartbeats to that node carry
+    /// this flag.
     pub fn deaf_to(&self, now: Time, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|p| self.in_doubt(now, p) || p.bypassed)
     }
 
-    /// Whether the beat that goes to the node now is to be relayed as well. To be asked once for each beat.
+    /// Returns true if the next heartbeat to `node` should also be relayed. Call once per heartbeat, because
+    /// this advances the backoff.
     pub fn should_relay_heartbeat(&mut self, now: Time, node: NodeId) -> bool {
         let fresh = |at: Option<Time>| at.is_some_and(|at| now.since(at) < self.config.broken_after);
         let Some(peer) = self.peers.get(&node) else { return false };
@@ -214,7 +221,7 @@ impl Paths {
         true
     }
 
-    /// Looks at the clock, and says what there is to tell. To be called once for each beat.
+    /// Re-evaluates all paths and returns the resulting events. Call once per heartbeat interval.
     pub fn tick(&mut self, now: Time) -> Vec<PathEvent> {
         let slept = now.since(self.ticked) >= self.config.doubt_after;
         self.ticked = self.ticked.max(now);
@@ -245,7 +252,7 @@ impl Paths {
         news
     }
 
-    /// Whether a third node is reached directly, and reaches both that one and this one so, and no packets get lost.
+    /// Returns true if a third node has direct, loss-free paths to both this node and `to`.
     fn has_clean_relay(&self, now: Time, to: NodeId) -> bool {
         let is_clean = |peer: &Peer| {
             let is_direct = peer.path == Some(PeerPath::Direct) && !self.in_doubt(now, peer);
@@ -260,7 +267,7 @@ impl Paths {
     }
 }
 
-/// Why the direct way is not to be taken now.
+/// Returns the reason to avoid the direct path, if any.
 fn fault_of(config: &PathConfig, peer: &Peer, now: Time) -> Option<PathFault> {
     let silent = now.since(peer.direct);
     let is_fresh = |at: Time| now.since(at) < config.broken_after;
@@ -270,7 +277,8 @@ fn fault_of(config: &PathConfig, peer: &Peer, now: Time) -> Option<PathFault> {
     if peer.bypassed {
         return Some(PathFault::Lossy);
     }
-    // The other one waited before it said so.
+    // Accept the peer's report of a fault once the fault has lasted `broken_after`. Add `doubt_after` to the
+    // age of the first report, because the peer waited that long before sending it.
     let not_hearing =
         |(since, last)| is_fresh(last) && now.since(since) + config.doubt_after >= config.broken_after;
     peer.deaf.is_some_and(not_hearing).then_some(PathFault::ReportedByPeer)
@@ -314,10 +322,10 @@ mod tests {
         paths
     }
 
-    /// What one node did in a span of time: the ticks (in ms) at which it relayed its beat, and its changes.
+    /// The result of a simulation: the times (in ms) at which a heartbeat was relayed, and the path changes.
     type Seen = (Vec<u64>, Vec<(u64, Option<PeerPath>)>);
 
-    /// Ticks every 100 ms; `heard` says which beats came just before.
+    /// Ticks every 100 ms. `heard` returns the heartbeats that arrive just before each tick.
     fn run(
         p: &mut Paths,
         span: core::ops::RangeInclusive<u64>,
@@ -357,12 +365,13 @@ mod tests {
     fn a_broken_path_is_relayed_until_direct_heartbeats_are_stable() {
         let mut p = watching();
         run(&mut p, 0..=1000, direct);
-        // Both ends fall silent to one another; what each relays arrives a tick later.
+        // The direct path fails in both directions, and relayed heartbeats arrive from 1400 ms on. The relay
+        // must be selected 500 ms after the last direct heartbeat.
         let (relayed, changes) =
             run(&mut p, 1100..=3000, |t| if t >= 1400 { vec![(PeerPath::Relayed, true)] } else { vec![] });
         assert_eq!(relayed, (1300..=3000).step_by(100).collect::<Vec<_>>());
         assert_eq!(changes, vec![(1500, Some(PeerPath::Relayed))]);
-        // One beat that got through is no path.
+        // A single direct heartbeat does not restore the direct path.
         let (_, changes) = run(&mut p, 3100..=6000, |t| {
             let mut heard = vec![(PeerPath::Relayed, true)];
             if t == 4000 {
@@ -382,7 +391,8 @@ mod tests {
         run(&mut p, 0..=1000, direct);
         let (relayed, changes) = run(&mut p, 1100..=40_000, |_| vec![]);
         assert_eq!(relayed, vec![1300, 1800, 2800, 4800, 8800, 16_800, 26_800, 36_800]);
-        // It may come back where only a relay reaches it.
+        // The path to the dead peer must become unknown instead of staying direct. When the peer returns, it
+        // may be reachable only through a relay.
         assert_eq!(changes, vec![(2000, None)]);
     }
 
@@ -408,8 +418,8 @@ mod tests {
         assert_eq!((relayed, changes), (vec![], vec![]));
     }
 
-    /// Beats of B and C every 100 ms, what C says of others with its own, and one packet of some that go to B, and to C,
-    /// lost in each half second of `lossy`. What was told, and when.
+    /// Simulates heartbeats from B and C every 100 ms, with C reporting `poor`. The path to each node in
+    /// `lossy` loses one packet per half second. Returns the events with their times.
     fn run_lossy(
         p: &mut Paths,
         span: core::ops::RangeInclusive<u64>,
@@ -462,7 +472,8 @@ mod tests {
 
     #[test]
     fn a_path_that_loses_packets_is_taken_where_every_other_does_too() {
-        // This node's own cable; the third's; the third hears this node badly.
+        // The lossy direct path to B must stay in use if relaying through C is no better. In the three cases,
+        // this node's path to C, C's path to B, or C's path to this node is faulty too.
         for (lossy, poor) in [(&[B, C][..], &[][..]), (&[B], &[B]), (&[B], &[A])] {
             let mut p = three();
             let told = run_lossy(&mut p, 10_100..=60_000, lossy, poor);

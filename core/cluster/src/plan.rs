@@ -1,33 +1,32 @@
-//! What control's leader proposes when owners are gone: the map in, commands out. The decision for one segment
-//! is holdfast-placement's; this file tells it where each segment stands.
+//! Plans the grants that the leader proposes when segment owners are lost. This module extracts each
+//! segment's state from the map, and holdfast-placement makes the decision.
 
 use crate::{ClusterMap, NodeState, SingleCommand};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_placement::{CopyAvailability, NextGrant, TakeoverInput, next_grant};
 use holdfast_types::{ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey};
 
-/// The grants to propose, and the segments that nothing can be done for.
+/// The grants to propose, and the segments that must wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControlPlan {
-    /// To be proposed, each a compare-and-set.
+    /// Grants to propose. Each is a compare-and-set.
     pub grants: Vec<SingleCommand>,
-    /// Segments with too few copies in reach.
+    /// Segments with too few reachable copies.
     pub waiting: Vec<BlockedSegment>,
 }
 
-/// A segment with too few copies in reach.
+/// A segment with too few reachable copies for a new grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockedSegment {
-    /// Which.
     pub segment: SegmentKey,
-    /// How many of active.S can be reached.
+    /// Number of reachable copies in the active in-sync set.
     pub reachable: usize,
-    /// How many must be.
+    /// Number of reachable copies required.
     pub need: usize,
 }
 
-/// Plans grants for every segment whose owner, or whose write quorum, is gone. `stuck` names segments whose
-/// grant was not activated for so long that another owner should try.
+/// Plans grants for every segment that has lost its owner or its write quorum. `stuck` lists segments whose
+/// activation has timed out, so that another owner should try.
 pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan {
     let mut owned = map.owned_by_node();
     let mut plan = ControlPlan::default();
@@ -38,7 +37,7 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
                 plan.waiting.push(BlockedSegment { segment: info.key, reachable, need });
             }
             NextGrant::Grant { owner, set, reason } => {
-                // A copy's node is in the map: nodes with copies are not removed.
+                // The lookup always succeeds, because a node that holds copies cannot be removed.
                 let Some(node) = map.nodes.get(&owner) else { continue };
                 if let Some(count) = owned.get_mut(&info.granted.owner) {
                     *count -= 1;

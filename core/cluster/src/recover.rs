@@ -1,29 +1,34 @@
-//! What becomes of the map when a majority of control is lost for good and one node's log is all that is left of it.
+//! Recovers the cluster map from one node's log after a majority of the control plane is permanently lost.
 //!
-//! That log may end before the last commands that were answered. So nothing that those may have given out is given out
-//! again: epochs, runs, the numbers of nodes and volumes and the map's version leap. A copy that was sealed or written
-//! to in an epoch that this map never heard of is below the next one all the same, and a gateway's number names one
-//! gateway for ever (replication.md, H4, H12). Join tokens are forgotten: one of them may have been used.
+//! The log may lack the last committed commands. To avoid reusing values that they assigned, recovery skips
+//! ahead in epochs, daemon incarnations, node IDs, volume IDs and the map version. The next epoch is thus
+//! higher than any epoch that a copy has seen, and gateway IDs stay unique (replication.md, H4, H12). Join
+//! tokens are dropped, because they may have been used.
 //!
-//! The disks of lost nodes count as failed: should one come back, then empty, in a new incarnation (H21), whatever was
-//! written to it since by whoever thought to be the cluster. Where too few of S are left to seal it, what is left
-//! becomes S: an acknowledged write may have been on the lost ones only. [`crate::losses_without`] says of which volumes that is true;
-//! the operator decides before. A segment with no copy of S left stays as it is and waits, for what else there is of
-//! it was not in sync.
+//! The disks of lost nodes are marked as failed. They can only return empty and in a new incarnation (H21),
+//! even if the lost nodes kept writing to them.
+//!
+//! If less than a seal quorum of the in-sync set S survives, the survivors become S, and acknowledged writes
+//! may be lost. [`crate::losses_without`] lists the affected volumes, so that the operator can decide
+//! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
+//! not in sync.
 
 use crate::loss::{NO_DISKS, Survivors, disown, shrink_to_survivors, survivors};
 use crate::{ClusterMap, DiskState, NodeState};
 use alloc::{collections::BTreeSet, sync::Arc};
 use holdfast_types::{NodeId, ProcessIncarnation};
 
-/// By how much epochs, runs and the map's version leap: more than any cluster gives out.
+/// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
+/// many values, so none from the lost part of the log is reused.
 const LEAP: u64 = 1 << 32;
-/// By how much the numbers of volumes leap.
+/// Number of volume IDs that recovery skips, because the lost part of the log may have assigned them.
 const VOLUME_LEAP: u64 = 1 << 20;
-/// By how much those of nodes leap, of which there are not many: as many hosts may have joined in what was lost.
+/// Number of node IDs that recovery skips, for nodes that joined in the lost part of the log. It is small
+/// because node IDs are scarce.
 const NODE_LEAP: u16 = 16;
 
-/// Makes the map one that goes on without these nodes, and from which nothing is given out twice.
+/// Rewrites the map so that the cluster continues without the `lost` nodes and reuses no epoch, incarnation,
+/// node ID or volume ID.
 pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
     map.version += LEAP;
     map.next_volume += VOLUME_LEAP;

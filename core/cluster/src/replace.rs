@@ -1,16 +1,20 @@
-//! What control's leader proposes for copies that are lost: the map in, commands out. A copy is lost when its node
-//! runs without its disk, or when its node stays away, or its disk silent, for longer than the caller waits. It first
-//! has to leave S: a node that is away is dropped by the segment's owner; a disk that is lost, or began anew, is dropped
-//! by a grant from here, since an owner without writes does not notice: also where no other disk can take its place, as
-//! S without it outlives the loss of one more. Then another disk takes its place among the members, and the owner
-//! resyncs it as any learner.
+//! Plans the commands that the leader proposes to replace lost copies.
 //!
-//! A copy that is in no S and cannot be built because its disk stays full is as good as lost. It goes only where a
-//! whole segment has room, so that it does not fill one disk after the other; one at a time leaves a disk, for what
-//! it gives back may be enough for the next. A copy of S is never moved for room.
+//! A copy is lost when its node runs without its disk. It is also lost when its node is down or its disk is
+//! silent beyond the grace period.
 //!
-//! Bounded, so that a rebuild is never an avalanche: some drops and few copies at a time in the whole cluster, and none of
-//! a node that is away while more than a third of the nodes are: then what is broken is something else than a host.
+//! The copy must first leave the in-sync set S. The segment's owner drops copies on down nodes. This planner
+//! drops copies on lost or emptied disks, because an idle owner does not notice them. It does so even without
+//! a replacement disk, because the smaller S survives one more loss. Another disk then replaces the copy
+//! among the members, and the owner resyncs it like any learner.
+//!
+//! A copy outside S also counts as lost if it cannot be rebuilt because its disk stays full. It moves only to
+//! a disk with space for a whole segment, so that it does not fill one disk after another. Only one copy
+//! leaves a disk at a time, because the freed space may suffice for the next. Copies in S are never moved to
+//! free space.
+//!
+//! To prevent rebuild storms, drops and concurrent rebuilds are limited across the cluster. Copies on down
+//! nodes are not replaced while more than a third of the nodes are down, which suggests a wider outage.
 
 use crate::{ClusterMap, DiskState, ExpiredOutages, NodeState, SingleCommand, candidates::candidates};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
@@ -20,66 +24,61 @@ use holdfast_types::{
     seal_quorum, write_quorum,
 };
 
-/// The most copies that are being brought up to date before another one is placed anew.
+/// Number of resyncing copies in the cluster at which no further replacement is started.
 const MAX_REBUILDS: usize = 4;
-/// The most grants of one plan: each lets a segment's I/O wait for a moment.
+/// Maximum number of drop grants per plan. Each grant briefly stalls a segment's I/O.
 const MAX_DROPS: usize = 32;
 
-/// What to propose, and what there is no place for.
+/// The commands to propose for lost copies, and the copies that cannot be replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplacementPlan {
-    /// To be proposed, each a compare-and-set: drops of copies that are lost.
+    /// Grants that drop lost copies from the in-sync set S. Each is a compare-and-set.
     pub drops: Vec<SingleCommand>,
-    /// Copies that are placed anew.
     pub replacements: Vec<Replacement>,
-    /// Lost copies that no disk can take over.
+    /// Lost copies for which no replacement disk is available.
     pub unplaced: Vec<Unplaced>,
 }
 
-/// A copy that is placed anew.
+/// The planned replacement of a lost copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replacement {
-    /// To be proposed; a compare-and-set.
+    /// The command to propose, which is a compare-and-set.
     pub command: SingleCommand,
-    /// Of which segment.
     pub segment: SegmentKey,
     /// The lost copy.
     pub from: ReplicaRef,
-    /// What takes its place.
+    /// The new copy.
     pub to: ReplicaRef,
-    /// Why.
     pub reason: ReplacementReason,
 }
 
-/// A lost copy that no disk can take over.
+/// A lost copy for which no replacement disk is available.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unplaced {
-    /// Of which segment.
     pub segment: SegmentKey,
     /// The lost copy.
     pub copy: ReplicaRef,
-    /// In which pool room is missing.
+    /// The pool that lacks space.
     pub pool: String,
-    /// Why it is lost.
     pub reason: ReplacementReason,
 }
 
-/// Why a copy is lost.
+/// The reason why a copy must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplacementReason {
-    /// Its disk has failed.
+    /// The copy's disk has failed.
     Failed,
-    /// Its node runs and does not find its disk.
+    /// The copy's node is running but cannot find the disk.
     Missing,
-    /// Its node stays away.
+    /// The copy's node has been down for longer than the grace period.
     Away,
-    /// Its disk stays silent.
+    /// The copy's disk has been silent for longer than the grace period.
     Silent,
-    /// It is in no S, and its disk has no room to build it.
+    /// The copy is outside the in-sync set S, and its disk has no space to rebuild it.
     NoRoom,
 }
 
-/// Plans for every lost copy of a segment that is active and whose owner answers.
+/// Plans drops and replacements of lost copies, for all activated segments whose owner is up.
 pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> ReplacementPlan {
     let mut plan = ReplacementPlan::default();
     let waits = too_many_nodes_down(map);
@@ -89,7 +88,8 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
     for info in map.segments.values().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
         let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
-        // What else is lost of this segment follows when that is active.
+        // If this plan drops a copy from the segment's in-sync set, postpone the segment's replacements until
+        // that grant is activated.
         let drops = drop.is_some();
         plan.drops.extend(drop);
         for from in &info.members {
@@ -118,14 +118,15 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             let (segment, expect) = (info.key, info.granted.epoch);
             let command = SingleCommand::ReplaceCopy { segment, expect, from: *from, to };
             plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
-            // The other lost copies of this segment wait for a map with this one in it: it may be on their node.
+            // Plan at most one replacement per segment. The map does not show this replacement yet, so a
+            // second one could choose the same node.
             break;
         }
     }
     plan
 }
 
-/// Why the copy is lost. None: it is not, or it may come back soon.
+/// Returns the reason why the copy is lost, or `None` if it is healthy or may return soon.
 fn reason(
     map: &ClusterMap,
     segment: SegmentKey,
@@ -135,7 +136,8 @@ fn reason(
     let node = map.nodes.get(&copy.node)?;
     let disk = map.disks.get(&copy.disk)?;
     match disk.state {
-        // For good, whether its node answers or not.
+        // Replace a copy on a failed disk without a grace period, even if its node is down. A disk failure is
+        // permanent.
         DiskState::Failed => Some(ReplacementReason::Failed),
         _ if !node.state.is_responsive() => {
             given_up.nodes.contains(&copy.node).then_some(ReplacementReason::Away)
@@ -149,19 +151,20 @@ fn reason(
     }
 }
 
-/// Whether the disk is about to have room: copies on it are to be freed, or will be by this plan.
+/// Returns true if the disk is about to gain free space, through an existing tombstone or through this plan.
 fn is_freeing_space(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> bool {
     map.tombstones.values().flat_map(|t| &t.copies).any(|c| c.disk == disk)
         || plan.replacements.iter().any(|r| r.from.disk == disk)
 }
 
-/// Whether more than a third of the nodes that ever ran do not answer.
+/// Returns true if more than a third of the nodes that ever started are unresponsive.
 fn too_many_nodes_down(map: &ClusterMap) -> bool {
     let ran = || map.nodes.values().filter(|n| n.incarnation.0 > 0);
     ran().filter(|n| !n.state.is_responsive()).count() * 3 > ran().count()
 }
 
-/// Copies that can be resynced now and are not in S yet. One without room is not waited for.
+/// Counts the resyncs in progress across the cluster: reachable copies that are not yet in their in-sync set
+/// S. Copies on full disks do not count.
 fn in_flight(map: &ClusterMap) -> usize {
     let learns = |info: &SegmentInfo, r: &ReplicaRef| {
         let has_room = map.disks.get(&r.disk).is_some_and(|d| d.state == DiskState::Ok);
@@ -170,14 +173,15 @@ fn in_flight(map: &ClusterMap) -> usize {
     map.segments.values().map(|info| info.members.iter().filter(|r| learns(info, r)).count()).sum()
 }
 
-/// Whether its granted owner answers and has activated the grant.
+/// Returns true if the segment's granted owner is up and has activated the grant.
 fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
     let owner = map.nodes.get(&info.granted.owner);
     info.active.epoch == info.granted.epoch
         && owner.is_some_and(|n| n.state == NodeState::Up && n.incarnation == info.granted.owner_incarnation)
 }
 
-/// How many copies that are in no S yet, and may still grow to a whole segment, each disk carries.
+/// Counts, per disk, the copies that are not yet in the in-sync set S. Each may still grow to a whole
+/// segment.
 fn building(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
     let mut building: BTreeMap<DiskId, u64> = BTreeMap::new();
     for info in map.segments.values() {
@@ -188,7 +192,8 @@ fn building(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
     building
 }
 
-/// Where the copy goes: where a whole segment has room, or else, if it is lost anyway, on any disk that is not full.
+/// Chooses a replacement disk with space for a whole segment. Falls back to any disk that is not full, unless
+/// the copy is moving for lack of space.
 fn place(
     map: &ClusterMap,
     info: &SegmentInfo,
@@ -210,7 +215,7 @@ fn place(
     replacement(&roomy, from, &others).or_else(fallback)
 }
 
-/// Drops a copy of S whose disk is lost, or has begun anew.
+/// Returns a grant that drops one copy on a lost or emptied disk from the in-sync set S.
 fn drop_of_lost(map: &ClusterMap, info: &SegmentInfo, given_up: &ExpiredOutages) -> Option<SingleCommand> {
     let is_lost = |copy: &&ReplicaRef| {
         let began_anew = map.disks.get(&copy.disk).is_none_or(|d| d.incarnation != copy.incarnation);
@@ -224,7 +229,8 @@ fn drop_of_lost(map: &ClusterMap, info: &SegmentInfo, given_up: &ExpiredOutages)
     info.active.set.iter().filter(is_lost).find_map(|copy| drop_from_set(map, info, copy))
 }
 
-/// A grant of S without the copy to the same owner, if the rest can seal S and be written to.
+/// Returns a grant to the same owner for the in-sync set S without `lost`. Returns `None` unless the
+/// remaining copies can seal S and form a write quorum.
 fn drop_from_set(map: &ClusterMap, info: &SegmentInfo, lost: &ReplicaRef) -> Option<SingleCommand> {
     let active = &info.active.set;
     let set: Vec<ReplicaRef> = active.iter().filter(|r| r.disk != lost.disk).copied().collect();

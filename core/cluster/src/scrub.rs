@@ -1,14 +1,13 @@
-//! When each segment is due to be scrubbed: at its own second of the period, which follows from its name. Nobody has to
-//! remember when it was scrubbed last, the work is spread over the period, and a segment that changed its owner is due
-//! at the same second there.
+//! The scrub schedule. Each segment is due at a fixed offset in the scrub period, derived from its ID. This
+//! needs no stored state, spreads the work over the period, and is unaffected by a change of owner.
 
 use crate::mix::mix;
 use crate::{ClusterMap, UnixSeconds};
 use alloc::vec::Vec;
 use holdfast_types::{NodeId, SegmentId, SegmentKey};
 
-/// The segments that the node owns and that became due after `after`, until `until`, in the order in which they did.
-/// Each is due once in `every` seconds.
+/// Returns the segments owned by `node` that became due in `(after, until]`, ordered by due time. Each
+/// segment is due once per `every` seconds.
 pub fn due_for_scrub(
     map: &ClusterMap,
     node: NodeId,
@@ -23,7 +22,7 @@ pub fn due_for_scrub(
         .segments
         .values()
         .filter(|info| info.granted.owner == node && info.active.epoch == info.granted.epoch);
-    // Segments that follow each other are due far from each other.
+    // Hashing spreads consecutive segments over the period.
     let slot = |id: SegmentId| mix(u64::from(id.index), id.volume.0) % every;
     let at = |id: SegmentId| {
         let first = after.0.saturating_add(1);

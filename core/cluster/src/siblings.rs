@@ -1,22 +1,26 @@
-//! What else the initiator of a session has to the same volume: sessions under other ISIDs. With multipath all of them are
-//! in use at once; with libiscsi, which draws an ISID for each login, all but the last are what it left behind.
-//! The map cannot tell one from the other, and who holds the connections is asked (docs/decisions/0034).
+//! Finds sibling sessions: sessions of the same initiator to the same volume under other ISIDs.
+//!
+//! With multipath, all siblings are in use at once. With libiscsi, which picks a random ISID for each login,
+//! all but the latest are abandoned. The map cannot distinguish these cases, so the nodes that hold the
+//! connections are queried (docs/decisions/0034).
 
 use crate::{ClusterMap, FenceTarget, Session, SessionKey};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// See the module's text.
+/// The other sessions that a session's initiator has to the same volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiblingSessions {
-    /// Those that have not ended, each with what it had still to fence itself: what is to be fenced if it was left.
+    /// The siblings that have not ended. Each value lists the sessions to fence if that sibling is abandoned:
+    /// its unfenced predecessors and itself.
     pub open: BTreeMap<SessionKey, Vec<FenceTarget>>,
-    /// Another one may have been registered after the login: the initiator may have gone on by then.
+    /// True if a sibling may have been registered after this session's login. The initiator may then already
+    /// have switched to that sibling.
     pub is_overtaken: bool,
 }
 
 impl SiblingSessions {
-    /// What there is beside the session of `key`, whose gateway knew the map of version `seen` at the login.
+    /// Finds the siblings of the session `key`. `seen` is the map version that its gateway knew at login.
     pub fn find(map: &ClusterMap, key: &SessionKey, seen: u64) -> Self {
         let is_beside = |other: &SessionKey| {
             other != key && other.volume == key.volume && other.initiator() == key.initiator()
@@ -29,7 +33,7 @@ impl SiblingSessions {
 }
 
 impl Session {
-    /// The session, last, and those that it had to fence.
+    /// Returns the session's unfenced predecessors, followed by the session itself.
     fn targets(&self) -> Vec<FenceTarget> {
         let me = FenceTarget { gateway: self.gateway, session: self.session };
         self.unfenced.iter().copied().chain([me]).collect()

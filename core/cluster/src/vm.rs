@@ -1,71 +1,71 @@
-//! Virtual machines as control knows them: what is wanted, who may write to their disks, where they run, and what the hosts have for
-//! them. What a host's agent makes of it is in shell/node; who runs where is decided in core/director.
+//! The control plane's records of VMs: desired state, disk write access, placement, and host capabilities.
+//! The agent in shell/node acts on these records, and core/director decides the placement.
 
 use crate::UnixSeconds;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use holdfast_types::{Generation, Growing, NodeId, ProcessId, ProcessIncarnation, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// Who may write to a volume that is the disk of a virtual machine, or was.
+/// A record of which process may write to a volume that is or was a VM disk or an image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeWriter {
-    /// Rises whenever somebody else may write, and is never used again.
+    /// The fencing generation. It increases with every change of writer and is never reused.
     pub generation: Generation,
-    /// The process; None: the machine does not run, and whoever opens the volume may write. An image is [`ProcessId::NOBODY`]'s.
+    /// The process that may write. `None` means that no running VM uses the volume and any client may write.
+    /// Images use [`ProcessId::NOBODY`], which makes them read-only.
     pub process: Option<ProcessId>,
-    /// A process that the machine moves to: it may read already, and its writes wait.
+    /// The target process of a migration. It may already read, but its writes wait.
     pub next: Option<ProcessId>,
 }
 
 /// A virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vm {
-    /// Its number.
     pub id: VmId,
-    /// Its name, unique in the cluster.
+    /// The VM's name, unique in the cluster.
     pub name: String,
-    /// Changes never: what the guest sees as the identity of its hardware.
+    /// The hardware UUID that the guest sees. It never changes.
     pub uuid: u128,
-    /// What it is made of.
     pub definition: Growing<Definition>,
-    /// What it is to do.
     pub wanted: DesiredState,
-    /// When it was last asked to run while it was about to end: then it starts anew, whatever its guest wants.
+    /// Time of the last start request that arrived while the VM was stopping, or zero. If the guest shuts
+    /// down within `RESTART_WINDOW_SECONDS` of this time, the VM is started again.
     pub restart: UnixSeconds,
-    /// It stays on its host, whatever becomes of that.
+    /// True if the VM is pinned to its host. It is not restarted elsewhere when the host fails.
     pub pinned: bool,
-    /// The task that still makes its disks. It does not run before that has ended.
+    /// The task that is still filling the VM's disks. The VM cannot start until this task ends.
     pub creation_task: Option<TaskId>,
-    /// Its process.
+    /// The VM's current process, if any.
     #[serde(with = "holdfast_types::growing::optional")]
     pub run: Option<VmRun>,
-    /// How its last process ended.
+    /// Exit details of the VM's last process.
     #[serde(with = "holdfast_types::growing::optional")]
     pub ended: Option<VmExit>,
-    /// When it was made.
     pub created: UnixSeconds,
-    /// What its guest is told when it boots first, as JSON, until that is on the machine's last disk; empty: nothing.
+    /// The guest's first-boot configuration as JSON, kept until it is written to the VM's last disk. Empty if
+    /// there is none.
     pub seed: String,
-    /// It moves to another host.
+    /// The live migration in progress, if any.
     #[serde(with = "holdfast_types::growing::optional")]
     pub migration: Option<Migration>,
-    /// When a move of it failed last; zero: the last one did not.
+    /// The time when the last migration failed. Zero if it did not fail.
     pub migration_failed: UnixSeconds,
-    /// The version of the QEMU that it was started with, such as `7.2`: its guest sees that one's hardware, wherever it moves to.
+    /// The QEMU version that started the VM, such as `7.2`. The guest keeps this version's virtual hardware
+    /// across migrations.
     pub hardware: String,
-    /// Where not all machines can run, those with more of it do; they are also started first.
+    /// Scheduling priority. VMs with a higher value start first and are preferred when not all VMs fit.
     pub priority: u8,
-    /// What it has from its next start on, if that is something else.
+    /// Changed hardware settings that take effect at the next start.
     #[serde(with = "holdfast_types::growing::optional")]
     pub next: Option<Board>,
 }
 
 impl Vm {
-    /// Its memory once it is started anew, in MiB.
+    /// Returns the memory size that the VM will have at its next start, in MiB.
     pub fn memory_at_start(&self) -> u32 {
         self.next.as_ref().map_or(self.definition.memory_mib, |next| next.memory_mib)
     }
-    /// Whether it has that device, be it about to go or not.
+    /// Returns true if the device is attached, even if it is marked for removal.
     pub fn has_device(&self, device: VmDevice) -> bool {
         match device {
             VmDevice::Disk(volume) => self.definition.disks.iter().any(|disk| disk.volume == volume),
@@ -74,7 +74,7 @@ impl Vm {
     }
 }
 
-/// What of a virtual machine changes with its start only.
+/// The hardware settings that cannot change while a VM runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Board {
     /// See [`Definition::cpus`].
@@ -87,119 +87,116 @@ pub struct Board {
     pub boot: Vec<BootFrom>,
 }
 
-/// What a virtual machine is made of.
+/// The hardware configuration of a VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
-    /// Processors.
     pub cpus: u16,
-    /// Memory in MiB.
     pub memory_mib: u32,
-    /// Its disks; it boots from the first.
+    /// The VM's disks. With the default boot order, the VM boots from the first one.
     pub disks: Vec<Growing<VmDisk>>,
-    /// Its network interfaces.
     pub interfaces: Vec<Growing<Interface>>,
-    /// The image that its first disk was made from.
+    /// The image from which the first disk was created.
     pub image: String,
-    /// Images that its guest sees as CD-ROMs.
+    /// Names of the images attached as CD-ROMs.
     pub cdroms: Vec<String>,
-    /// What it boots from, the first first. Empty: its disks, then its CD-ROMs.
+    /// The boot order. Empty means disks, then CD-ROMs.
     pub boot: Vec<BootFrom>,
-    /// The volume with the variables of its UEFI. None: it boots with a BIOS.
+    /// The volume that stores the UEFI variables. `None` means that the VM boots with a BIOS.
     pub uefi: Option<VolumeId>,
 }
 
 impl Definition {
-    /// The volumes that are this machine's alone.
+    /// Returns the volumes that belong exclusively to this VM.
     pub fn volumes(&self) -> impl Iterator<Item = VolumeId> {
         self.disks.iter().map(|disk| disk.volume).chain(self.uefi)
     }
 
-    /// What of it changes with a start only.
+    /// Returns the settings that cannot change while the VM runs.
     pub fn board(&self) -> Board {
         let Self { cpus, memory_mib, cdroms, boot, .. } = self.clone();
         Board { cpus, memory_mib, cdroms, boot }
     }
 
-    /// Changes that.
     pub fn set_board(&mut self, board: Board) {
         let Board { cpus, memory_mib, cdroms, boot } = board;
         (self.cpus, self.memory_mib, self.cdroms, self.boot) = (cpus, memory_mib, cdroms, boot);
     }
 }
 
-/// Something that a machine can boot from.
+/// A class of boot devices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BootFrom {
-    /// Its disks, in their order.
+    /// The VM's disks, in list order.
     Disk,
-    /// Its CD-ROMs, in their order.
+    /// The VM's CD-ROMs, in list order.
     Cdrom,
-    /// Its networks, in their order.
+    /// The VM's network interfaces, in list order.
     Network,
 }
 
 /// A disk of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmDisk {
-    /// The volume.
     pub volume: VolumeId,
-    /// The guest cannot write to it.
     pub read_only: bool,
-    /// Where it is plugged in, counted from 1, so that it stays there when others come and go. 0: as it stands in the list.
+    /// The device's slot, counted from 1. It stays fixed when other devices are added or removed. Zero means
+    /// that the list position determines the slot.
     pub place: u8,
-    /// It is a SATA disk, for which every guest has a driver. Else the guest needs one for virtio.
+    /// True for a SATA disk, which every guest supports. Otherwise the guest needs a virtio driver.
     pub sata: bool,
-    /// It goes as soon as the guest lets it, or has ended.
+    /// True if the device is to be removed as soon as the guest releases it or exits.
+    // Keep the serialised name `leaves`. The revision that the API reports for a VM is a hash of its settings
+    // as JSON, so another name would change the revision.
     #[serde(rename = "leaves")]
     pub detaching: bool,
-    /// The file that it is made from, on the host of the node that does it; empty: none.
+    /// The file to import, on the host that runs the creation task. Empty if there is none.
     pub source: String,
-    /// The format of that, as `qemu-img` names it.
+    /// The `qemu-img` format name of `source`.
     pub format: String,
 }
 
 /// A network interface of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
-    /// Its hardware address.
     pub mac: [u8; 6],
-    /// The network that it is on; empty: [`crate::USER_NETWORK`].
+    /// Name of the attached network. Empty means [`crate::USER_NETWORK`].
     pub network: String,
     /// See [`VmDisk::place`].
     pub place: u8,
-    /// It is an Intel 82574, for which every guest has a driver. Else the guest needs one for virtio.
+    /// True for an Intel 82574, which every guest supports. Otherwise the guest needs a virtio driver.
     pub e1000e: bool,
-    /// See [`VmDisk::leaves`].
+    /// See [`VmDisk::detaching`].
+    // Keep the serialised name `leaves`. The revision that the API reports for a VM is a hash of its settings
+    // as JSON, so another name would change the revision.
     #[serde(rename = "leaves")]
     pub detaching: bool,
 }
 
-/// Where a device is plugged in, counted from 0: by its `place`, and by its position in the list where it has none.
+/// Returns a device's slot, counted from 0. Uses `place` if it is set, and the list position otherwise.
 pub fn slot(place: u8, position: usize) -> u8 {
     place.checked_sub(1).unwrap_or(position as u8)
 }
 
-/// A device that comes and goes, by what there is only one of.
+/// The unique identifier of a hot-pluggable device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VmDevice {
-    /// The disk that is this volume.
+    /// A disk, identified by its volume.
     Disk(VolumeId),
-    /// The interface with this address.
+    /// A network interface, identified by its MAC address.
     Interface([u8; 6]),
 }
 
-/// A disk that a machine gets.
+/// A disk to add to a VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddedDisk {
-    /// The volume; None: a new one.
+    /// An existing volume to attach. `None` creates a volume from `new`.
     pub volume: Option<VolumeId>,
-    /// The new one.
+    /// The volume to create if `volume` is `None`.
     pub new: NewDisk,
-    /// Now.
     pub created: UnixSeconds,
 }
 
-/// What is to change of a virtual machine. None: that stays.
+/// Changes to a VM's settings. Fields that are `None` stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmChange {
     /// See [`Definition::cpus`].
@@ -212,108 +209,101 @@ pub struct VmChange {
     pub boot: Option<Vec<BootFrom>>,
     /// See [`Vm::priority`].
     pub priority: Option<u8>,
-    /// See [`Vm::stays`].
+    /// See [`Vm::pinned`].
     pub pinned: Option<bool>,
 }
 
-/// What a virtual machine is to do.
+/// The desired state of a VM.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DesiredState {
-    /// Not to run; one that does is ended.
+    /// The VM should not run. A running process is terminated.
     #[default]
     Stopped,
-    /// To run.
     Running,
-    /// Its guest is asked to shut down.
+    /// The guest is asked to shut down.
     ShutDown,
 }
 
-/// A process of a virtual machine.
+/// The process that currently owns a VM's disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmRun {
-    /// The process.
     pub process: ProcessId,
-    /// On which host.
     pub node: NodeId,
-    /// Under which generation it writes to the machine's disks.
+    /// The fencing generation under which the process writes to the VM's disks.
     pub generation: Generation,
-    /// When control granted it.
+    /// The time when the control plane granted the start.
     pub since: UnixSeconds,
-    /// It has the disks, and the guest's memory is still on its way to it: it may not go on yet.
+    /// True while the process is a migration target that owns the disks but is still receiving memory. It
+    /// must not resume the guest yet.
     pub loading_memory: bool,
 }
 
-/// A move of a running machine: its memory goes from one process to another. Only one of them has the disks; this is the other one.
+/// A live migration in progress. This record describes the side of the migration that does not own the disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
-    /// Before the disks change hands the process that the memory goes to, after that the one that it came from.
-    /// [`ProcessId::NOBODY`]: that one has ended since.
+    /// The process that does not own the VM's disks: the target until ownership passes to it, and the source
+    /// afterwards. [`ProcessId::NOBODY`] means that the source has exited.
     pub process: ProcessId,
-    /// Its host.
+    /// The node that runs `process`.
     pub node: NodeId,
-    /// Who carries the memory, on the host that it comes from.
+    /// The task that transfers the memory. It runs on the source host.
     pub task: TaskId,
 }
 
-/// How a process ended.
+/// Details of the exit of a VM process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmExit {
-    /// How.
     pub ending: VmExitKind,
-    /// More of it, for people.
+    /// Human-readable explanation of the exit.
     pub why: String,
-    /// Where.
     pub node: NodeId,
-    /// When.
     pub at: UnixSeconds,
-    /// How often it has crashed, one time soon after the other.
+    /// Number of crashes in quick succession.
     pub crashes: u32,
 }
 
-/// How a process ended.
+/// The cause of the exit of a VM process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VmExitKind {
-    /// It was ended, as was asked for.
+    /// The process was terminated on request.
     #[default]
     Stopped,
     /// The guest shut down.
     ShutDown,
-    /// It ended by itself, or was killed.
+    /// The process exited unexpectedly or was killed.
     Crashed,
-    /// It could not be started.
+    /// The process could not be started.
     Refused,
 }
 
-/// A virtual machine that is to be made, with its disks.
+/// A VM to be created together with its disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewVm {
-    /// Its name.
     pub name: String,
-    /// Its identity: a repeat of it finds the machine.
+    /// The VM's UUID. A retry with the same UUID finds the existing VM.
     pub uuid: u128,
-    /// What it is made of, without disks.
+    /// The hardware configuration, without disks.
     pub definition: Growing<Definition>,
-    /// Its disks, volumes that are made with it.
+    /// The volumes to create as the VM's disks.
     pub disks: Vec<Growing<NewDisk>>,
-    /// What it is to do once its disks are there.
+    /// The desired state once the disks are ready.
     pub wanted: DesiredState,
-    /// See [`Vm::stays`].
+    /// See [`Vm::pinned`].
     pub pinned: bool,
-    /// Who fills the disks.
+    /// The task that fills the disks.
     pub task: Option<Growing<NewTask>>,
-    /// Now.
     pub created: UnixSeconds,
-    /// See [`Vm::seed`]; its disk is the last of them.
+    /// The guest's first-boot configuration (see [`Vm::seed`]). It is written to the last disk in `disks`.
     pub seed: String,
     /// See [`Vm::priority`].
     pub priority: u8,
-    /// The volume for the variables of its UEFI. None: it boots with a BIOS.
+    /// The volume to create for the UEFI variables. `None` means that the VM boots with a BIOS.
     #[serde(with = "holdfast_types::growing::optional")]
     pub uefi: Option<NewDisk>,
 }
 
 impl NewVm {
-    /// Whether an earlier build would leave out some of it.
+    /// Returns true if the VM uses features that builds before `Format::DEVICES` would ignore.
     pub(crate) fn needs_devices_format(&self) -> bool {
         let Definition { cdroms, boot, interfaces, .. } = &*self.definition;
         let is_later = |disk: &Growing<NewDisk>| disk.sata || !disk.source.is_empty();
@@ -322,16 +312,13 @@ impl NewVm {
     }
 }
 
-/// A volume that is made as the disk of a virtual machine, or of an image.
+/// A volume to be created for a VM disk or an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewDisk {
-    /// Its name.
     pub name: String,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// How many copies.
     pub copies: u8,
-    /// In which pool.
     pub pool: String,
     /// See [`VmDisk::read_only`].
     pub read_only: bool,
@@ -343,31 +330,30 @@ pub struct NewDisk {
     pub format: String,
 }
 
-/// What virtual machines are made from: a volume that is copied.
+/// A template volume that is copied to create VMs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// Its name, unique in the cluster.
+    /// The image's name, unique in the cluster.
     pub name: String,
-    /// The volume with its content.
+    /// The volume that holds the image's content.
     pub volume: VolumeId,
-    /// The task that still fills it.
+    /// The task that is still filling the volume. `None` once the image is complete.
     pub creation_task: Option<TaskId>,
-    /// What it is made from: a file on the host of the node that does it, or a URL.
+    /// The import source: a URL, or a file on the host that runs the creation task.
     pub source: String,
-    /// The format of that, as `qemu-img` names it.
+    /// The `qemu-img` format name of `source`.
     pub format: String,
-    /// What that sums to, as `sha256:` or `sha512:` and hexadecimal digits; empty: nobody said.
+    /// Expected checksum of `source`: `sha256:` or `sha512:` followed by hexadecimal digits. Empty if none
+    /// was given.
     pub checksum: String,
-    /// When it was added.
     pub created: UnixSeconds,
 }
 
-/// An image that is to be made.
+/// An image to be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewImage {
-    /// Its name.
     pub name: String,
-    /// The volume for its content.
+    /// The volume to create for the image's content.
     pub disk: Growing<NewDisk>,
     /// See [`Image::source`].
     pub source: String,
@@ -375,59 +361,57 @@ pub struct NewImage {
     pub format: String,
     /// See [`Image::checksum`].
     pub checksum: String,
-    /// Who fills it.
+    /// The task that fills the volume.
     pub task: Growing<NewTask>,
-    /// Now.
     pub created: UnixSeconds,
 }
 
-/// A task, numbered by control from 1, never reused.
+/// The ID of a task. The control plane assigns IDs from 1 and never reuses them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TaskId(pub u64);
 
-/// Work that takes longer than a request, on one node.
+/// A long-running operation that executes on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
-    /// Its number.
     pub id: TaskId,
-    /// What it does, for people: "copy image tiny to the disk of virtual machine web".
+    /// Human-readable description, such as "copy image tiny to the disk of virtual machine web".
     pub what: String,
-    /// The node that does it.
+    /// The node that executes the task.
     pub node: NodeId,
-    /// The run of that node's daemon. The task ends with it.
+    /// The daemon incarnation that executes the task. The task ends when this incarnation does.
     pub run: ProcessIncarnation,
-    /// When it began.
     pub began: UnixSeconds,
-    /// When it ended.
+    /// The time when the task ended. `None` while it is in progress.
     pub ended: Option<UnixSeconds>,
-    /// What went wrong; empty: nothing.
+    /// The error message. Empty unless the task failed.
     pub error: String,
-    /// Who began it; empty: the cluster itself.
+    /// Name of the requester. Empty if the cluster started the task itself.
     pub who: String,
-    /// What it does, for the node that does it.
+    /// The operation that the node must execute.
     pub work: TaskWork,
-    /// What came of it, as JSON; empty: nothing is to be said of that.
+    /// The result as JSON. Empty if there is none.
     pub result: String,
 }
 
-/// What a task does, where nothing in the map is made by it.
+/// The operation that a task performs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskWork {
-    /// It makes or moves what names it.
+    /// The task creates a VM or an image, or migrates a VM. The details are in the VM or image record that
+    /// holds the task's ID.
     #[default]
     Implicit,
-    /// It compares the copies of a volume.
+    /// The task compares the copies of a volume.
     Check(VolumeId),
 }
 
-/// A task that begins.
+/// A task to be started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {
-    /// What it does, for people.
+    /// Human-readable description of the task.
     pub what: String,
-    /// The node that does it.
+    /// The node that executes the task.
     pub node: NodeId,
-    /// The run of that node's daemon.
+    /// The daemon incarnation that executes the task.
     pub run: ProcessIncarnation,
     /// See [`Task::who`].
     pub who: String,
@@ -435,25 +419,23 @@ pub struct NewTask {
     pub work: TaskWork,
 }
 
-/// What a host has for virtual machines, as it says itself.
+/// A host's self-reported resources and features for running VMs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostCapabilities {
-    /// Its processors.
     pub cpus: u32,
-    /// Its memory in MiB.
     pub memory_mib: u32,
-    /// The version of its QEMU.
+    /// The installed QEMU version.
     pub qemu: String,
-    /// Its processor runs guests; else QEMU emulates one.
+    /// True if KVM is available. Otherwise QEMU emulates the CPU.
     pub kvm: bool,
-    /// Why it cannot run any; empty: it can.
+    /// The reason why the host cannot run VMs. Empty if it can.
     pub lacks: String,
-    /// Its processor's model: a guest that the processor runs itself cannot go on with another one.
+    /// The CPU model. A KVM guest cannot migrate to a different model.
     pub processor: String,
-    /// The bridges of networks that it has.
+    /// The bridges of VM networks that exist on this host.
     pub bridges: Vec<String>,
-    /// Why it lacks others, by the bridge.
+    /// The reason why each missing bridge is unavailable, by bridge name.
     pub bridge_errors: BTreeMap<String, String>,
-    /// It has a UEFI for guests.
+    /// True if UEFI firmware for guests is installed.
     pub uefi: bool,
 }

@@ -1,4 +1,4 @@
-//! What an operator gives up: a node with its disks, and what only lost copies may have had.
+//! Tests for declaring nodes and disks lost, and for salvaging volumes.
 
 mod common;
 
@@ -27,7 +27,8 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
         lose(&mut map, carriers[1], false),
         Err(CommandError::NodeAnswers { node: NodeId(carriers[1]) })
     );
-    // More than a third of the nodes is away: what stays away is not replaced, what is lost is.
+    // Take two of the five nodes down. With more than a third down, their copies are replaced only after the
+    // nodes are declared lost.
     down(&mut map, carriers[1]);
     down(&mut map, carriers[2]);
     lose(&mut map, carriers[1], false).expect("two of three are left, one of them away");
@@ -77,7 +78,7 @@ fn a_disk_that_is_not_found_is_waited_for_until_it_is_said_to_be_lost() {
     assert_eq!(map.disks[&disk_of(2, 0)].state, DiskState::Missing);
     lose(&mut map, 2, true).expect("it is accepted");
     assert_eq!(losses_now(&map), Some((1, 0)));
-    // Found after all, it starts empty.
+    // A disk that reappears after it was declared lost starts empty.
     let opened = Command::DiskOpened { disk: disk_of(2, 0), expect_nonce: 1, new_nonce: 2 };
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(2)));
@@ -123,7 +124,7 @@ fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
     fail(&mut map, 1);
     fail(&mut map, 2);
     assert_eq!(losses_now(&map), Some((2, 0)));
-    // One that was emptied meanwhile counts no more than one that failed.
+    // The copies on an emptied disk still count as lost.
     let opened = Command::DiskOpened { disk: disk_of(1, 0), expect_nonce: 1, new_nonce: 2 };
     apply(&mut map, opened).expect("it is opened");
     assert_eq!(losses_now(&map), Some((2, 0)));

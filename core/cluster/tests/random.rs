@@ -1,13 +1,16 @@
-//! Random commands, drawn so that many of them apply: no map breaks an invariant (`apply` asserts them in debug
-//! builds), epochs and incarnations never fall, active S is only ever a set that was granted, and the planner's
-//! grants are always accepted.
+//! Property tests with random commands, biased so that many of them succeed. The tests check that:
+//!
+//! - no map breaks an invariant (`apply` asserts them in debug builds);
+//! - epochs and incarnations never decrease;
+//! - the active in-sync set S is always a set that was granted;
+//! - the planner's grants are always accepted.
 
 use holdfast_cluster::*;
 use holdfast_types::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// One step of a history; numbers are taken modulo what there is.
+/// A step in a random history. Indexes are taken modulo the number of existing items.
 #[derive(Clone, Debug)]
 enum Step {
     Start(u16, u64),
@@ -100,7 +103,8 @@ fn volume(map: &ClusterMap, n: u8) -> VolumeId {
 }
 
 fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
-    // A node that was removed is spoken of all the same: what comes late is refused.
+    // Fall back to incarnation 1 for a removed node, so that late commands about removed nodes are tested
+    // too.
     let run = |n: u16| map.nodes.get(&NodeId(n)).map_or(ProcessIncarnation(1), |n| n.incarnation);
     let disk = |n: u16| DiskId(u128::from(n));
     let generation = |n: u16| map.disks.get(&disk(n)).map_or(DiskIncarnation(0), |d| d.incarnation);
@@ -182,13 +186,13 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             SingleCommand::SegmentFreed { segment: *key, disk: disk(node) }
         }
         Step::Plan => return plan_grants(map, &BTreeSet::new()).grants,
-        // Each command of one plan is for another segment.
+        // The planned drops and replacements can all be applied in sequence, because each is for a different
+        // segment.
         Step::Replace(away) => {
             let away = (1..=5u16).filter(|n| away >> n & 1 == 1).map(NodeId).collect();
             let plan = plan_replacements(map, &ExpiredOutages::without_grace_period(map, away));
             return plan.drops.into_iter().chain(plan.replacements.into_iter().map(|r| r.command)).collect();
         }
-        // One that may be registered under the number before.
         Step::RemoveNode(n) => SingleCommand::RemoveNode { node: NodeId(n) },
         Step::RemoveDisk(n) => SingleCommand::RemoveDisk { disk: disk(n) },
         Step::Lost(n, accept_loss) => SingleCommand::NodeLost { node: NodeId(n), accept_loss },
@@ -215,31 +219,33 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
     vec![one]
 }
 
-/// What may never fall or be lost between two maps.
+/// Asserts that no counter decreased and no copy vanished between two consecutive maps.
 fn compare(before: &ClusterMap, after: &ClusterMap) {
     assert!(after.version >= before.version);
     assert!(after.next_volume >= before.next_volume && after.next_node >= before.next_node);
     for (id, old) in &before.segments {
         let Some(new) = after.segments.get(id) else {
-            // I14: nothing is freed without a tombstone.
+            // A segment that left the map must have a tombstone (invariant I14).
             assert!(after.tombstones.contains_key(&old.key), "{id} is gone without a tombstone");
             continue;
         };
         for copy in &old.members {
-            // Nor is a single copy: it is a member, in whatever incarnation of its disk, or is to be freed.
+            // Every old member must remain a member, in any incarnation of its disk, or be listed in a
+            // tombstone.
             let stays = new.members.iter().any(|m| m.disk == copy.disk);
             let tombstone = after.tombstones.get(&old.key);
             let freed = tombstone.is_some_and(|t| t.copies.iter().any(|c| c.disk == copy.disk));
             assert!(stays || freed, "{id}: a copy is gone without a tombstone");
         }
-        // I5, as far as control keeps it.
+        // Epochs and the active log position must never decrease (the control plane's part of invariant I5).
         assert!(new.granted.epoch >= old.granted.epoch, "{id}: the granted epoch fell");
         assert!(new.granted.epoch.0 <= old.granted.epoch.0 + 1, "{id}: an epoch was skipped");
         assert!(
             new.active.epoch >= old.active.epoch && new.active.tail >= old.active.tail,
             "{id}: active fell"
         );
-        // I11, and nothing is active that was not granted.
+        // A configuration must not change within its epoch (invariant I11), and only a granted configuration
+        // may become active.
         match new.granted.epoch == old.granted.epoch {
             true => assert_eq!(new.granted, old.granted, "{id}: a grant changed within its epoch"),
             false => assert_eq!(new.active, old.active, "{id}: granted and activated at once"),
@@ -271,7 +277,10 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
     }
 }
 
-/// An operator's word is the only thing that cuts S: to what is left of it, where that cannot seal it.
+/// Checks the change that `step` made to the map. Uses `compare` for every step except `Salvage`.
+///
+/// `Salvage` may shrink the in-sync set S to its surviving copies, but only if they are fewer than a seal
+/// quorum.
 fn compare_after(step: &Step, before: &ClusterMap, after: &ClusterMap) {
     if !matches!(step, Step::Salvage(_)) {
         return compare(before, after);
@@ -293,7 +302,7 @@ fn compare_after(step: &Step, before: &ClusterMap, after: &ClusterMap) {
     }
 }
 
-/// Histories of each test: many under `./x sim`, which searches, and else what a run of all tests has time for.
+/// Returns the number of random histories per test: many under `./x sim`, fewer in a normal test run.
 fn cases() -> u32 {
     if std::env::var_os("HOLDFAST_SIM_SEARCH").is_some() { 5000 } else { 200 }
 }
@@ -318,7 +327,7 @@ proptest! {
                 compare_after(step, &before, &map);
             }
             if matches!(step, Step::Plan) {
-                // A plan that was carried out leaves nothing to plan.
+                // After a plan is applied, the next plan must be empty.
                 prop_assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, vec![]);
             }
         }

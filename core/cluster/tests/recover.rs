@@ -1,5 +1,5 @@
-//! The map after a majority of control was lost for good: what is given out next is above all that was given out
-//! before, what is left of each segment goes on, and who was lost comes back empty.
+//! Tests for recovering the map after a majority of the control plane is permanently lost. New IDs and epochs
+//! exceed all earlier ones, segments continue with their surviving copies, and lost nodes return empty.
 
 mod common;
 
@@ -20,7 +20,8 @@ fn start(map: &mut ClusterMap, node: u16, nonce: u64) -> ProcessIncarnation {
     }
 }
 
-/// What control's leader proposes for segments without an owner is accepted, and activated.
+/// Applies and activates the grants that the leader would plan for segments without an owner. Returns their
+/// number.
 fn take_over(map: &mut ClusterMap) -> usize {
     let grants = plan_grants(map, &BTreeSet::new()).grants;
     for grant in &grants {
@@ -48,7 +49,8 @@ fn of_two_nodes_the_one_that_is_left_has_everything_and_goes_on() {
         assert_eq!(copies(&info.active.set), [1], "{id}");
         assert!(info.active.epoch.0 > before.segments[id].granted.epoch.0 + (1 << 31), "{id}");
     }
-    // A third host takes what the second one had, at once: it is gone, not away.
+    // Add a third node. It must receive the replacements for node 2's copies without a grace period, because
+    // node 2 was declared lost.
     let CommandResult::Node(third) = apply(&mut map, Command::AddNode(new_node(3))).expect("it is admitted")
     else {
         panic!("no node")
@@ -71,7 +73,8 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     assert_eq!(losses_without(&map, &lost([3])), [], "two of three have every acknowledged write");
     let loss = Loss { volume: "demo".into(), segments: 1, in_doubt: 1, gone: 0 };
     assert_eq!(losses_without(&map, &lost([2, 3])), [loss]);
-    // The copy that is left never had the START record.
+    // Assume that the surviving copy never received the START record at `tail`. After recovery, an activation
+    // that reuses this LSN must be accepted.
     let tail = info(&map, 0).active.tail;
     assert!(tail.lsn > Lsn(0));
     recover(&mut map, &lost([2, 3]));
@@ -93,7 +96,8 @@ fn a_set_that_had_shrunk_to_those_that_are_left_loses_nothing() {
     let mut map = cluster(3, 3, 1);
     let owner = info(&map, 0).granted.owner.0;
     let others: Vec<u16> = (1..=3).filter(|n| *n != owner).collect();
-    // One host fails, is dropped, and then a second one.
+    // A host fails and is dropped from the in-sync set. Either remaining host must then be able to recover
+    // alone without data loss.
     down(&mut map, others[0]);
     let grant = SegmentCommand::Grant {
         segment: info(&map, 0).key,
@@ -114,7 +118,8 @@ fn a_set_that_had_shrunk_to_those_that_are_left_loses_nothing() {
         take_over(&mut map);
         assert_eq!(copies(&info(&map, 0).active.set), [left]);
     }
-    // The copy that was dropped is in no S: nothing is made of it.
+    // If only the host that was dropped from the in-sync set survives, the segment must count as gone,
+    // because that host's copy is outdated.
     let gone = lost((1..=3).filter(|n| *n != others[0]));
     let loss = Loss { volume: "demo".into(), segments: 1, in_doubt: 0, gone: 1 };
     assert_eq!(losses_without(&map, &gone), [loss]);
@@ -144,7 +149,8 @@ fn a_set_that_was_granted_may_have_been_activated_in_what_the_log_lacks() {
     assert_eq!(losses_without(&map, &lost([others[0], others[1]])), [], "the owner has everything");
     let add = grant(&map, &all, GrantReason::Add);
     assert_eq!(segment(&mut map, add), DONE);
-    // Two of three may have acknowledged without the owner since.
+    // The segment must count as in doubt, because the pending grant may have been activated in the lost part
+    // of the log. The two other copies may then have acknowledged writes that the owner's copy lacks.
     let loss = Loss { volume: "demo".into(), segments: 1, in_doubt: 1, gone: 0 };
     assert_eq!(losses_without(&map, &lost([others[0], others[1]])), [loss]);
     recover(&mut map, &lost([others[0], others[1]]));
@@ -163,7 +169,8 @@ fn a_lost_node_that_reappears_comes_back_empty() {
     let beat_of_before = Command::NodeUp { node: NodeId(3), incarnation: ProcessIncarnation(1) };
     apply(&mut map, beat_of_before).expect_err("a run of before is not heard");
     start(&mut map, 3, 78);
-    // With the very nonce that control knows: the content is given up nevertheless.
+    // The disk of the node that was declared lost must get a new, empty incarnation, even though its nonce
+    // matches the map.
     let opened = Command::DiskOpened { disk: disk_of(3, 0), expect_nonce: nonce, new_nonce: 9 };
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(2)));
@@ -190,7 +197,8 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
     for info in map.segments.values() {
         let left = copies(&info.members).into_iter().filter(|n| *n <= 2).count();
         let active = info.active.epoch == info.granted.epoch;
-        // Two of three copies are a seal quorum; one alone became S; with none the segment waits.
+        // A segment must be active exactly if at least one of its three copies survived. Two survivors form a
+        // seal quorum, and recovery makes a single survivor the whole in-sync set.
         assert_eq!(active, left > 0, "{info:?}");
         assert!(!active || info.active.set.iter().all(|r| r.node.0 <= 2), "{info:?}");
     }

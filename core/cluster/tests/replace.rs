@@ -1,4 +1,5 @@
-//! Lost copies are placed anew: what the planner proposes and when it does not, and what `apply` makes of it.
+//! Tests for the replacement of lost copies, covering the planner's proposals and their validation in
+//! `apply`.
 
 mod common;
 
@@ -7,7 +8,7 @@ use holdfast_cluster::*;
 use holdfast_types::*;
 use std::collections::BTreeSet;
 
-/// The owner drops what does not answer, as it does by itself.
+/// Drops unreachable copies from the in-sync sets, as the owners would.
 fn owners_drop(map: &mut ClusterMap) {
     let segments: Vec<_> = map.segments.values().cloned().collect();
     for info in segments {
@@ -37,7 +38,7 @@ fn nodes(nodes: impl IntoIterator<Item = NodeId>) -> ExpiredOutages {
     ExpiredOutages { nodes: nodes.into_iter().collect(), ..ExpiredOutages::default() }
 }
 
-/// A node that owns nothing of segment 0 and has a copy of it, and one that has none.
+/// Returns a node that holds a copy of segment 0 without owning it, and a node that holds no copy.
 fn follower_and_spare(map: &ClusterMap) -> (u16, u16) {
     let info = info(map, 0);
     let follower = info.members.iter().find(|m| m.node != info.granted.owner).expect("another copy");
@@ -68,7 +69,7 @@ fn a_node_that_stays_away_is_replaced_only_after_the_wait_and_only_out_of_the_se
     assert_eq!((&before.active, &before.granted), (&after.active, &after.granted), "no S is touched");
     assert!(after.members.contains(&r.to) && !after.members.contains(&r.from));
     assert_eq!(map.tombstones[&r.segment].copies, vec![r.from]);
-    // A repeat is one, and the plan is done.
+    // A retry changes nothing, and nothing is left to plan.
     assert_eq!(propose(&mut map, r.command), DONE);
     assert_eq!(map.tombstones[&r.segment].copies, vec![r.from]);
     assert_eq!(plan_replacements(&map, &away), ReplacementPlan::default());
@@ -92,7 +93,8 @@ fn a_failed_disk_is_dropped_and_replaced_at_once_by_its_nodes_other_disk() {
     assert_eq!(propose(&mut map, r.command), DONE);
 }
 
-/// S without it outlives the loss of one more, which S with it does not.
+/// Copies on a failed disk must be dropped from their in-sync sets even without a replacement disk. Only the
+/// smaller set can survive one more loss.
 #[test]
 fn a_failed_disk_leaves_the_set_although_no_other_one_can_take_its_place() {
     let mut map = cluster(3, 3, 40);
@@ -140,7 +142,8 @@ fn nothing_is_planned_for_nodes_when_more_than_a_third_is_away_but_for_disks_it_
     owners_drop_and_take_over(&mut map);
     let plan = plan_replacements(&map, &away);
     assert_eq!(plan, ReplacementPlan::default(), "two of five: an outage, not a host");
-    // A disk of a node that answers is known to be lost.
+    // Copies on a failed disk must be replaced even while two of the five nodes are down. Unlike a node
+    // outage, a reported disk failure is known to be permanent.
     let failed = Command::DiskFailed { disk: disk_of(1, 0), incarnation: DiskIncarnation(1) };
     apply(&mut map, failed).expect("it fails");
     add_disk(&mut map, 1, 1);
@@ -174,7 +177,7 @@ fn only_a_few_copies_are_under_way_at_a_time() {
         assert_eq!(propose(&mut map, r.command), DONE);
     }
     assert!(plan_replacements(&map, &away).replacements.is_empty(), "four are being resynced");
-    // One is there: the next may go.
+    // When one resync completes, the next replacement may start.
     let learning = map
         .segments
         .values()
@@ -238,7 +241,7 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     assert_eq!(propose(&mut map, no_room.clone()), REFUSED, "no room");
     apply(&mut map, Command::DiskFree { disk: to.disk, size: 10 << 30, free: 9 << 30 }).expect("it has room");
     assert_eq!(propose(&mut map, no_room), DONE);
-    // Granted and not yet active: S' counts as well.
+    // A copy in the granted set cannot be replaced either, even before activation.
     let s = info(&map, 0);
     let add = SegmentCommand::Grant {
         segment: s.key,
@@ -262,7 +265,8 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
     owners_drop(&mut map);
     let first = plan_replacements(&map, &nodes([NodeId(lost)])).replacements[0].clone();
     assert_eq!(propose(&mut map, first.command), DONE);
-    // The old node is back, and the new disk fails before it was resynced.
+    // The lost node returns, and the replacement disk fails before its resync completes. The copy must not
+    // move back to the returned node until the old copy there is freed.
     let started = Command::NodeStarted { node: NodeId(lost), boot_nonce: 9, address: "x".into() };
     apply(&mut map, started).expect("it is back");
     let failed = Command::DiskFailed { disk: disk_of(spare, 0), incarnation: DiskIncarnation(1) };
@@ -281,7 +285,7 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
     let again = plan_replacements(&map, &none()).replacements[0].clone();
     assert_eq!(again.to.disk, disk_of(lost, 0));
     assert_eq!(propose(&mut map, again.command), DONE);
-    // What is said late of the copy that was there before means nothing to the one that is there now.
+    // A late `SegmentFreed` for the previous copy must not affect the new copy on the same disk.
     let before = map.clone();
     let _ = apply(&mut map, freed);
     assert_eq!(map, before);
@@ -303,13 +307,13 @@ fn at(seconds: u64) -> Time {
     Time(seconds * 1_000_000_000)
 }
 
-/// What is given up after ten seconds, by one who saw this map at that time.
+/// Feeds `map` to the tracker at time `seconds`. Returns the outages that have lasted at least ten seconds.
 fn expired_at(patience: &mut OutageTracker, seconds: u64, map: &ClusterMap) -> ExpiredOutages {
     patience.observe_map(at(seconds), map);
     patience.expired(at(seconds), Duration::from_secs(10))
 }
 
-/// The owner grants S without the copy on that node, or with it.
+/// Grants `set` to the segment's current owner.
 fn grant_set(map: &mut ClusterMap, index: u32, reason: GrantReason, set: Vec<ReplicaRef>) {
     let s = info(map, index);
     let grant = SegmentCommand::Grant {
@@ -372,7 +376,8 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     let early = expired_at(&mut patience, 79, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "there may be room again");
     let late = expired_at(&mut patience, 80, &map);
-    // A gibibyte and the hundredth of the disk that control may not have heard of.
+    // Exactly 1 GiB of free space on the target disk must not suffice. The disk also needs 1% of its size as
+    // a margin for unreported changes in free space.
     free(&mut map, to, 1 << 30);
     let plan = plan_replacements(&map, &late);
     let reasons: Vec<_> = plan.unplaced.iter().map(|u| (u.copy.disk, u.reason)).collect();
@@ -406,14 +411,16 @@ fn free_space_or_resync_progress_restarts_the_grace_period() {
     let mut patience = OutageTracker::default();
     free(&mut map, full, 0);
     assert!(expired_at(&mut patience, 0, &map).copies.is_empty());
-    // A little is no room: whoever is quicker takes it. But then it is not the moment to move a copy.
+    // Freeing a little space must not restart the grace period, because other writes may use that space up.
+    // However, no copy may be moved while the disk has any free space.
     free(&mut map, full, 1 << 20);
     let late = expired_at(&mut patience, 10, &map);
     assert_eq!(late.copies.len(), 2);
     assert!(plan_replacements(&map, &late).unplaced.is_empty(), "there is some room");
     free(&mut map, full, 0);
     assert_eq!(plan_replacements(&map, &late).unplaced.len(), 2);
-    // One is there: the other one may only have waited for it.
+    // The copy of segment 0 completes its resync. This must restart the grace period of the other copy on the
+    // disk, which may only have been waiting for its turn.
     let members = info(&map, 0).members;
     grant_set(&mut map, 0, GrantReason::Add, members);
     assert!(expired_at(&mut patience, 11, &map).copies.is_empty(), "it is granted");
@@ -448,7 +455,7 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
     on_it.iter().for_each(|i| leave(&mut map, *i, node));
     let full = disk_of(node, 0);
     free(&mut map, full, 0);
-    // Room for one whole segment on each of the others.
+    // Give every other disk space for exactly one whole segment.
     (1..=5).filter(|n| *n != node).for_each(|n| free(&mut map, disk_of(n, 0), 2 << 30));
     let all = ExpiredOutages::without_grace_period(&map, BTreeSet::new());
     assert_eq!(all.copies.len(), on_it.len());

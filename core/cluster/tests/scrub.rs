@@ -1,4 +1,5 @@
-//! Every segment is due once in a period, wherever the looks at it fall, and the work is spread.
+//! Tests that every segment is due for a scrub once per period, regardless of the polling times, and that the
+//! work is spread out.
 
 mod common;
 
@@ -14,7 +15,7 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
     let map = cluster(3, 1, 290);
     let start = 1_780_000_000;
     let mut seen: BTreeMap<SegmentKey, Vec<u64>> = BTreeMap::new();
-    // Looks of many lengths that leave no gap.
+    // Poll adjacent intervals of varying length.
     let (mut from, mut step) = (start, 1);
     let mut busiest = 0;
     while from < start + 2 * WEEK {
@@ -46,7 +47,7 @@ fn nothing_is_due_without_a_period_or_an_owner() {
         map.nodes.keys().map(due).sum()
     };
     assert_eq!((all(&map, 0), all(&map, 1), all(&map, 60)), (0, 4, 4));
-    // A takeover that is not activated yet.
+    // Segments are not due while their takeover awaits activation.
     let owner = info(&map, 0).granted.owner.0;
     down(&mut map, owner);
     let grants = plan_grants(&map, &std::collections::BTreeSet::new()).grants;

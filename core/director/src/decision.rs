@@ -1,4 +1,4 @@
-//! What the leader proposes in one batch, and what came of it.
+//! A batch of commands proposed by the leader, and the outcome of that batch.
 
 use crate::vms::PlannedStart;
 use alloc::vec::Vec;
@@ -7,40 +7,40 @@ use holdfast_cluster::{
 };
 use holdfast_types::{NodeId, SegmentCommandResult};
 
-/// Commands for one batch, and why there are no others.
+/// The commands for one batch, plus the problems that no command can currently solve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// To be proposed, in this order.
+    /// The commands to propose, in order.
     pub commands: Vec<SingleCommand>,
-    /// Nodes that these commands call down.
+    /// Nodes that the batch marks as down.
     pub down: Vec<NodeId>,
-    /// Nodes that they call up.
+    /// Nodes that the batch marks as up.
     pub up: Vec<NodeId>,
-    /// Lost copies that they place anew.
+    /// Lost copies that the batch replaces.
     pub replacements: Vec<Replacement>,
-    /// Segments with too few copies in reach.
+    /// Segments with too few reachable copies.
     pub waiting: Vec<BlockedSegment>,
-    /// Lost copies that no disk can take over.
+    /// Lost copies for which no replacement disk is available.
     pub unplaced: Vec<Unplaced>,
-    /// Virtual machines that these commands start.
+    /// VMs that the batch starts.
     pub starts: Vec<PlannedStart>,
 }
 
-/// What a decision changed, once control applied it.
+/// The changes that took effect when the control plane applied a decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DecisionOutcome {
-    /// How many segments were granted anew.
+    /// Number of accepted grants.
     pub grants: usize,
-    /// The copies that were placed anew.
+    /// The accepted replacements of lost copies.
     pub replaced: Vec<Replacement>,
-    /// The format that the cluster has from now on.
+    /// The cluster's new format, if it was raised.
     pub raised: Option<Format>,
-    /// The virtual machines that were given a process.
+    /// The VMs that were assigned a new process.
     pub started: Vec<PlannedStart>,
 }
 
 impl Decision {
-    /// What came of it, by control's answer to the batch.
+    /// Derives the outcome from the control plane's result for the batch.
     pub fn outcome(&self, result: &CommandResult) -> DecisionOutcome {
         let results: &[_] = match result {
             CommandResult::Batch(results) => results,

@@ -1,5 +1,5 @@
-//! What high availability could do now: where the machines of a host would go if it died, and whether all of them have a place then.
-//! And the host's own judgement when it is alone: whether others may have started its machines.
+//! High-availability analysis. Predicts where a host's VMs would restart if it died, and whether they would
+//! all fit. Also lets an isolated host determine whether its VMs may have been restarted elsewhere.
 
 use crate::migration::{PlannedMigration, place_in_order};
 use crate::vms::{PendingReason, place};
@@ -11,7 +11,7 @@ use holdfast_cluster::{
 };
 use holdfast_types::{NodeId, write_quorum};
 
-/// Where the machines of a host would be started if it died now.
+/// Predicts where the VMs of `node` would restart if it died now.
 pub fn simulate_host_failure(map: &ClusterMap, node: NodeId, clock: UnixSeconds) -> Vec<PlannedMigration> {
     let mut next = map.clone();
     next.nodes.get_mut(&node).into_iter().for_each(|n| n.state = NodeState::Down);
@@ -24,7 +24,8 @@ pub fn simulate_host_failure(map: &ClusterMap, node: NodeId, clock: UnixSeconds)
     })
 }
 
-/// The machines that would find no place if one host died, with that host. Those that stay on their host by wish are not among them.
+/// Returns each VM that could not be restarted if its host died, paired with that host. Pinned VMs are
+/// excluded.
 pub fn unprotected_vms(map: &ClusterMap, clock: UnixSeconds) -> Vec<(NodeId, PlannedMigration)> {
     let hosts = map.hosts.keys().filter(|node| map.nodes.get(node).is_some_and(|n| n.state.is_responsive()));
     let stays = |leaves: &PlannedMigration| map.vms.get(&leaves.vm).is_some_and(|vm| vm.pinned);
@@ -36,7 +37,8 @@ pub fn unprotected_vms(map: &ClusterMap, clock: UnixSeconds) -> Vec<(NodeId, Pla
     hosts.flat_map(of).collect()
 }
 
-/// Whether each machine that has a place now, and the new one, would find one if a host died. A single host keeps no room.
+/// Returns true if adding `new` does not increase the number of VMs that could not restart after a host
+/// failure. Always returns true for a pinned VM or a single-host cluster, because neither can fail over.
 pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
     if map.hosts.len() < 2 || new.pinned {
         return true;
@@ -46,7 +48,7 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
     let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::CreateVm(made.into())) else { return true };
     let node = match next.vms.get(&id).map(|vm| place(&next, vm, clock)) {
         Some(Ok(node)) => node,
-        // It waits for something else than room.
+        // The new VM cannot be placed at all. Return false only if the reason is a lack of memory.
         waits => return !matches!(waits, Some(Err(PendingReason::NoHost { lacks: None, .. }))),
     };
     let start = Command::StartVm { vm: id, expect: None, node, now: clock };
@@ -54,8 +56,11 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
         || unprotected_vms(&next, clock).len() <= unprotected_vms(map, clock).len()
 }
 
-/// Whether others may have started a machine of this node elsewhere, by whom it hears. They need a majority of the nodes, and the
-/// machine's disks: as long as this node reaches a write quorum of each segment, nobody else does.
+/// Returns true if other nodes may have restarted this node's VM elsewhere. `hears` reports whether this node
+/// receives heartbeats from a peer.
+///
+/// A restart needs a majority of the nodes and a write quorum for every segment of the VM's disks. If this
+/// node's side of a partition has either, the other side cannot have restarted the VM.
 pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, hears: impl Fn(NodeId) -> bool, vm: &Vm) -> bool {
     let is_near = |node: NodeId| node == me || hears(node);
     let near = map.nodes.keys().filter(|node| is_near(**node)).count();

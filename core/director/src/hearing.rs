@@ -1,22 +1,26 @@
-//! Rules for a deaf node: one that receives no heartbeats from a majority of the voters (decision 0047).
+//! Rules for a deaf node, which receives no heartbeats from a majority of the voters (decision 0047).
 //!
-//! Heartbeats arrive on connections that other nodes open, while consensus uses connections that the leader opens. A leader
-//! whose host drops incoming connections can therefore commit that all other nodes are dead. So a deaf node decides
-//! nothing, passes the lead on, and does not stand for election against a leader.
+//! Heartbeats arrive on connections that other nodes open, while consensus uses connections that the leader
+//! opens. A leader whose host drops incoming connections could therefore commit that all other nodes are
+//! dead. So a deaf node makes no decisions, transfers its leadership, and does not stand for election against
+//! a leader.
 
 use holdfast_cluster::Liveness;
 use holdfast_types::{Duration, NodeId, Time};
 
 /// Pause between a deaf node's searches for a leader.
 const SEARCH_EVERY: Duration = Duration::from_millis(500);
-/// A deaf leader resigns after a majority has answered for this long. Nodes that just started send heartbeats by then.
+/// Time for which a deaf leader must reach a majority before it resigns. The delay lets nodes that have just
+/// started send their first heartbeats.
 const RESIGN_AFTER: Duration = Duration::from_millis(1500);
-/// Head start in an election for the nodes that are not deaf.
+/// Time without a leader before a deaf node may stand for election. The delay gives nodes that are not deaf a
+/// head start.
 const STAND_AFTER: Duration = Duration::from_secs(2);
-/// Time for the remaining nodes to reconnect once a majority is heard again.
+/// Maximum time after this node stops being deaf during which it declares no node dead. The delay lets the
+/// remaining peers reconnect.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The result of asking all other voters whether they lead.
+/// The result of querying all other voters for the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderSearch {
     /// The given node leads.
@@ -27,7 +31,7 @@ pub enum LeaderSearch {
     NoMajority,
 }
 
-/// A node's record of whether it is deaf, and since when.
+/// A node's record of whether it is deaf (receives no heartbeats from a majority), and since when.
 #[derive(Clone, Debug, Default)]
 pub struct DeafnessTracker {
     deaf: Option<Deaf>,
@@ -40,14 +44,15 @@ struct Deaf {
     /// The last time that this or another node was known to lead.
     leader_seen: Time,
     next_search: Time,
-    /// The latest result, and since when searches have returned it.
+    /// The latest search result, and the time when it was first returned.
     search: Option<(LeaderSearch, Time)>,
 }
 
 impl DeafnessTracker {
     /// Records the liveness of every voter, including this node. Called once per heartbeat.
     pub fn tick(&mut self, now: Time, voters: &[Liveness], leads: bool) {
-        // Suspects do not count: nodes that fall silent together are not declared dead in the same tick.
+        // Count only `Alive` voters as heard, not suspects. Peers that fall silent together may become `Dead`
+        // in different ticks, and this node must notice its deafness before the first one does.
         let heard = voters.iter().filter(|liveness| **liveness == Liveness::Alive).count();
         if 2 * heard <= voters.len() {
             let deaf = self.deaf.get_or_insert(Deaf {
@@ -60,27 +65,30 @@ impl DeafnessTracker {
                 deaf.leader_seen = now;
             }
         } else if let Some(deaf) = self.deaf.take() {
-            // A few late heartbeats must not delay a real failover by the full grace period.
+            // This node is no longer deaf, so start the grace period in which it declares no node dead. Limit
+            // the period to the duration of the deafness, so that a few late heartbeats barely delay a real
+            // failover.
             self.grace_until = now + now.since(deaf.since).min(GRACE);
         }
     }
 
-    /// Returns whether this node must propose no decisions.
+    /// Returns true if this node receives no heartbeats from a majority. It must then propose no decisions.
     pub fn is_deaf(&self) -> bool {
         self.deaf.is_some()
     }
 
-    /// Returns whether the majority is unreachable in both directions.
+    /// Returns true if this node is deaf and its own requests do not reach a majority either.
     pub fn is_isolated(&self) -> bool {
         matches!(self.deaf, Some(Deaf { search: Some((LeaderSearch::NoMajority, _)), .. }))
     }
 
-    /// Returns whether it is time to ask the voters for a leader and report to [`Hearing::searched`].
+    /// Returns whether a leader search is due. Report its result to [`DeafnessTracker::searched`].
     pub fn wants_search(&self, now: Time) -> bool {
         self.deaf.is_some_and(|deaf| now >= deaf.next_search)
     }
 
-    /// Records the result of a search.
+    /// Records the result of a leader search and schedules the next search. Does nothing if this node is no
+    /// longer deaf.
     pub fn searched(&mut self, now: Time, result: LeaderSearch) {
         let Some(deaf) = &mut self.deaf else { return };
         deaf.next_search = now + SEARCH_EVERY;
@@ -92,8 +100,9 @@ impl DeafnessTracker {
 
     /// Returns whether this node may stand for election.
     ///
-    /// A deaf node stands only as a last resort. Restarted nodes send no heartbeats until there is a leader, and the node
-    /// that survived may be the only one whose log can win.
+    /// A deaf node stands only if it reaches a majority and has seen no leader for `STAND_AFTER`. It cannot
+    /// be excluded altogether, because it may be the only node whose log can win. A node is also deaf if its
+    /// peers have restarted, as they send no heartbeats until there is a leader.
     pub fn may_stand(&self, now: Time) -> bool {
         self.deaf.is_none_or(|deaf| {
             matches!(deaf.search, Some((LeaderSearch::NoOtherLeader, _)))
@@ -101,21 +110,25 @@ impl DeafnessTracker {
         })
     }
 
-    /// Returns whether this node should pass the lead on: the others answer, yet their heartbeats do not arrive.
+    /// Returns whether this node should transfer its leadership: the other voters respond, but their
+    /// heartbeats do not arrive.
     pub fn should_resign(&self, now: Time) -> bool {
         let search = self.deaf.and_then(|deaf| deaf.search);
         matches!(search, Some((LeaderSearch::NoOtherLeader, since)) if now.since(since) >= RESIGN_AFTER)
     }
 
-    /// Returns whether this node should stop its heartbeats, so that the leader fails over its segments and machines.
+    /// Returns whether this deaf node should stop its heartbeats, so that the leader fails over this node's
+    /// segments and VMs.
     ///
-    /// A node that hears the leader keeps sending. Otherwise silent nodes could keep each other deaf for good.
+    /// Returns false while the leader's heartbeats still arrive. Otherwise several nodes that stopped their
+    /// heartbeats could keep each other deaf permanently.
     pub fn should_fall_silent(&self, liveness: impl Fn(NodeId) -> Liveness) -> bool {
         let search = self.deaf.and_then(|deaf| deaf.search);
         matches!(search, Some((LeaderSearch::Found(leader), _)) if liveness(leader) == Liveness::Dead)
     }
 
-    /// Weakens the detector's verdict "dead" to "suspect" if this node was deaf a moment ago.
+    /// Returns `detected`, but weakens `Dead` to `Suspect` if this node was deaf a moment ago. The peer may
+    /// not have had time to reconnect yet.
     pub fn verdict(&self, now: Time, detected: Liveness) -> Liveness {
         match detected {
             Liveness::Dead if now < self.grace_until => Liveness::Suspect,

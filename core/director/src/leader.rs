@@ -1,5 +1,5 @@
-//! The leader's judgement. Every node keeps it up to date, leading or not, so that whoever leads next knows since when a node
-//! has been away; a daemon that starts gives everybody a full term.
+//! The leader's decision state. Every node keeps this state up to date, so a new leader already knows how
+//! long a node has been down. A daemon restart resets all timers.
 
 use crate::Decision;
 use crate::vms::VmScheduler;
@@ -10,55 +10,54 @@ use holdfast_cluster::{
 };
 use holdfast_types::{Duration, Epoch, NodeId, ProcessIncarnation, SegmentId, Time};
 
-/// The most grants of one decision; the rest follows in the next.
+/// Maximum number of grants per decision. The remaining grants follow in the next decision.
 const MAX_GRANTS: usize = 512;
 
-/// A segment whose new owner has not begun by then gets another one.
+/// Timeout for a new owner to activate its grant. After it, the segment gets another owner.
 pub const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long the leader waits.
+/// Timeouts for the leader's decisions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeaderTimeouts {
-    /// A grant that was not activated for so long goes to another owner: [`STUCK_AFTER`].
+    /// Time after which an unactivated grant goes to another owner, normally [`ACTIVATION_TIMEOUT`].
     pub stuck_after: Duration,
-    /// The copies of a node that has been away for so long are placed anew, and those that lacked room for so long.
+    /// Grace period before replacing copies that are on a down node or silent disk, or that lack space.
     pub replace_after: Duration,
 }
 
-/// What the leader's node knows of a node, itself included.
+/// The leader's local view of a node, which may be the leader itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeObservation {
-    /// Whether it answers.
     pub liveness: Liveness,
-    /// The run of its daemon that was heard last; zero: none.
+    /// The daemon incarnation in the node's last heartbeat. Zero if no heartbeat was received.
     pub run: ProcessIncarnation,
-    /// The latest format that this run knows.
+    /// The latest format that this daemon incarnation supports.
     pub max_format: Format,
 }
 
-/// What the leader goes by besides the map.
+/// The leader's decision logic, with the timers that it keeps outside the cluster map.
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
     terms: LeaderTimeouts,
-    /// Since when a segment's grant has not been activated.
+    /// The epoch of each unactivated grant, and the time when it was first seen.
     unactivated: BTreeMap<SegmentId, (Epoch, Time)>,
     outages: OutageTracker,
     hosts: VmScheduler,
 }
 
 impl Leader {
-    /// With nothing to wait for yet.
     pub fn new(terms: LeaderTimeouts) -> Self {
         Self { terms, ..Self::default() }
     }
 
-    /// Takes note of a map. To be called for each that comes, on every node.
+    /// Updates the timers from `map`. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         self.outages.observe_map(now, map);
         self.hosts.observe_map(now, map);
     }
 
-    /// What is to be proposed now. `now` is on a clock that stands still while the host sleeps, `clock` on the wall's.
+    /// Returns the commands to propose now. `now` comes from a clock that stops while the host is suspended;
+    /// `clock` is wall-clock time.
     pub fn decide(
         &mut self,
         now: Time,
@@ -69,18 +68,19 @@ impl Leader {
         let mut decision = judge_nodes(map, seen);
         let mut next = map.clone();
         for command in &decision.commands {
-            // Made from this map: each applies.
+            // The commands were derived from this map, so they cannot fail.
             let _ = apply(&mut next, command.clone());
         }
         let stuck = self.stuck(now, &next);
         let grants = plan_grants(&next, &stuck);
         for id in &stuck {
-            // Its next owner gets a full term.
+            // Reset the activation timer, so that the segment's next owner gets the full timeout.
             self.unactivated.remove(id);
         }
         decision.waiting = grants.waiting;
         decision.commands.extend(grants.grants.into_iter().take(MAX_GRANTS));
-        // Made from the map before these grants: a replacement that one of them makes stale is planned again.
+        // Plan the replacement of lost copies on `next`, which lacks the grants planned above. If one of
+        // these grants makes a replacement stale, the next decision plans that replacement again.
         let lost = plan_replacements(&next, &self.outages.expired(now, self.terms.replace_after));
         decision.unplaced = lost.unplaced;
         decision.commands.extend(lost.drops);
@@ -99,7 +99,7 @@ impl Leader {
         decision
     }
 
-    /// The segments whose grant has not been activated for too long.
+    /// Returns the segments whose activation has timed out.
     fn stuck(&mut self, now: Time, map: &ClusterMap) -> BTreeSet<SegmentId> {
         let mut still = BTreeMap::new();
         for (id, info) in map.segments.iter().filter(|(_, i)| i.active.epoch != i.granted.epoch) {
@@ -135,12 +135,13 @@ fn judge_nodes(map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> De
     decision
 }
 
-/// What is known of the node's current run.
+/// Returns the observation of the node, if it refers to the node's current daemon incarnation.
 fn current<'a>(node: &Node, seen: &'a BTreeMap<NodeId, NodeObservation>) -> Option<&'a NodeObservation> {
     seen.get(&node.id).filter(|s| s.run == node.incarnation && s.run.0 > 0)
 }
 
-/// The latest format that every node knows. One that was never heard may come with an earlier build.
+/// Returns the latest format that every node supports. A node without a heartbeat is assumed to run the
+/// oldest build.
 fn known_to_all(map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> Format {
     let known = map.nodes.values().map(|node| current(node, seen).map_or(Format::FIRST, |s| s.max_format));
     known.min().unwrap_or_default()

@@ -1,10 +1,11 @@
-//! What control's leader decides: which nodes are down or up, who owns the segments that lost their owner or their write
-//! quorum, which lost copies are placed anew, which host runs which virtual machine, and when the cluster goes on to a later format.
+//! The decision logic of the control plane's leader. It marks nodes down or up, reassigns segments that lost
+//! their owner or write quorum, and replaces lost copies. It also places VMs and raises the cluster's format.
 //!
-//! Promise: the same facts bring the same commands, and each command is a compare-and-set, so that two nodes who both
-//! think that they lead, or one with an old map, do no harm. It does not: find out who lives (holdfast-cluster's detector does),
-//! agree on the commands (shell/consensus), or plan for a single segment (holdfast-placement). The daemon and the
-//! simulator drive the same code.
+//! Promise: the same input yields the same commands, and each command is a compare-and-set. Two simultaneous
+//! leaders, or a leader with a stale map, therefore do no harm.
+//!
+//! Other crates detect failures (holdfast-cluster), agree on the commands (shell/consensus) and plan
+//! individual segments (holdfast-placement). The daemon and the simulator drive the same code.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

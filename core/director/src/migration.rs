@@ -1,7 +1,8 @@
-//! Where a machine can go on while it runs, and which ones leave a host that is in maintenance.
+//! Chooses live migration targets and evacuates hosts in maintenance.
 //!
-//! A guest keeps the hardware that it was started with. So a host can take it only if its QEMU has that hardware and, where the
-//! processor itself runs the guest, if it has the same one. That is known before anything moves.
+//! A guest keeps the virtual hardware that it was started with. The target's QEMU must support that hardware,
+//! and with KVM the target must have the same CPU model. Both conditions are checked before a migration
+//! starts.
 
 use crate::vms::{NO_UEFI, PendingReason, VmScheduler, copies_on, free_mib, missing_requirement};
 use alloc::format;
@@ -14,43 +15,44 @@ use holdfast_cluster::{
 };
 use holdfast_types::{NodeId, ProcessId, Time, VmId};
 
-/// So many machines leave a host at a time. More would share the same network, and each would take longer.
+/// Limit on concurrent migrations in the cluster when hosts are evacuated. More migrations at once would
+/// share the network and slow each other down.
 const MAX_CONCURRENT_MIGRATIONS: usize = 2;
-/// After a move that failed, the next one is begun by itself after so long.
+/// Delay before a failed migration is retried automatically.
 const RETRY_DELAY_SECONDS: u64 = 60;
 
-/// Why a machine cannot move to a host.
+/// The reason why a VM cannot migrate to a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// It is there.
+    /// The VM already runs on this host.
     SameHost,
-    /// The host does not answer, or is about to stop.
+    /// The host is down or shutting down.
     HostDown,
     /// The host is in maintenance.
     Maintenance,
-    /// The host can run no machine at all.
+    /// The host cannot run the VM, for example because it lacks QEMU or UEFI firmware.
     Unsupported(String),
-    /// It lacks a network of the machine; why.
+    /// The host lacks one of the VM's networks, for the given reason.
     Network(String),
-    /// It has too little memory free.
+    /// The host has too little free memory.
     Memory {
-        /// What it has, in MiB.
+        /// Free memory of the host, in MiB.
         free: u64,
-        /// What the machine has.
+        /// Memory size of the VM, in MiB.
         needs: u32,
     },
-    /// Its QEMU is too old for the hardware that the guest sees.
+    /// The host's QEMU is too old for the guest's virtual hardware.
     Qemu {
-        /// What it has.
+        /// The host's QEMU version.
         has: String,
-        /// With which one the machine was started; empty: that was not kept.
+        /// The QEMU version that started the VM. Empty if it was not recorded.
         needs: String,
     },
-    /// The guest runs on a processor that the host does not have.
+    /// The source and target hosts have different CPU models.
     Processor {
-        /// What it has.
+        /// CPU model of the target host.
         has: String,
-        /// What the machine runs on.
+        /// CPU model of the source host.
         needs: String,
     },
 }
@@ -76,7 +78,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Whether a host can take a machine that runs.
+/// Checks that a running VM can migrate to `node`.
 pub fn can_take(map: &ClusterMap, vm: &Vm, node: NodeId) -> Result<(), Obstacle> {
     let source = vm.run.map(|run| run.node);
     if source == Some(node) {
@@ -111,7 +113,8 @@ pub fn can_take(map: &ClusterMap, vm: &Vm, node: NodeId) -> Result<(), Obstacle>
     Ok(())
 }
 
-/// A QEMU has the hardware of every earlier one.
+/// Returns true if the host's QEMU is at least version `hardware`. QEMU supports the virtual hardware of all
+/// earlier versions.
 fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
     let version = |text: &str| {
         let mut numbers = text.split('.').map(|n| n.parse::<u32>().unwrap_or(0));
@@ -120,7 +123,7 @@ fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
     version(&host.qemu) >= version(hardware)
 }
 
-/// What runs the guests of a host. An emulated processor has what its QEMU can emulate.
+/// Describes the CPU that a host's guests see. The features of an emulated CPU depend on the QEMU version.
 fn processor(host: &HostCapabilities) -> String {
     match host.kvm {
         true => host.processor.clone(),
@@ -128,7 +131,7 @@ fn processor(host: &HostCapabilities) -> String {
     }
 }
 
-/// The best host for a machine that leaves its own, or why there is none.
+/// Returns the best migration target for the VM, or a message that explains why there is none.
 pub fn target(map: &ClusterMap, vm: &Vm) -> Result<NodeId, String> {
     let others = || map.hosts.keys().filter(|node| vm.run.is_none_or(|run| run.node != **node));
     let free = |node: &NodeId| map.hosts.get(node).map_or(0, |host| free_mib(map, *node, host));
@@ -142,7 +145,7 @@ pub fn target(map: &ClusterMap, vm: &Vm) -> Result<NodeId, String> {
     })
 }
 
-/// What control is told to have a machine move. None: it does not run.
+/// Builds the command that starts a migration. Returns `None` if the VM is not running.
 pub fn command<B>(map: &ClusterMap, vm: &Vm, to: NodeId, now: UnixSeconds) -> Option<CommandOf<B>> {
     let from = vm.run?;
     let run = map.nodes.get(&from.node)?.incarnation;
@@ -151,18 +154,17 @@ pub fn command<B>(map: &ClusterMap, vm: &Vm, to: NodeId, now: UnixSeconds) -> Op
     Some(CommandOf::MigrateVm { vm: vm.id, expect: from.process, node: to, task, now })
 }
 
-/// A machine on a host in maintenance.
+/// The planned destination of a VM whose host is evacuated or fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedMigration {
-    /// Which one.
     pub vm: VmId,
-    /// Its name.
+    /// Name of the VM.
     pub name: String,
-    /// Where it goes, or why it stays.
+    /// The target node, or the reason why there is none.
     pub to: Result<NodeId, String>,
 }
 
-/// Finds a place for one machine after the other, in `next`: each takes its room from those behind it.
+/// Places the VMs in order. Each placement is applied to `next`, so later VMs see the reduced free memory.
 pub(crate) fn place_in_order<'a>(
     mut next: ClusterMap,
     vms: impl IntoIterator<Item = &'a Vm>,
@@ -179,13 +181,14 @@ pub(crate) fn place_in_order<'a>(
     vms.into_iter().map(leaves).collect()
 }
 
-/// Where the machines of a host go when it is in maintenance: asked before, this is what would happen.
+/// Plans the evacuation of a host. Also serves as a dry run before the host enters maintenance.
 pub fn evacuation(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<PlannedMigration> {
     let is_here = |vm: &&Vm| vm.run.is_some_and(|run| run.node == node) && vm.migration.is_none();
     let here = map.vms.values().map(|vm| &**vm).filter(is_here);
     let here: Vec<&Vm> = here.filter(|vm| vm.wanted == DesiredState::Running).collect();
     if here.is_empty() {
-        // The leader asks all the time, and hosts are in maintenance for days.
+        // Return before the map is cloned. The leader calls this function in every planning pass, and an
+        // empty host can stay in maintenance for days.
         return Vec::new();
     }
     let mut next = map.clone();
@@ -200,7 +203,7 @@ pub fn evacuation(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Plann
 }
 
 impl VmScheduler {
-    /// The machines that leave a host in maintenance now.
+    /// Returns the commands that start the next migrations away from hosts in maintenance.
     pub fn migrations(&self, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         let mut commands = Vec::new();
         for node in map.maintenance.keys() {
@@ -218,7 +221,8 @@ impl VmScheduler {
         commands
     }
 
-    /// The ends of moves whose host is gone: nobody there can say any more that its process has ended.
+    /// Returns `VmEnded` commands for migration processes on lost hosts, which cannot report the exit
+    /// themselves.
     pub fn lost_migrations(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         if map.format < Format::MIGRATION {
             return Vec::new();
@@ -237,7 +241,8 @@ impl VmScheduler {
         lost.collect()
     }
 
-    /// Whether a machine was on its way to a host that is lost, and the process that it came from can go on.
+    /// Returns true if the VM's migration target was lost while loading memory, and the source process can
+    /// resume.
     pub(crate) fn can_roll_back(&self, now: Time, map: &ClusterMap, vm: &Vm) -> bool {
         let is_lost = |run: VmRun| run.loading_memory && self.is_lost(now, map, run.node);
         let source = vm.migration.filter(|source| source.process != ProcessId::NOBODY);

@@ -1,7 +1,7 @@
-//! Who runs which virtual machine: those that are to run and have no process get one, and those whose host is gone get another one on another
-//! host. The storage fences the earlier process, so that a host that was taken for dead by mistake does no harm.
+//! The VM scheduler. It starts VMs that should run but have no process, and restarts the VMs of lost hosts
+//! elsewhere. Storage fences the earlier process, so wrongly declaring a host dead does no harm.
 //!
-//! The same judgement tells people what a machine waits for ([`place`]).
+//! [`place`] also explains to users why a VM is pending.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -15,65 +15,68 @@ use holdfast_cluster::{
 };
 use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
 
-/// How long a host may be silent before its machines are started elsewhere.
+/// Time that a host may be down before its VMs are restarted elsewhere.
 pub const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
-/// How long a daemon that was stopped on purpose may stay away: an upgrade is quicker, and its machines go on meanwhile.
+/// Time that a deliberately stopped daemon may stay down before its host's VMs are restarted elsewhere. It is
+/// long enough for an upgrade, during which the VMs keep running.
 pub const RESTART_WITHIN: Duration = Duration::from_secs(60);
-/// The rest is the host's own.
+/// Share of a host's memory that VMs may use.
 const MEMORY_PER_CENT: u64 = 90;
-/// Seconds between the first crash but one and the next start; they double with each further crash.
+/// Restart delay after the second consecutive crash. It doubles with each further crash.
 const BACKOFF_SECONDS: u64 = 5;
 const MAX_BACKOFF_SECONDS: u64 = 300;
-/// So many machines are started on a host within so many seconds; the others follow.
+/// Maximum number of VM starts per host within `START_WINDOW_SECONDS`. Further starts are delayed.
 const MAX_STARTS_PER_WINDOW: usize = 4;
 const START_WINDOW_SECONDS: u64 = 5;
 
-/// Why a virtual machine that is to run has no process.
+/// The reason why a VM that should run has no process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PendingReason {
-    /// Its disks are being made.
+    /// The task with this ID is still creating the VM's disks.
     Task(TaskId),
-    /// It crashed too often, one time soon after the other.
+    /// The VM crashed several times in quick succession, so its next start is delayed.
     Backoff {
-        /// How often.
+        /// Number of consecutive crashes.
         crashes: u32,
-        /// When it is started again.
+        /// Time of the next start attempt.
         until: UnixSeconds,
     },
-    /// It is to stay on this host, which does not answer.
+    /// The VM is pinned to this host, which is down.
     HostDown(NodeId),
-    /// It is to stay on this host, which is in maintenance.
+    /// The VM is pinned to this host, which is in maintenance.
     Maintenance(NodeId),
-    /// No host can run it.
+    /// No host can run the VM.
     NoHost {
-        /// The memory that it needs, in MiB.
+        /// Memory that the VM needs.
         memory_mib: u32,
-        /// Other hosts may have it free, and lack a network of its.
+        /// True if some hosts were excluded because they lack one of the VM's networks or UEFI firmware. They
+        /// may have enough memory.
         others_lack_network: bool,
-        /// Why hosts cannot run any machine, if that is what is wrong with all.
+        /// The reason why the first host cannot run VMs, such as a missing QEMU. Set only if no available
+        /// host can run VMs at all.
         lacks: Option<String>,
     },
-    /// No host that may run it has this network of its.
+    /// No eligible host has a network that the VM needs.
     Network {
-        /// The network.
+        /// Name of the missing network.
         name: String,
-        /// It is to stay on its host.
+        /// True if the VM is pinned to its host.
         pinned: bool,
-        /// That host, or the first that could run it.
+        /// The host that the VM is pinned to, or else the first eligible host.
         node: NodeId,
-        /// Why that one lacks it.
+        /// The reason why `node` lacks the network.
         why: String,
     },
-    /// It boots with UEFI, and no host that may run it has one for guests.
+    /// The VM boots with UEFI, and no eligible host has UEFI firmware for guests.
     Uefi {
-        /// It is to stay on its host.
+        /// True if the VM is pinned to its host.
         pinned: bool,
-        /// That host, or the first that could run it.
+        /// The host that the VM is pinned to, or else the first eligible host.
         node: NodeId,
     },
 }
 
-/// What a host lacks that has no UEFI for guests.
+/// Message for a host without UEFI firmware for guests.
 pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovmf, then restart its daemon";
 
 impl fmt::Display for PendingReason {
@@ -109,33 +112,33 @@ impl fmt::Display for PendingReason {
     }
 }
 
-/// A machine that gets a process.
+/// A planned start of a VM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedStart {
-    /// Its name.
+    /// Name of the VM.
     pub name: String,
-    /// Where it starts.
+    /// The node on which the VM starts.
     pub node: NodeId,
-    /// The host that it had, which does not answer.
+    /// The VM's previous host, if this start is a failover.
     pub failed_host: Option<NodeId>,
-    /// What control is told.
+    /// The command to propose.
     pub command: SingleCommand,
 }
 
-/// Since when hosts have been silent.
+/// The VM scheduler, which tracks how long each host has been down.
 #[derive(Clone, Debug, Default)]
 pub struct VmScheduler {
     down_since: BTreeMap<NodeId, Time>,
 }
 
 impl VmScheduler {
-    /// Takes note of a map. To be called for each that comes, on every node.
+    /// Records which hosts are down. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         let away = map.nodes.values().filter(|n| !n.state.is_responsive());
         self.down_since = away.map(|n| (n.id, self.down_since.get(&n.id).copied().unwrap_or(now))).collect();
     }
 
-    /// The machines that get a process now. `now` as for [`Hosts::look`].
+    /// Returns the VMs to start now. `now` must use the same clock as [`VmScheduler::observe_map`].
     pub fn plan(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<PlannedStart> {
         if map.format < Format::VMS {
             return Vec::new();
@@ -162,7 +165,7 @@ impl VmScheduler {
             }
             let expect = vm.run.map(|run| run.process);
             let command = SingleCommand::StartVm { vm: *id, expect, node, now: clock };
-            // So that the next one finds less room there.
+            // Apply the start to the scratch map, so that the next VM sees less free memory on this host.
             if holdfast_cluster::apply(&mut next, command.clone()).is_ok() {
                 starts.push(PlannedStart {
                     name: vm.name.clone(),
@@ -175,7 +178,8 @@ impl VmScheduler {
         starts
     }
 
-    /// The machines that are not to run and whose host is gone: nobody there can say any more that they have ended.
+    /// Returns `VmEnded` commands for VMs that should stop and whose host is lost. A lost host cannot report
+    /// the exit itself.
     pub fn ended_with_their_host(
         &self,
         now: Time,
@@ -193,7 +197,8 @@ impl VmScheduler {
         lost.map(end).collect()
     }
 
-    /// The tasks whose node is gone or has begun anew meanwhile: what they were to make is given up.
+    /// Returns commands that fail the tasks whose node is lost or has restarted. Their unfinished VMs and
+    /// images are deleted.
     pub fn lost_tasks(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         let has_ended = |node: NodeId, run| map.nodes.get(&node).is_none_or(|n| n.incarnation != run);
         let goes_on = map.tasks.values().filter(|task| task.ended.is_none());
@@ -215,7 +220,7 @@ impl VmScheduler {
     }
 }
 
-/// The host that a machine without a living process is started on now, or what it waits for.
+/// Chooses a host for a VM that has no live process, or returns the reason why the VM is pending.
 pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, PendingReason> {
     if let Some(task) = vm.creation_task {
         return Err(PendingReason::Task(task));
@@ -232,7 +237,7 @@ pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, Pe
         is_up && !map.maintenance.contains_key(node)
     };
     let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
-    // A host that was removed is nobody's home.
+    // A pinned VM may start only on its previous host, unless that host has been removed from the cluster.
     if let Some(home) = home.filter(|home| vm.pinned && map.nodes.contains_key(home)) {
         let lacked = || map.hosts.get(&home).and_then(|host| missing_requirement(map, vm, home, host));
         return match map.maintenance.contains_key(&home) {
@@ -241,7 +246,7 @@ pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, Pe
             false => Err(PendingReason::HostDown(home)),
         };
     }
-    // One that its host refused to start may fare better elsewhere.
+    // If the last start failed, prefer a different host.
     let refused =
         vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.node);
     let hosts = || map.hosts.iter().filter(|(node, host)| is_up(node) && host.lacks.is_empty());
@@ -254,7 +259,8 @@ pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, Pe
     let rooms = connected().map(|(node, host)| (*node, free_mib(map, *node, host)));
     let memory_mib = vm.memory_at_start();
     let fits = rooms.filter(|(_, free)| *free >= u64::from(memory_mib));
-    // First where its disks are, then where most room is.
+    // Avoid the host on which the last start failed. Then prefer the most copies of the VM's disks, then the
+    // most free memory.
     let best = fits.max_by_key(|(node, free)| (Some(*node) != refused, copies_on(map, vm, *node), *free));
     let others_lack_network = connected().count() < hosts().count();
     best.map(|(node, _)| node).ok_or_else(|| {
@@ -265,13 +271,15 @@ pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, Pe
     })
 }
 
-/// The machines that a host has begun to start. Guests that boot read much and compute much, and each takes longer for the others.
+/// Counts the VMs started on `node` in the last `START_WINDOW_SECONDS`. The scheduler limits this number,
+/// because booting guests slow each other down.
 fn just_started(map: &ClusterMap, node: NodeId, clock: UnixSeconds) -> usize {
     let is_new = |run: VmRun| run.node == node && clock.0 < run.since.0 + START_WINDOW_SECONDS;
     map.vms.values().filter(|vm| vm.run.is_some_and(is_new)).count()
 }
 
-/// What a host lacks that a machine needs whenever it runs: a network, or a UEFI.
+/// Checks the host for the UEFI firmware and networks that the VM needs. Returns the first missing
+/// requirement.
 pub(crate) fn missing_requirement(
     map: &ClusterMap,
     vm: &Vm,
@@ -291,12 +299,12 @@ pub(crate) fn missing_requirement(
     })
 }
 
-/// The memory of a host that its machines may have together.
+/// Returns the total memory that VMs may use on the host.
 pub fn usable_mib(host: &HostCapabilities) -> u64 {
     u64::from(host.memory_mib) * MEMORY_PER_CENT / 100
 }
 
-/// What of it no virtual machine has.
+/// Returns the host's usable memory that is not assigned to a VM.
 pub(crate) fn free_mib(map: &ClusterMap, node: NodeId, host: &HostCapabilities) -> u64 {
     let is_here = |vm: &Vm| {
         vm.run.is_some_and(|run| run.node == node) || vm.migration.is_some_and(|other| other.node == node)
@@ -306,7 +314,7 @@ pub(crate) fn free_mib(map: &ClusterMap, node: NodeId, host: &HostCapabilities) 
     usable_mib(host).saturating_sub(taken)
 }
 
-/// How many segments of a machine's disks have a copy on the node.
+/// Counts the segments of the VM's disks that have a copy on `node`.
 pub(crate) fn copies_on(map: &ClusterMap, vm: &Vm, node: NodeId) -> usize {
     let segments = vm.definition.disks.iter().flat_map(|disk| map.segments_of(disk.volume));
     segments.filter(|segment| segment.members.iter().any(|copy| copy.node == node)).count()

@@ -1,4 +1,4 @@
-//! What high availability says that it could do, and when a host takes its machines for lost.
+//! Tests for failover predictions, and for an isolated host's check whether its VMs may run elsewhere.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! What the leader decides from a map and from what it knows of the nodes.
+//! Tests for the leader's decisions, given a map and observations of the nodes.
 
 mod common;
 
@@ -31,7 +31,7 @@ fn a_dead_node_is_down_and_its_segments_are_granted_in_one_batch_and_it_is_up_in
         DecisionOutcome { grants: owned, ..DecisionOutcome::default() }
     );
     assert!(owned > 0 && map.segments.values().all(|s| s.granted.owner != NodeId(2)));
-    // What is heard is an earlier run's.
+    // Heartbeats from an earlier daemon incarnation must not mark the node as up.
     let node = seen.get_mut(&NodeId(2)).expect("it was seen");
     *node = NodeObservation { liveness: Liveness::Alive, run: ProcessIncarnation(0), ..*node };
     assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, []);

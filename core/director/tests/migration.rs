@@ -1,4 +1,4 @@
-//! Machines that leave a host while they run.
+//! Tests for planning live migrations and evacuations.
 
 mod common;
 
@@ -8,7 +8,7 @@ use holdfast_director::Leader;
 use holdfast_director::migration::{Obstacle, can_take, evacuation, target};
 use holdfast_types::*;
 
-/// Machines `a`, `b` and so on, all of them on node 1, of two others.
+/// Returns a three-node cluster with all the named VMs running on node 1.
 fn on_node_1(names: &[&str], memory_mib: u32) -> ClusterMap {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, names, memory_mib);
@@ -103,7 +103,8 @@ fn a_move_that_failed_is_begun_again_after_a_while() {
     assert!(moves(&map, 1062).is_some());
 }
 
-/// The host that has a machine's disks dies while the last of the memory is on its way.
+/// The target host dies after it has taken ownership of the disks, but before it has loaded all memory. The
+/// VM must resume in its source process instead of being restarted.
 #[test]
 fn a_machine_whose_target_is_lost_goes_on_where_it_came_from() {
     let mut map = on_node_1(&["a"], 400);

@@ -1,4 +1,4 @@
-//! Who runs which virtual machine.
+//! Tests for VM placement and failover.
 
 mod common;
 

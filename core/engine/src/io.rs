@@ -1,7 +1,9 @@
-//! The engine's door: what it is told ([`Input`], facts) and what it orders ([`Output`]). The shell turns
-//! sockets, disks, timers and consensus into these and back, and decides nothing. The order of the outputs of
-//! one call is the order in which they were decided; a send that must wait for a disk is ordered only after
-//! the disk said so, thus a shell may carry all outputs out at once.
+//! The engine's interface: the events that it receives ([`Input`]) and the actions that it requests
+//! ([`Output`]).
+//!
+//! The shell translates between these types and sockets, disks, timers and consensus, and makes no decisions.
+//! Outputs appear in the order in which the engine produced them. A send that depends on a disk operation is
+//! emitted only after that operation completes, so the shell may execute all outputs concurrently.
 
 use alloc::{string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -23,306 +25,233 @@ pub enum FrontEndKind {
     Nbd,
 }
 
-/// Whether a disk is to be opened or formatted first.
+/// The choice between opening an existing disk and formatting a new one.
 #[derive(Clone, Debug)]
 pub enum DiskOpen {
-    /// It holds a store of this cluster and node. The nonce names this opening.
+    /// The disk holds a store of this cluster and node.
     Existing {
-        /// Drawn at random for each opening (replication.md H20).
+        /// Random value that identifies this opening of the disk (replication.md H20).
         boot_nonce: u64,
     },
-    /// It is new: everything on it is overwritten.
+    /// The disk is new, and its existing content is overwritten.
     Format(DiskIdentity),
 }
 
-/// A fact.
+/// An event that the shell passes to the engine.
 #[derive(Debug)]
 pub enum Input {
-    /// Control registered this run of the daemon.
+    /// The control plane has registered this daemon incarnation.
     Started(ProcessIncarnation),
-    /// Control gave this node's gateway a new number, as [`Output::RenewGateway`] asked.
+    /// The control plane assigned a new gateway incarnation, in response to [`Output::RenewGateway`].
     GatewayRenewed(ProcessIncarnation),
-    /// This node was never let into its cluster: its control has no log.
+    /// This node has never been admitted to its cluster, so it has no Raft log.
     NotJoined,
     /// A newer cluster map.
     Map(Arc<ClusterMap>),
-    /// Somebody looked for the newest map, as [`Output::LookForMap`] asked.
+    /// The refresh requested by [`Output::RefreshMap`] has finished.
     MapRefreshDone {
-        /// Every change that was answered before the order is in the maps that the engine was given by now. False:
-        /// control has no majority within reach.
+        /// True if the engine's map now includes every change that was acknowledged before the refresh was
+        /// requested. False if no majority of the control plane is reachable.
         found: bool,
     },
-    /// What became of a proposal.
+    /// The control plane's response to a proposal.
     Proposed {
-        /// The number that it was given in [`Output::Propose`].
+        /// The number from [`Output::Propose`].
         number: u64,
-        /// Control's answer.
         result: SegmentCommandResult,
     },
-    /// A disk is there.
+    /// A disk has become available.
     DiskAttached {
-        /// Which.
         disk: DiskId,
-        /// Its size in bytes.
+        /// Disk size in bytes.
         size: u64,
-        /// What to do with it.
         open: DiskOpen,
     },
-    /// A disk did what was ordered.
-    DiskDone {
-        /// Which.
-        disk: DiskId,
-        /// What came of it.
-        done: DiskDone,
-    },
-    /// Frames to a peer reach it from now on.
+    /// A disk operation has completed.
+    DiskDone { disk: DiskId, done: DiskDone },
+    /// The outgoing link to a peer is up.
     LinkUp(NodeId),
-    /// Frames to this peer that were sent before may be lost.
+    /// The outgoing link to a peer is down. Frames sent earlier may be lost.
     LinkDown(NodeId),
-    /// The peer's frames come over another connection from now on: those that it sent before may be lost.
+    /// The peer's frames arrive over a new connection. Frames that it sent earlier may be lost.
     PeerUp(NodeId),
-    /// A frame of a peer whose identity was verified.
+    /// A frame from an authenticated peer.
     Frame {
-        /// The peer.
         from: NodeId,
-        /// See `wire::decode`.
+        /// The encoded message without its bulk data (see `wire::decode`).
         header: Bytes,
-        /// See `wire::decode`.
+        /// The message's bulk data (see `wire::decode`).
         payload: Bytes,
     },
     /// An initiator connected.
-    SessionOpened {
-        /// The shell's name for it.
-        connection: ConnectionId,
-        /// How.
-        opening: ConnectionInfo,
-    },
+    SessionOpened { connection: ConnectionId, opening: ConnectionInfo },
     /// An initiator sent bytes.
     SessionBytes {
-        /// Which.
         connection: ConnectionId,
-        /// Any piece of its stream.
+        /// The next chunk of the byte stream, of any size.
         bytes: Bytes,
     },
-    /// Whether an initiator takes what it is sent: false when too much waits for it, true when that is gone.
+    /// The back-pressure state of an initiator's connection has changed.
     SessionWritable {
-        /// Which.
         connection: ConnectionId,
-        /// Whether it does.
+        /// False when too much output is queued for the initiator, and true once it has drained.
         takes: bool,
     },
-    /// An initiator's connection is gone.
+    /// An initiator's connection was closed.
     SessionClosed(ConnectionId),
-    /// Have an initiator acknowledge something, so that it is known whether it is still there.
+    /// Sends a ping to an initiator to find out whether it is still alive.
     PingInitiator(ConnectionId),
-    /// Control knows of a session, and what its initiator left behind in earlier ones is fenced: it may write.
+    /// The control plane has registered a session, and the initiator's earlier sessions are fenced. The
+    /// session may write.
     SessionRegistered {
-        /// Which.
         connection: ConnectionId,
-        /// What was asked for.
+        /// The registration from [`Output::RegisterSession`].
         registration: Registration,
     },
-    /// The session's nexus has logged in through another gateway meanwhile.
+    /// The session's initiator has since logged in through another gateway, so this session must be closed.
     SessionMoved(ConnectionId),
-    /// Put a fence against a session into the log of a segment that this node owns.
+    /// Appends a fence against a session to the log of a segment that this node owns.
     FenceSession {
-        /// Comes back with the answer.
+        /// Number that is returned in [`Output::SessionFenced`].
         number: u64,
-        /// Which segment.
         segment: SegmentKey,
-        /// Whose requests.
         gateway: GatewayId,
-        /// Of which session.
         session: SessionId,
     },
-    /// Give every segment that this node owns to another node that holds a copy.
+    /// Transfers every segment that this node owns to another node that holds a copy.
     HandOver,
-    /// Compare all copies of a segment that this node owns.
+    /// Compares all copies of a segment that this node owns.
     Check {
-        /// Comes back with the answer.
+        /// Number that is returned in [`Output::Checked`].
         number: u64,
-        /// Which segment.
         segment: SegmentKey,
-        /// The least time between extents: zero for somebody who waits.
+        /// Minimum pause between extents. Zero for an interactive check.
         pace: Duration,
     },
-    /// Write back to the extents what is committed now.
+    /// Writes all currently committed data back to the extents.
     Checkpoint,
-    /// The time of `next_timer` has come.
+    /// The deadline returned by `next_timer` has been reached.
     Timer,
 }
 
-/// Which queue a frame to a peer waits in: bulk copies never delay client I/O.
+/// The send queue for a frame to a peer. Separate queues keep bulk transfers from delaying client I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Client I/O and everything that it waits for.
     Io,
-    /// Images and digests.
+    /// Extent data and checksums for resyncs and checks.
     Bulk,
 }
 
-/// A session as control knows it.
+/// The registration of a session with the control plane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// What the initiator calls itself, the same over every gateway.
+    /// The initiator's identity, which is the same on every gateway.
     pub nexus: String,
-    /// The volume.
     pub volume: VolumeId,
     /// This node's gateway.
     pub gateway: GatewayId,
-    /// The session on it.
     pub session: SessionId,
-    /// The version of the map that this node knew when the initiator logged in: what was registered later is not
-    /// superseded by this.
+    /// This node's cluster map version at the time of the login. It keeps a delayed registration from
+    /// superseding sessions that were registered after that version.
     pub seen: u64,
-    /// The number under which the session is registered already, and has to go on under `gateway`.
+    /// For a renewal, the gateway incarnation under which the session is already registered.
     pub renews: Option<GatewayId>,
 }
 
-/// How an initiator connected.
+/// The parameters of a new initiator connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
-    /// What it speaks.
     pub kind: FrontEndKind,
-    /// Only processes of this host's virtual machines can connect there.
+    /// True if only this host's VM processes can connect to the listening socket.
     pub for_vms: bool,
-    /// The address it connected to, for discovery.
+    /// The local address that the initiator connected to, used for discovery.
     pub portal: String,
-    /// Random bytes, for challenges.
+    /// Random bytes for CHAP challenges.
     pub entropy: [u8; 32],
 }
 
-/// An order.
+/// An action that the shell must execute for the engine.
 #[derive(Debug)]
 pub enum Output {
-    /// To a disk.
-    Disk {
-        /// Which.
-        disk: DiskId,
-        /// What.
-        order: DiskOrder,
-    },
-    /// To a peer.
-    Send {
-        /// Which.
-        to: NodeId,
-        /// Through which queue.
-        lane: Lane,
-        /// What.
-        frame: Frame,
-    },
-    /// To an initiator, in order.
-    SessionSend {
-        /// Which.
-        connection: ConnectionId,
-        /// What.
-        bytes: Bytes,
-    },
-    /// End an initiator's connection after what was sent.
+    /// Submits an operation to a disk.
+    Disk { disk: DiskId, order: DiskOrder },
+    /// Sends a frame to a peer.
+    Send { to: NodeId, lane: Lane, frame: Frame },
+    /// Sends bytes to an initiator, in output order.
+    SessionSend { connection: ConnectionId, bytes: Bytes },
+    /// Closes an initiator's connection after all earlier output has been sent.
     SessionClose {
-        /// Which.
         connection: ConnectionId,
-        /// Why, for the log.
+        /// The reason to log.
         reason: CloseReason,
     },
-    /// Look for the newest map there is: initiators ask for what is not in this node's. Answered by
-    /// [`Input::LookedForMap`], after the map if there is a newer one. One is under way at a time.
+    /// Fetches the newest cluster map, because initiators have made queries that the local map cannot answer.
+    /// The shell delivers the newer map, if any, and then [`Input::MapRefreshDone`]. At most one refresh is
+    /// in flight.
     RefreshMap,
-    /// To control. Answered by [`Input::Proposed`].
+    /// Proposes a command to the control plane. The response is [`Input::Proposed`].
     Propose {
-        /// Comes back.
+        /// Number to pass back with the response.
         number: u64,
-        /// What.
         command: SegmentCommand,
     },
-    /// Register a session with control, or renew its registration, and have every earlier session of its nexus
-    /// fenced, before it writes (replication.md R9). Answered by [`Input::SessionRegistered`] or [`Input::SessionMoved`].
-    RegisterSession {
-        /// The shell's name for it.
-        connection: ConnectionId,
-        /// What.
-        registration: Registration,
-    },
-    /// The session ended with nothing sent that is not answered: control may forget it.
+    /// Registers or renews a session with the control plane. The initiator's earlier sessions are fenced
+    /// before this session may write (replication.md R9). The response is [`Input::SessionRegistered`] or
+    /// [`Input::SessionMoved`].
+    RegisterSession { connection: ConnectionId, registration: Registration },
+    /// The session ended with no request in flight, so the control plane may forget it.
     EndSession(Registration),
-    /// An [`Input::FenceSession`] is answered.
+    /// The response to an [`Input::FenceSession`].
     SessionFenced {
-        /// The request's.
+        /// The number from [`Input::FenceSession`].
         number: u64,
-        /// Whether the fence is committed; else this node does not own the segment (any more).
+        /// True if the fence is committed. False if this node does not, or no longer, own the segment.
         done: bool,
     },
-    /// This node's gateway was fenced while the node did not answer: it needs a new number from control. Answered
-    /// by [`Input::GatewayRenewed`].
+    /// Requests a new gateway incarnation from the control plane, because the gateway was fenced while the
+    /// node was unresponsive. The response is [`Input::GatewayRenewed`].
     RenewGateway,
-    /// A segment that was deleted holds no space on this disk any more.
-    Freed {
-        /// Which.
-        segment: SegmentKey,
-        /// On which disk.
-        disk: DiskId,
-    },
+    /// A deleted segment no longer uses any space on this disk.
+    Freed { segment: SegmentKey, disk: DiskId },
     /// A disk is ready.
-    DiskOpened {
-        /// Which.
-        disk: DiskId,
-        /// What was found.
-        report: OpenReport,
-    },
-    /// A disk was refused.
+    DiskOpened { disk: DiskId, report: OpenReport },
+    /// A disk could not be opened.
     DiskRefused {
-        /// Which.
         disk: DiskId,
-        /// Why, and what to do.
+        /// The cause, and advice for the operator.
         error: OpenError,
     },
-    /// A check ended.
+    /// A check has finished.
     Checked {
-        /// The request's.
+        /// The number from [`Input::Check`].
         number: u64,
-        /// None: this node does not own the segment.
+        /// `None` if this node does not own the segment.
         report: Option<CheckReport>,
     },
-    /// For the event log.
+    /// An entry for the event log.
     Event(EngineEvent),
 }
 
-/// Something that an operator may want to know of later.
+/// An engine event that may be of interest to an operator.
 #[derive(Debug)]
 pub enum EngineEvent {
-    /// Of a segment.
-    Replication {
-        /// Which.
-        segment: SegmentKey,
-        /// What.
-        event: ReplicationEvent,
-    },
-    /// Of a disk.
-    Store {
-        /// Which.
-        disk: DiskId,
-        /// What.
-        event: StoreEvent,
-    },
+    /// An event from a segment's owner or replica.
+    Replication { segment: SegmentKey, event: ReplicationEvent },
+    /// An event from a disk's store.
+    Store { disk: DiskId, event: StoreEvent },
     /// An initiator logged in.
     LoggedIn {
-        /// Its session.
         session: SessionId,
-        /// What it speaks.
         kind: FrontEndKind,
-        /// Its name, if the protocol has one.
+        /// The initiator's name, if the protocol provides one.
         initiator: String,
-        /// The volume's name; None: discovery.
+        /// The volume's name, or `None` for a discovery session.
         volume: Option<String>,
     },
-    /// A peer sent what cannot be decoded.
-    BadFrame {
-        /// Which.
-        from: NodeId,
-        /// Why.
-        error: String,
-    },
+    /// A peer sent a frame that cannot be decoded.
+    BadFrame { from: NodeId, error: String },
 }
 
-/// The orders of one call, in order.
+/// The outputs of one engine call, in order.
 pub type Outputs = Vec<Output>;

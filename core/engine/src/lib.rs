@@ -1,16 +1,24 @@
-//! One node's engine: a single deterministic machine made of pure parts. It routes between initiators'
-//! sessions (iscsi, nbd), the gateway, the owners and replicas of segments (replication), and the stores of the
-//! disks. Time and facts come in through [`Engine::handle`]; orders come out; the shell carries them.
+//! The engine of a node: a single deterministic state machine.
 //!
-//! Nothing here waits, sleeps, draws a number or asks for the time, thus the simulator runs the very engine that
-//! the daemon runs. A route is a file: [`route::sessions`] (initiators), [`route::early`] (those that
-//! come before the map), [`route::look`] (those that ask for what is not in it), [`route::messages`] (peers),
-//! [`route::copies`] (owners, replicas), [`route::disks`] (stores), [`route::map`] (what control says),
-//! [`route::follow`] (ownership follows the I/O).
+//! The engine routes between initiator sessions (iSCSI, NBD), the gateway, the owners and replicas of
+//! segments, and the disk stores. Inputs and the current time enter through [`Engine::handle`], and the shell
+//! executes the outputs. The engine never blocks, generates random numbers or reads the clock. The simulator
+//! therefore runs the same engine as the daemon.
 //!
-//! The way of a write: session → gateway → owner → its replicas' stores and peers → owner → gateway → session.
-//! Each burst of inputs ends with [`Engine::pump`], which is where what gathered is sent in one append to each
-//! copy and flushed in one batch on each disk.
+//! Each kind of input has its own module:
+//!
+//! - [`route::sessions`] handles initiator sessions
+//! - [`route::early`] handles connections that arrive before the cluster map
+//! - [`route::lookup`] handles queries for volumes that the local map lacks
+//! - [`route::messages`] handles peers
+//! - [`route::copies`] handles owners and replicas
+//! - [`route::disks`] handles stores
+//! - [`route::map`] handles updates from the control plane
+//! - [`route::follow`] moves ownership to the source of the I/O
+//!
+//! The path of a write is: session → gateway → owner → local and remote replicas → owner → gateway → session.
+//! Each burst of inputs ends with [`Engine::pump`], which sends one append to each copy and flushes one batch
+//! on each disk.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -41,22 +49,19 @@ use route::lookup::VolumeLookups;
 use route::sessions::Sessions;
 use timers::{TimerKey, Timers};
 
-/// What the engine is made with.
+/// Configuration of an [`Engine`].
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
     /// This node.
     pub node: NodeId,
-    /// Of every owner.
     pub owner: OwnerConfig,
-    /// Of every replica.
     pub replica: ReplicaConfig,
-    /// Of every store.
     pub store: StoreConfig,
-    /// iSCSI can be reached from other hosts: nobody gets in while no CHAP account is set.
+    /// True if iSCSI is reachable from other hosts. All logins are then refused until a CHAP account is set.
     pub iscsi_needs_chap: bool,
 }
 
-/// See the crate's text.
+/// The deterministic state machine that connects all storage components of a node.
 pub struct Engine {
     config: EngineConfig,
     incarnation: Option<ProcessIncarnation>,
@@ -71,26 +76,27 @@ pub struct Engine {
     lookups: VolumeLookups,
     follow: IoSourceTracker,
     timers: Timers,
-    /// What one part of this node has for another; empty between calls.
+    /// Queue of work between local components. Empty between calls.
     work: VecDeque<Work>,
-    /// Proposals under way: the owner's segment and epoch, and its own number.
+    /// Proposals in flight to the control plane, by the engine's proposal number. Each value holds the
+    /// proposing owner's segment and epoch, and the number that the owner chose.
     proposals: BTreeMap<u64, (SegmentKey, Epoch, u64)>,
     next_proposal: u64,
 }
 
-/// Something that one part of this node has for another.
+/// A work item that one local component passes to another.
 #[derive(Debug)]
 enum Work {
     /// A message from this node to itself.
     Message(Message),
-    /// A session's initiator goes on elsewhere.
+    /// A session's initiator has failed over to another gateway.
     Moved(SessionId),
-    /// A request of a session is answered.
+    /// A session's request has completed.
     Complete { session: SessionId, tag: u64, result: BlockResult },
 }
 
 impl Engine {
-    /// An engine that knows nothing yet. Whoever connects waits until it does.
+    /// Creates an engine without a cluster map. Incoming connections wait until it has a current map.
     pub fn new(config: EngineConfig) -> Self {
         Self {
             incarnation: None,
@@ -112,7 +118,8 @@ impl Engine {
         }
     }
 
-    /// Takes one fact. Its orders are added to `out`. After the last fact of a burst, call [`Engine::pump`].
+    /// Handles one input and appends the resulting actions to `out`. Call [`Engine::pump`] after the last
+    /// input of a burst.
     pub fn handle(&mut self, now: Time, input: Input, out: &mut Outputs) {
         match input {
             Input::Started(incarnation) => self.started(now, incarnation, out),
@@ -151,8 +158,8 @@ impl Engine {
         self.drain_work(now, out);
     }
 
-    /// Ends a burst of inputs: what gathered at the owners goes to the copies, and what gathered at the stores to
-    /// the disks.
+    /// Ends a burst of inputs. Sends the owners' accumulated records to the copies, and the stores' batches
+    /// to the disks.
     pub fn pump(&mut self, now: Time, out: &mut Outputs) {
         loop {
             while let Some(segment) = self.copies.touched.pop_first() {
@@ -169,12 +176,12 @@ impl Engine {
         self.timers.set(TimerKey::Follow, self.follow.next_timer());
     }
 
-    /// When [`Input::Timer`] is next to be given.
+    /// Returns the time when the next [`Input::Timer`] is due.
     pub fn next_timer(&self) -> Option<Time> {
         self.timers.next()
     }
 
-    /// Does what the parts of this node have for each other until nothing is left.
+    /// Processes the local work queue until it is empty.
     fn drain_work(&mut self, now: Time, out: &mut Outputs) {
         while let Some(work) = self.work.pop_front() {
             match work {

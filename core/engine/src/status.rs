@@ -1,4 +1,4 @@
-//! The node as an operator sees it: a plain value, made on request.
+//! A status snapshot of the node for operators, built on request.
 
 use crate::Engine;
 use crate::gateway::traffic::VolumeTraffic;
@@ -10,33 +10,30 @@ use holdfast_replication::{OwnerStatus, ReplicaStatus};
 use holdfast_store::Usage;
 use holdfast_types::{DiskId, NodeId, ProcessIncarnation, SegmentKey, VolumeId};
 
-/// See the module's text.
+/// A snapshot of the engine's state.
 #[derive(Clone, Debug)]
 pub struct EngineStatus {
     /// This node.
     pub node: NodeId,
-    /// Its run; None while control has not numbered it.
+    /// The daemon incarnation, or `None` until the control plane has assigned it.
     pub incarnation: Option<ProcessIncarnation>,
-    /// Peers with a link.
+    /// Peers whose link is up.
     pub links: Vec<NodeId>,
-    /// Disks.
     pub disks: Vec<(DiskId, DiskPhase, Usage)>,
     /// Segments that this node owns.
     pub owned: Vec<(SegmentKey, OwnerStatus)>,
     /// Copies on this node's disks.
     pub replicas: Vec<(SegmentKey, DiskId, ReplicaStatus)>,
-    /// What they counted.
+    /// Latency counters of the owners and replicas.
     pub times: CopyTimes,
-    /// Initiators.
     pub sessions: Vec<SessionStatus>,
-    /// Requests that wait for an answer at the gateway.
+    /// Number of unanswered requests at the gateway.
     pub waiting: usize,
-    /// What initiators had done here.
+    /// Initiator I/O through this node, by volume.
     pub traffic: Vec<(VolumeId, VolumeTraffic)>,
 }
 
 impl Engine {
-    /// How the node is now.
     pub fn status(&self) -> EngineStatus {
         EngineStatus {
             node: self.config.node,
@@ -52,7 +49,7 @@ impl Engine {
         }
     }
 
-    /// How many segments this node owns.
+    /// Returns the number of segments that this node owns.
     pub fn owned(&self) -> usize {
         self.copies.owners.len()
     }

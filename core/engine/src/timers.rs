@@ -1,11 +1,11 @@
-//! When to wake which machine. Each machine says when it next wants to be woken; this keeps the earliest
-//! first, so that a node with thousands of idle segments does nothing.
+//! The engine's timer queue. Each state machine reports its next deadline, and the queue keeps the deadlines
+//! sorted. Thousands of idle segments therefore cause no work.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_types::{ConnectionId, DiskId, SegmentKey, Time};
 
-/// A machine that may want to be woken.
+/// The state machine that a timer belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimerKey {
     /// The owner of a segment.
@@ -18,11 +18,11 @@ pub enum TimerKey {
     Session(ConnectionId),
     /// The gateway's retries.
     Gateway,
-    /// The measure of where a segment's I/O comes from.
+    /// The measurement window for the source of each segment's I/O.
     Follow,
 }
 
-/// The earliest wish of each machine.
+/// The next deadline of each state machine.
 #[derive(Debug, Default)]
 pub struct Timers {
     by_machine: BTreeMap<TimerKey, Time>,
@@ -30,7 +30,7 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// Notes when `machine` next wants to be woken, in place of what it wanted before.
+    /// Replaces the deadline of `machine`. `None` cancels it.
     pub fn set(&mut self, machine: TimerKey, at: Option<Time>) {
         let before = match at {
             Some(at) => self.by_machine.insert(machine, at),
@@ -47,12 +47,12 @@ impl Timers {
         }
     }
 
-    /// When the first machine wants to be woken.
+    /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Time> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Takes out every machine whose time has come, earliest first.
+    /// Removes and returns all expired timers, earliest first.
     pub fn take_due(&mut self, now: Time) -> Vec<TimerKey> {
         let mut due = Vec::new();
         while let Some(&(at, machine)) = self.by_time.first() {

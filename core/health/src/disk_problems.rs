@@ -1,4 +1,4 @@
-//! The problems of disks, and of copies that lack one.
+//! Detects disk problems, and copies that need a new disk when none is available.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -34,20 +34,21 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     state.chain(slow)
 }
 
-/// What is wrong with a disk, which is named before it.
+/// Builds a problem whose summary is the disk's name followed by `what`.
 pub(crate) fn problem(code: Code, disk: &Disk, what: String) -> Problem {
     let what = format!("disk {} of node {} {what}", disk.path, disk.node);
     Problem::new(code, Subject::new(Noun::Disk, disk.id), what)
 }
 
-/// Copies that are lost with their disk, or are if their node stays away, or that their disk has no room for, and that
-/// no other disk can take over.
+/// Returns the problems for copies that need a new disk when none is available. This covers copies on lost
+/// disks, on nodes that are down, and on full disks.
 pub(crate) fn unplaceable_copies(map: &ClusterMap) -> Vec<Problem> {
     let down = map.nodes.values().filter(|n| n.state == NodeState::Down).map(|n| n.id).collect();
     unplaced_problems(&plan_replacements(map, &ExpiredOutages::without_grace_period(map, down)).unplaced)
 }
 
-/// Where lost copies, or those whose disk has no room for them, lack a place: what is to be done about each.
+/// Summarises the copies for which no new disk was found. Returns at most two problems: one for lost copies,
+/// and one for copies on full disks.
 pub fn unplaced_problems(unplaced: &[Unplaced]) -> Vec<Problem> {
     let (short, gone): (Vec<&Unplaced>, Vec<&Unplaced>) =
         unplaced.iter().partition(|u| u.reason == ReplacementReason::NoRoom);

@@ -1,4 +1,4 @@
-//! Finds the problems in what a node knows.
+//! Collects all problems from a node's view of the cluster.
 
 use crate::disk_problems::{disks, unplaceable_copies};
 use crate::host_problems::{HostFacts, SpaceHistory, hosts};
@@ -12,24 +12,24 @@ use holdfast_cluster::{ClusterMap, Loss, NodeState, UnixSeconds, losses};
 use holdfast_types::{NodeId, Packets, SegmentInfo, write_quorum};
 use serde::{Deserialize, Serialize};
 
-/// So many names a line has at most.
+/// Maximum number of volumes named in one problem summary.
 const MAX_LISTED_VOLUMES: usize = 5;
 
-/// How well something does, in one word.
+/// Overall storage health of a cluster or volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// Nothing is missing.
+    /// All data is available with full redundancy.
     #[default]
     Healthy,
-    /// Everything is served; something is missing.
+    /// All data is available, but redundancy or performance is reduced.
     Degraded,
-    /// Some I/O waits.
+    /// Some I/O is blocked.
     Stalled,
 }
 
-/// How well storage does, by what is wrong.
+/// Returns the overall storage health that follows from `problems`.
 pub fn health(problems: &[Problem]) -> Health {
     let by = |problem: &Problem| match problem.code {
         Code::WritesWait | Code::WritesInDoubt | Code::DataLost => Health::Stalled,
@@ -42,7 +42,8 @@ pub fn health(problems: &[Problem]) -> Health {
         | Code::NodeStopped
         | Code::DiskSlow
         | Code::CopiesMissing
-        // Who restarts hosts in turn waits: the next one may be the one that all goes through.
+        // Report network faults as degraded, so that a rolling restart waits. The next host to restart may be
+        // relaying traffic around the faulty path.
         | Code::PacketsLost
         | Code::PathBroken
         | Code::ControlUnwritten
@@ -52,7 +53,7 @@ pub fn health(problems: &[Problem]) -> Health {
     problems.iter().map(by).max().unwrap_or_default()
 }
 
-/// How well a segment does that is to have so many copies.
+/// Returns the health of a segment that should have `copies` copies.
 pub fn segment_health(map: &ClusterMap, info: &SegmentInfo, copies: u8) -> Health {
     let set = &info.active.set;
     let reachable = set.iter().filter(|r| map.reachable(r)).count();
@@ -68,62 +69,62 @@ pub fn segment_health(map: &ClusterMap, info: &SegmentInfo, copies: u8) -> Healt
     }
 }
 
-/// Why a node does not have control's newest word.
+/// The reason why a node cannot confirm that its cluster map is current.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// A majority is heard, and did not answer in time.
+    /// A majority of voters sends heartbeats, but the control plane did not reply in time.
     Unanswered {
-        /// So many voters are heard.
+        /// Number of reachable voters.
         heard: usize,
-        /// Of so many.
+        /// Total number of voters.
         of: usize,
     },
-    /// No majority is heard.
+    /// No majority of voters is reachable.
     NoQuorum {
-        /// So many voters are heard.
+        /// Number of reachable voters.
         heard: usize,
-        /// Of so many.
+        /// Total number of voters.
         of: usize,
-        /// For so long. None: never since this daemon started.
+        /// Time since a majority was last reachable. `None` if none has been reachable since the daemon
+        /// started.
         seconds: Option<u64>,
     },
-    /// This node has no place in the cluster any more, and that is why and what to do.
+    /// This node is no longer a cluster member. The text gives the reason and advice.
     Excluded(String),
-    /// This node has lost its record of control, and that is what to do.
+    /// This node lost its Raft state. The text gives advice.
     RaftStateLost(String),
 }
 
-/// What a node knows.
+/// A node's view of the cluster, from which problems are derived.
 #[derive(Debug)]
 pub struct HealthFacts<'a> {
-    /// The node.
+    /// The node whose view this is.
     pub me: NodeId,
-    /// The time.
     pub now: UnixSeconds,
-    /// The cluster, with who is not heard marked as down.
+    /// The cluster map, with unreachable nodes marked as down.
     pub map: &'a ClusterMap,
-    /// Who votes in control.
+    /// The voters of the control plane.
     pub voters: &'a [NodeId],
-    /// None: a majority of control answers.
+    /// The reason why the map may be stale. `None` if a majority of the control plane responds.
     pub isolation: Option<Isolation>,
-    /// Nodes that cannot write what control decides, and why, where that is known.
+    /// Nodes that cannot write their Raft state, with the reason if it is known.
     pub write_failures: Vec<(NodeId, Option<String>)>,
-    /// Nodes that take long to.
+    /// Nodes that are slow to write their Raft state.
     pub slow_to_write: Vec<NodeId>,
-    /// Pairs of nodes that do not reach one another directly, the lower number first.
+    /// Pairs of nodes that cannot reach each other directly, with the lower ID first.
     pub broken: BTreeSet<(NodeId, NodeId)>,
-    /// From which node to which packets get lost.
+    /// Paths with packet loss, as `(from, to, packet counts)`.
     pub lossy: Vec<(NodeId, NodeId, Packets)>,
-    /// Disks that nodes without any prepare, by their paths.
+    /// Paths of the disks being prepared on nodes that have no disk yet.
     pub preparing: Vec<(NodeId, String)>,
-    /// What hosts say of themselves, where somebody asked.
+    /// Clock and certificate data of the hosts. Empty if this node has not queried them.
     pub hosts: &'a [HostFacts],
-    /// How much room disks had.
+    /// History of the free space on each disk.
     pub space_history: &'a SpaceHistory,
 }
 
 impl<'a> HealthFacts<'a> {
-    /// What a node knows that has only a map.
+    /// Creates facts that contain only a cluster map.
     pub fn from_map(map: &'a ClusterMap, me: NodeId) -> Self {
         Self {
             me,
@@ -142,10 +143,9 @@ impl<'a> HealthFacts<'a> {
     }
 }
 
-/// Nobody has looked yet.
 static EMPTY_HISTORY: SpaceHistory = SpaceHistory::EMPTY;
 
-/// Everything that is wrong, the gravest first.
+/// Returns all problems, most severe first.
 pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let map = facts.map;
     let mut found: Vec<Problem> = facts.isolation.iter().map(|alone| control(facts.me, alone)).collect();
@@ -186,12 +186,12 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
         let what = format!("disk {path} of node {node} is being prepared, and not counted on before");
         Problem::new(Code::DiskPreparing, Subject::new(Noun::Disk, path), what)
     }));
-    // Those of one severity stay in their order.
+    // The sort is stable, so problems of equal severity keep their order.
     found.sort_by_key(|problem| core::cmp::Reverse(problem.severity));
     found
 }
 
-/// Segments that do equally well.
+/// A summary of the segments with the same health.
 #[derive(Default)]
 struct Segments {
     count: u64,
@@ -202,7 +202,7 @@ impl Segments {
     fn count_phrase(&self, one: &str, many: &str) -> String {
         format!("{} {}", self.count, if self.count == 1 { one } else { many })
     }
-    /// Of which volumes they are.
+    /// Formats the names of the affected volumes, abbreviating a long list.
     fn volume_list(&self) -> String {
         let named: Vec<&str> = self.volumes.iter().take(MAX_LISTED_VOLUMES).map(String::as_str).collect();
         let more = match self.volumes.len().saturating_sub(MAX_LISTED_VOLUMES) {
@@ -265,7 +265,7 @@ fn node(node: &holdfast_cluster::Node, is_in_maintenance: bool) -> Option<Proble
     };
     let what = format!("node {} ({}) {what}", node.id, node.name);
     let problem = Problem::new(code, Subject::new(Noun::Node, node.id), what);
-    // Whoever put it into maintenance is at work on it.
+    // A node in maintenance is expected to be down, so lower the severity.
     Some(match is_in_maintenance {
         true => Problem {
             severity: Severity::Info,
@@ -276,7 +276,7 @@ fn node(node: &holdfast_cluster::Node, is_in_maintenance: bool) -> Option<Proble
     })
 }
 
-/// What of a volume is lost with disks that have failed: it waits for an operator.
+/// Returns the problems for volume data that is or may be lost with failed disks. They need operator action.
 fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
     let subject = || Subject::new(Noun::Volume, volume);
     let mut found = Vec::new();
@@ -313,7 +313,7 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
     (a.min(b), a.max(b))
 }
 
-/// Pairs of nodes between which packets get lost, or that are connected through a third one only.
+/// Returns the problems for paths that lose packets or need a relay.
 fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let loss = |(from, to, packets): &(NodeId, NodeId, Packets)| {
         let goes = match facts.broken.contains(&pair(*from, *to)) {
@@ -337,7 +337,7 @@ fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     facts.lossy.iter().map(loss).chain(silent).collect()
 }
 
-/// How many of them, in words.
+/// Formats packet loss, for example "10.0 % (20 of 200)".
 pub fn format_packet_loss(Packets { sent, lost }: Packets) -> String {
     format!("{:.1} % ({lost} of {sent})", f64::from(lost) * 100.0 / f64::from(sent.max(1)))
 }

@@ -1,4 +1,5 @@
-//! The problems of hosts that only they know themselves: their clocks, their certificates, how fast their disks fill up.
+//! Problems that the cluster map alone does not show: clock skew, expiring certificates, and disks that are
+//! filling up.
 
 use crate::disk_problems;
 use alloc::collections::VecDeque;
@@ -9,24 +10,24 @@ use holdfast_alarm::{Code, Noun, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_types::{DiskId, NodeId, UnixSeconds};
 
-/// A clock that is further off is wrong.
+/// Maximum tolerated offset of a host's clock from the median of all hosts' clocks.
 const MAX_CLOCK_SKEW_MS: u64 = 2000;
-/// A certificate is renewed long before so little is left of it.
+/// Remaining certificate lifetime below which a problem is reported. Renewal normally happens much earlier.
 const CERTIFICATE_WARNING_SECONDS: u64 = 14 * DAY_SECONDS;
-/// A disk that is full within that time fills up.
+/// Forecast horizon. A disk is reported if it is expected to be full within this time.
 const FULL_WITHIN_SECONDS: u64 = 7 * DAY_SECONDS;
-/// Nobody knows how fast a disk fills up before it was looked at for so long: a large copy is no trend.
+/// Minimum history of free space needed to forecast a full disk, so that one large burst of writes does not
+/// look like a trend.
 const OBSERVED_SECONDS: u64 = 6 * 3600;
 const DAY_SECONDS: u64 = 86_400;
 
-/// What a host says of itself.
+/// The clock offset and certificate expiry of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostFacts {
-    /// Its node.
     pub node: NodeId,
-    /// So many milliseconds its clock is before (or, below zero, behind) that of whoever asks.
+    /// Offset of the host's clock from the querying node's clock. Positive if the host is ahead.
     pub clock_ms: i64,
-    /// When its certificate ends.
+    /// Expiry time of the node's certificate.
     pub certificate_ends: UnixSeconds,
 }
 
@@ -59,7 +60,8 @@ fn in_days(seconds: u64) -> String {
     }
 }
 
-/// The clock in the middle: that of whoever asks may be the one that is off. Of two in the middle, the one nearer to it.
+/// Returns the median of the hosts' clock offsets. It serves as the reference, because this node's own clock
+/// may be wrong. With two middle values, picks the value closer to zero.
 fn median_clock(hosts: &[HostFacts]) -> i64 {
     let mut clocks: Vec<i64> = hosts.iter().map(|host| host.clock_ms).collect();
     clocks.sort_unstable();
@@ -68,19 +70,19 @@ fn median_clock(hosts: &[HostFacts]) -> i64 {
     middle.iter().copied().min_by_key(|clock_ms| clock_ms.unsigned_abs()).unwrap_or_default()
 }
 
-/// How much room disks had, hour by hour.
+/// Hourly samples of the free space on each disk, for the last day.
 #[derive(Clone, Debug, Default)]
 pub struct SpaceHistory {
     hours: VecDeque<(UnixSeconds, Vec<(DiskId, u64)>)>,
 }
 
 impl SpaceHistory {
-    /// Without any.
+    /// A history without samples.
     pub const EMPTY: SpaceHistory = SpaceHistory { hours: VecDeque::new() };
 
-    /// Takes note of the room that there is. To be called now and then.
+    /// Samples the current free space, at most once per hour. Call this periodically.
     pub fn sample(&mut self, now: UnixSeconds, map: &ClusterMap) {
-        // What was later than now was so by a clock that was off.
+        // Drop samples from the future, which were taken with a wrong clock.
         self.hours.retain(|(at, _)| *at <= now);
         if self.hours.back().is_some_and(|(last, _)| now.0 < last.0 + 3600) {
             return;
@@ -91,7 +93,7 @@ impl SpaceHistory {
         }
     }
 
-    /// Disks that are full within a week if it goes on as in the last day.
+    /// Returns a problem for each disk that will be full within a week at the last day's rate.
     pub(crate) fn problems(&self, now: UnixSeconds, map: &ClusterMap) -> Vec<Problem> {
         let Some((first, then)) = self.hours.front().filter(|(first, _)| now.0 >= first.0 + OBSERVED_SECONDS)
         else {
@@ -132,7 +134,8 @@ mod tests {
                 "the certificate of node 3 ends in 9 days"
             ]
         );
-        // Node 1 asks, and it is the one whose clock is off; of two hosts nobody knows which.
+        // Node 1 measures the offsets, and its own clock is wrong. With three hosts, node 1 must be reported.
+        // With only two, node 1 trusts its own clock and reports node 2.
         let asked = [host(1, 0, 300), host(2, -60_000, 300), host(3, -60_010, 300)];
         assert_eq!(said(&asked), ["the clock of node 1 is 60 s ahead of that of the others"]);
         assert_eq!(said(&asked[..2]), ["the clock of node 2 is 60 s behind that of the others"]);
@@ -159,7 +162,7 @@ mod tests {
         let mut room = SpaceHistory::default();
         let mut days = Vec::new();
         for hour in 0..24 {
-            // 5 GiB an hour.
+            // The disk fills at 5 GiB per hour.
             map.disks.insert(DiskId(1), disk((600 - 5 * hour) << 30));
             let now = UnixSeconds(hour * 3600);
             room.sample(now, &map);
@@ -168,7 +171,8 @@ mod tests {
         assert_eq!(days.iter().position(|found| *found > 0), Some(6), "{days:?}");
         let what = &room.problems(UnixSeconds(23 * 3600), &map)[0].summary;
         assert!(what.contains("is full in 4 days"), "{what}");
-        // A clock that is a year off for a moment costs what was known, not the next year.
+        // The clock jumps a year ahead and back, which discards the history. Sampling must resume at once, so
+        // that the disk is reported again seven hours later.
         room.sample(UnixSeconds(365 * DAY_SECONDS), &map);
         room.sample(UnixSeconds(24 * 3600), &map);
         map.disks.insert(DiskId(1), disk(400 << 30));

@@ -1,7 +1,7 @@
-//! What is wrong with a cluster: facts in, problems out.
+//! Derives a cluster's problems from the facts that a node knows.
 //!
-//! Promise: the same facts bring the same problems, the gravest first. It does not: ask nodes for their facts (shell/node does), or say
-//! how something came about (holdfast-account does).
+//! The same facts always produce the same problems, most severe first. This crate does not collect the facts
+//! (see shell/node) or explain causes (see holdfast-account).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

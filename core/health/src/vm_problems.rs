@@ -1,4 +1,4 @@
-//! The problems of virtual machines, and of what keeps them alive.
+//! Problems of VMs and of high availability.
 
 use alloc::format;
 use alloc::string::String;
@@ -23,7 +23,7 @@ fn check_vm(map: &ClusterMap, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
         return None;
     }
     let problem = |code, what| Some(Problem::new(code, Subject::new(Noun::Vm, &vm.name), what));
-    // Also while it runs for a moment between two crashes.
+    // Report a crash loop even while the VM is running between two crashes.
     if let Some(ended) = vm.ended.as_ref().filter(|e| e.crashes > 1 && now.0 < e.at.0 + CRASH_RESET_SECONDS) {
         let what = format!(
             "virtual machine {} has ended {} times, one soon after the other",
@@ -34,13 +34,14 @@ fn check_vm(map: &ClusterMap, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
     }
     match place(map, vm, now) {
         _ if vm.run.is_some() => None,
-        // It is about to start, or its disks are being made.
+        // Report no problem if the VM is about to start or its disks are still being created.
         Ok(_) | Err(PendingReason::Task(_) | PendingReason::Backoff { .. }) => None,
         Err(waits) => problem(Code::VmWaits, format!("virtual machine {} waits: {waits}", vm.name)),
     }
 }
 
-/// The hosts whose death not every machine would survive, in one line. A single host keeps no room for anybody.
+/// Returns a problem for the first host whose failure would leave a VM without a place to run. Single-host
+/// clusters are exempt.
 fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
     if map.hosts.len() < 2 {
         return None;

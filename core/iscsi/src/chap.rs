@@ -1,5 +1,5 @@
-//! One-way CHAP: the initiator proves that it knows the secret. The secret and the digest of it are compared
-//! in constant time and never printed.
+//! Unidirectional CHAP: the initiator proves that it knows the secret. Credentials are compared in constant
+//! time, and the secret and its digest are never printed.
 //!
 //! Source: RFC 7143 12.1, RFC 1994.
 
@@ -9,12 +9,12 @@ use holdfast_types::ChapSecret;
 use md5::{Digest, Md5};
 use subtle::ConstantTimeEq;
 
-/// CHAP_A of MD5.
+/// The `CHAP_A` value for MD5.
 pub(crate) const MD5_ALGORITHM: &str = "5";
 const CHALLENGE_BYTES: usize = 16;
 const RESPONSE_BYTES: usize = 16;
 
-/// A challenge that was sent.
+/// A CHAP challenge sent to the initiator.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Challenge {
     id: u8,
@@ -28,23 +28,23 @@ impl fmt::Debug for Challenge {
 }
 
 impl Challenge {
-    /// From the session's entropy; one session makes one challenge.
+    /// Derives the challenge from the session's entropy. A session issues only one challenge.
     pub(crate) fn new(entropy: &[u8; 32]) -> Self {
-        // The entropy is not sent as it is: what else is derived from it must not be seen.
+        // Hash the entropy, so that the challenge does not reveal other values derived from it.
         let mut hash = Md5::new();
         hash.update(entropy);
         Self { id: entropy[0], bytes: hash.finalize().into() }
     }
-    /// CHAP_I
+    /// Returns the `CHAP_I` value.
     pub(crate) fn id(&self) -> String {
         format!("{}", self.id)
     }
-    /// CHAP_C
+    /// Returns the `CHAP_C` value.
     pub(crate) fn text(&self) -> String {
         self.bytes.iter().fold(String::from("0x"), |text, byte| format!("{text}{byte:02x}"))
     }
     //= RFC 1994 4.1
-    /// Whether a name and an answer prove knowledge of the secret.
+    /// Returns true if the initiator's name and response match `secret`.
     pub(crate) fn verify(&self, name: &str, answer: &str, secret: &ChapSecret) -> bool {
         let mut hash = Md5::new();
         hash.update([self.id]);
@@ -52,14 +52,14 @@ impl Challenge {
         hash.update(self.bytes);
         let expected = hash.finalize();
         let Some(answer) = decode_response(answer) else { return false };
-        // Both are compared whatever the other one says.
+        // Use `&` rather than `&&`, so that the timing does not reveal which comparison failed.
         let proves = expected.as_slice().ct_eq(&answer) & name.as_bytes().ct_eq(secret.user.as_bytes());
         bool::from(proves)
     }
 }
 
 //= RFC 7143 6.1
-/// A binary value: hexadecimal or base64, of a response's length.
+/// Decodes a hexadecimal or Base64 CHAP response and checks its length.
 fn decode_response(text: &str) -> Option<Vec<u8>> {
     let bytes = if let Some(hex) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         from_hex(hex)?

@@ -1,4 +1,4 @@
-//! SCSI commands between their arrival and their response.
+//! Tracks SCSI commands from arrival to response.
 //!
 //! ```text
 //! (arrived) --> Receiving --> Ready --> Running --> (responded)
@@ -6,11 +6,11 @@
 //!                                          \_/ next step
 //! ```
 //!
-//! At most [`MAX_IN_FLIGHT_BYTES`] of data are asked for or worked on at once; what is above waits in the order
-//! of arrival. When nothing is under way the first of those that wait goes on, however large it is, so there
-//! is always progress.
+//! At most [`MAX_IN_FLIGHT_BYTES`] of data are solicited or being processed at a time. Further commands queue
+//! in arrival order. To guarantee progress, the first queued command starts regardless of its size when
+//! nothing is in flight.
 //!
-//! Tasks of every attribute are started as SIMPLE ones (SAM-5 8.6).
+//! All task attributes are treated as SIMPLE (SAM-5 8.6).
 //!
 //! Source: RFC 7143 11.3, SAM-5 5.
 
@@ -31,35 +31,35 @@ use core::ops::RangeInclusive;
 use holdfast_scsi::{Cdb, Lun, Response, RunningTask, Sense, SenseCode, SenseKey, Step, execute};
 use holdfast_types::{BlockRequest, BlockResult, Exports, SessionOutput};
 
-/// How many immediate commands there may be besides those of the window.
+/// Number of immediate commands allowed in addition to the command window.
 const IMMEDIATE_COMMANDS: usize = 16;
-/// What a request without data counts for, so that their number is bounded too.
+/// Minimum number of bytes that a request counts against `MAX_IN_FLIGHT_BYTES`. This also bounds the number
+/// of requests without data.
 const MIN_REQUEST_COST: usize = 4096;
 const READ: u8 = 0x40;
 const WRITE: u8 = 0x20;
 
-/// What is needed of a command to answer it.
+/// The details of a command that are needed to build its response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandInfo {
     pub(crate) lun: [u8; 8],
     pub(crate) reads: bool,
     pub(crate) writes: bool,
-    /// How much data the initiator expects to move.
+    /// The initiator's Expected Data Transfer Length in bytes.
     pub(crate) expected: u32,
-    /// How much data from the initiator the CDB asks for.
+    /// Number of bytes that the CDB requires from the initiator.
     pub(crate) wanted: u32,
-    /// How many R2Ts were sent.
+    /// Number of R2Ts sent.
     pub(crate) r2ts: u32,
 }
 
-/// Where a command is.
 #[derive(Debug)]
 pub(crate) enum State {
-    /// Waits for the initiator's data.
+    /// Waiting for data from the initiator.
     Receiving(Receiving),
-    /// Waits for room.
+    /// Waiting until the request fits within [`MAX_IN_FLIGHT_BYTES`].
     Ready { request: BlockRequest, task: RunningTask },
-    /// Waits for the volume.
+    /// Waiting for the volume.
     Running { tag: u64, task: RunningTask },
 }
 
@@ -67,35 +67,37 @@ pub(crate) enum State {
 pub(crate) struct Task {
     pub(crate) about: CommandInfo,
     pub(crate) state: State,
-    /// What of `Tasks::in_flight` is this task's.
+    /// This task's share of `Tasks::in_flight`, in bytes.
     pub(crate) reserved: usize,
 }
 
-/// A request at the volume.
+/// A request that was submitted to the volume and has not completed.
 #[derive(Debug)]
 struct Request {
     task_tag: u32,
-    /// Its command is gone.
+    /// True if the request's command was aborted.
     aborted: bool,
     writes: bool,
     bytes: usize,
 }
 
-/// Every command of a session, by its initiator task tag.
+/// All commands of a session, by initiator task tag.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     pub(crate) table: BTreeMap<u32, Task>,
-    /// Those that wait for room.
+    /// Task tags of the commands that are waiting until they fit within [`MAX_IN_FLIGHT_BYTES`].
     waiting: VecDeque<u32>,
     requests: BTreeMap<u64, Request>,
-    /// Requests whose commands were given up, and of which the volume was not told yet.
+    /// Tags of in-flight requests whose command was aborted. The volume has not been told of these aborts
+    /// yet.
     pub(crate) aborted: Vec<u64>,
     last_tag: u64,
-    /// Commands that were asked for solicited data.
+    /// Number of commands that are receiving solicited data.
     pub(crate) soliciting: usize,
     pub(crate) next_transfer_tag: u32,
     in_flight: usize,
-    /// The initiator does not take what it was sent: nothing is started that would add to it.
+    /// True while the initiator is not reading its responses. Commands are held back, so that no more output
+    /// accumulates.
     pub(crate) output_blocked: bool,
 }
 
@@ -106,7 +108,7 @@ impl Tasks {
     pub(crate) fn held_bytes(&self) -> usize {
         self.in_flight
     }
-    /// Counts bytes that are held for a task.
+    /// Charges `bytes` to `task` and to the in-flight total.
     pub(crate) fn reserve(&mut self, task: &mut Task, bytes: usize) {
         task.reserved += bytes;
         self.in_flight += bytes;
@@ -115,20 +117,21 @@ impl Tasks {
         assert!(bytes <= self.in_flight, "released more than was reserved");
         self.in_flight -= bytes;
     }
-    /// Whether `bytes` more may be under way.
+    /// Returns true if another `bytes` bytes may be put in flight.
     fn admits(&self, bytes: usize) -> bool {
         let idle = self.requests.is_empty() && self.soliciting == 0;
         !self.output_blocked && (idle || self.in_flight + bytes <= MAX_IN_FLIGHT_BYTES)
     }
-    /// The last request that went to the volume.
+    /// Returns the tag of the most recently submitted request.
     pub(crate) fn last_request(&self) -> u64 {
         self.last_tag
     }
-    /// Whether one of these requests is still there, or one that writes.
+    /// Returns true if any of `requests` is still in flight. Requests that do not write count only if `reads`
+    /// is true.
     pub(crate) fn any_in_flight(&self, requests: &RangeInclusive<u64>, reads: bool) -> bool {
         self.requests.range(requests.clone()).any(|(_, request)| reads || request.writes)
     }
-    /// The last request of a command that was given up.
+    /// Returns the latest in-flight request of an aborted command with `task_tag`.
     pub(crate) fn aborted_request(&self, task_tag: u32) -> Option<u64> {
         let mut latest = self.requests.iter().rev();
         latest.find(|(_, request)| request.aborted && request.task_tag == task_tag).map(|(tag, _)| *tag)
@@ -138,7 +141,7 @@ impl Tasks {
     }
 
     //= SAM-5 7.2
-    /// Forgets a command: it is never answered. What comes of its request, if that is at the volume, is dropped.
+    /// Removes a command without responding to it. If its request is in flight, the result will be discarded.
     pub(crate) fn remove(&mut self, tag: u32) -> Option<CommandInfo> {
         let task = self.table.remove(&tag)?;
         self.waiting.retain(|waiting| *waiting != tag);
@@ -156,7 +159,7 @@ impl Tasks {
         Some(task.about)
     }
 
-    /// Forgets every command.
+    /// Removes all commands without responding to them.
     pub(crate) fn drain(&mut self) -> Vec<(u32, CommandInfo)> {
         let tags: Vec<u32> = self.table.keys().copied().collect();
         tags.into_iter().filter_map(|tag| Some((tag, self.remove(tag)?))).collect()
@@ -170,7 +173,7 @@ fn writes(request: &BlockRequest) -> bool {
     }
 }
 
-/// What a request holds of the session's memory.
+/// Returns the number of bytes that a request counts against the in-flight limit.
 fn cost(request: &BlockRequest) -> usize {
     let bytes = match request {
         BlockRequest::Read { len, .. } => *len as usize,
@@ -182,7 +185,7 @@ fn cost(request: &BlockRequest) -> usize {
 }
 
 impl FullFeature {
-    /// A SCSI Command PDU.
+    /// Handles a SCSI Command PDU.
     pub(crate) fn command(&mut self, pdu: Pdu, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let tag = pdu.header.task_tag();
         if self.kind == SessionKind::Discovery {
@@ -243,7 +246,8 @@ impl FullFeature {
         Ok(())
     }
 
-    /// Does what a command needs next. `reserved` bytes are held for it.
+    /// Executes the next step of a command. `reserved` is the number of bytes that the command already counts
+    /// against the in-flight limit.
     pub(crate) fn step(
         &mut self,
         tag: u32,
@@ -266,7 +270,8 @@ impl FullFeature {
             Step::Submit { request, task } => {
                 let more = cost(&request).saturating_sub(reserved);
                 let mut entry = Task { about, state: State::Ready { request, task }, reserved };
-                // Data that is here already waits for nothing: it holds its memory either way.
+                // A command that has already reserved memory bypasses the in-flight limit, because making it
+                // wait would free nothing.
                 let admitted = reserved > 0 || self.tasks.admits(more);
                 if admitted {
                     self.tasks.reserve(&mut entry, more);
@@ -281,7 +286,7 @@ impl FullFeature {
         }
     }
 
-    /// Hands a ready task's request to the volume.
+    /// Submits a ready task's request to the volume.
     fn submit(&mut self, tag: u32, out: &mut Vec<SessionOutput>) {
         let Some(target) = &self.target else { return };
         let Some(Task { about, state: State::Ready { request, task }, reserved }) =
@@ -298,7 +303,7 @@ impl FullFeature {
         out.push(SessionOutput::Submit { tag: request_tag, volume: target.volume, request });
     }
 
-    /// Starts what waits, as far as there is room.
+    /// Starts queued commands while there is capacity.
     pub(crate) fn start_queued(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) {
         while let Some(&tag) = self.tasks.waiting.front() {
             let Some(mut task) = self.tasks.table.remove(&tag) else {
@@ -333,7 +338,7 @@ impl FullFeature {
         }
     }
 
-    /// The volume answered.
+    /// Handles the result of a volume request.
     pub(crate) fn completed(
         &mut self,
         request_tag: u64,
@@ -346,7 +351,8 @@ impl FullFeature {
         let task = if request.aborted { None } else { self.tasks.table.remove(&tag) };
         match task {
             Some(Task { about, state: State::Running { task, .. }, .. }) => {
-                // What the request held is held for the next step, or released by the last.
+                // Pass the memory reserved for this request (`request.bytes`) on to the command's next step.
+                // The final step releases it.
                 self.step(tag, about, request.bytes, task.completed(result), exports, out);
             }
             _ => self.tasks.release(request.bytes),

@@ -1,5 +1,5 @@
-//! Data and status for the initiator. A command that brings data and ends well has its status in the last
-//! Data-In PDU; any other has a SCSI Response of its own.
+//! Sends data and status to the initiator. A successful command that returns data carries its status in the
+//! last Data-In PDU. All other commands get a separate SCSI Response.
 //!
 //! Source: RFC 7143 11.4, 11.7.
 
@@ -18,7 +18,7 @@ const UNDERFLOW: u8 = 0x02;
 const OVERFLOW: u8 = 0x04;
 
 //= RFC 7143 11.4.5
-/// The residual count and its flag.
+/// Returns the overflow or underflow flag and the residual count.
 fn residual(about: CommandInfo, response: &Response) -> (u8, u32) {
     let moved = if about.writes { u64::from(about.wanted) } else { response.data_bytes() as u64 };
     let expected = u64::from(about.expected);
@@ -31,7 +31,7 @@ fn residual(about: CommandInfo, response: &Response) -> (u8, u32) {
 }
 
 impl FullFeature {
-    /// Ends a command that is in no table any more.
+    /// Sends the response to a command, which must not be in the task table.
     pub(crate) fn respond(
         &mut self,
         tag: u32,
@@ -76,7 +76,7 @@ impl FullFeature {
         let (mut offset, mut sn) = (0, 0u32);
         let burst = self.params.max_burst as usize;
         while offset < total {
-            // A sequence ends where a burst is full.
+            // A Data-In sequence ends after `MaxBurstLength` bytes.
             let room = burst - offset % burst;
             let len = (total - offset).min(self.params.max_send_bytes as usize).min(room);
             let last = offset + len == total;
@@ -102,7 +102,7 @@ impl FullFeature {
     }
 }
 
-/// Data that is cut into PDUs without a copy.
+/// A cursor that splits data into PDUs without copying.
 struct Pieces {
     rest: vec::IntoIter<Bytes>,
     current: Bytes,

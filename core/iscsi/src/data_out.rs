@@ -1,5 +1,5 @@
-//! Data from the initiator: immediate, unsolicited, and what this target asks for with R2Ts. Gathered in the
-//! pieces that it arrives in, without a copy.
+//! Receives data from the initiator: immediate, unsolicited, and solicited by R2T. The data stays in the
+//! chunks it arrived in, without copying.
 //!
 //! Source: RFC 7143 4.2.5, 11.7, 11.8.
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_scsi::{DataTask, Response, Sense, SenseCode, SenseKey};
 use holdfast_types::{Exports, SessionOutput};
 
-/// What one R2T asked for.
+/// The data requested by one R2T.
 #[derive(Debug)]
 struct Burst {
     transfer_tag: u32,
@@ -21,30 +21,30 @@ struct Burst {
     next_sn: u32,
 }
 
-/// A command whose data is under way.
+/// A command that is receiving its data.
 #[derive(Debug)]
 pub(crate) struct Receiving {
     task: DataTask,
-    /// How much the CDB asks for.
+    /// The transfer length according to the CDB.
     cdb_bytes: u32,
-    /// How much of that the initiator has.
+    /// Number of bytes to collect: `cdb_bytes`, limited to the length that the initiator announced.
     wanted: u32,
     pieces: Vec<Bytes>,
-    /// How much arrived, surplus included.
+    /// Number of bytes received, including any excess.
     received: u32,
-    /// Unsolicited data follows; the number of its next PDU.
+    /// The DataSN of the next unsolicited PDU, or `None` if no more will follow.
     unsolicited: Option<u32>,
-    /// R2Ts may be sent.
+    /// True once R2Ts may be sent.
     soliciting: bool,
-    /// How far R2Ts asked.
+    /// The offset up to which R2Ts have requested data.
     solicited: u32,
     bursts: VecDeque<Burst>,
 }
 
-/// Data that is not what was agreed.
+/// The sense for an amount of data that was not negotiated or requested.
 const WRONG_AMOUNT: Sense = Sense::new(SenseKey::AbortedCommand, SenseCode::INCORRECT_AMOUNT_OF_DATA);
 //= RFC 7143 7.9
-/// Data out of its order: some of it was lost.
+/// The sense for out-of-order data, which implies that a PDU was lost.
 const OUT_OF_ORDER: Sense = Sense::new(SenseKey::AbortedCommand, SenseCode::PROTOCOL_SERVICE_CRC_ERROR);
 
 impl Receiving {
@@ -64,16 +64,16 @@ impl Receiving {
     pub(crate) fn is_soliciting(&self) -> bool {
         self.soliciting
     }
-    /// R2Ts may be sent from now on.
+    /// Allows R2Ts to be sent.
     pub(crate) fn solicit(&mut self) {
         self.soliciting = true;
         self.solicited = self.received;
     }
-    /// How much has yet to arrive.
+    /// Returns the number of bytes still to be received.
     pub(crate) fn missing(&self) -> u32 {
         self.wanted.saturating_sub(self.received)
     }
-    /// Keeps what arrived, except what is beyond what the CDB asks for. Returns how much was kept.
+    /// Stores received data and discards any excess. Returns the number of bytes stored.
     fn store(&mut self, data: Vec<Bytes>) -> usize {
         let mut kept = 0;
         for mut piece in data {
@@ -88,7 +88,8 @@ impl Receiving {
         kept
     }
 
-    /// Judges a Data-Out PDU and keeps its data. Returns how much was kept.
+    /// Validates a Data-Out PDU and stores its data. Returns the number of bytes that the caller must add to
+    /// the session's in-flight total.
     fn data_out(&mut self, pdu: Pdu, most_unsolicited: u32) -> Result<usize, Sense> {
         let (sn, offset) = (pdu.header.u32(36), pdu.header.u32(40));
         let len = pdu.header.data_bytes() as u32;
@@ -125,14 +126,14 @@ impl Receiving {
         if last {
             self.bursts.pop_front();
         }
-        // What R2Ts ask for was reserved when they were sent.
+        // Return 0 bytes to reserve: memory for solicited data was reserved before the R2Ts were sent.
         self.store(pdu.data);
         Ok(0)
     }
 }
 
 impl FullFeature {
-    /// Begins to gather a command's data, of which some may have come with it.
+    /// Starts collecting a command's data, beginning with any immediate data.
     pub(crate) fn receive(
         &mut self,
         tag: u32,
@@ -150,7 +151,8 @@ impl FullFeature {
         self.continue_receiving(tag, exports, out);
     }
 
-    /// A Data-Out PDU. One of a command that is not there is dropped: it was on its way when its command ended.
+    /// Handles a Data-Out PDU. A PDU with an unknown task tag is dropped, because it was in transit when its
+    /// command ended.
     pub(crate) fn data_out(&mut self, pdu: Pdu, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let tag = pdu.header.task_tag();
         let Some(mut task) = self.tasks.table.remove(&tag) else { return };
@@ -172,7 +174,7 @@ impl FullFeature {
         self.start_queued(exports, out);
     }
 
-    /// Ends a command whose data is not what was agreed.
+    /// Fails a command that received invalid data.
     pub(crate) fn fail_receiving(
         &mut self,
         tag: u32,
@@ -188,7 +190,7 @@ impl FullFeature {
         }
     }
 
-    /// Does what a command that gathers data needs next: hand the data over, ask for more, or wait.
+    /// Advances a command that is receiving data: passes the complete data on, requests more, or waits.
     pub(crate) fn continue_receiving(&mut self, tag: u32, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let Some(Task { mut about, state: State::Receiving(mut receiving), reserved }) =
             self.tasks.table.remove(&tag)

@@ -1,5 +1,6 @@
-//! Cuts the stream of bytes into PDUs. A data segment stays in the pieces it arrived in; headers and digests
-//! are gathered. Nothing longer than what was declared is gathered, so the memory is bounded by one PDU.
+//! Splits the byte stream into PDUs. Data segments stay in the chunks they arrived in, while headers and
+//! digests are copied. Data segments above the declared limit are rejected, so buffering is bounded by one
+//! PDU.
 //!
 //! Source: RFC 7143 11.1, 7.8.
 
@@ -7,16 +8,16 @@ use crate::pdu::{BHS_BYTES, DIGEST_BYTES, Digests, Header, Pdu, data_digest, dig
 use alloc::{collections::VecDeque, vec::Vec};
 use bytes::{Buf, Bytes};
 
-/// The stream cannot be cut any further.
+/// An error that makes the rest of the stream unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameError {
-    /// The header does not match its digest, so nothing tells where the next PDU begins.
+    /// The header digest is wrong, so the start of the next PDU is unknown.
     HeaderDigest,
-    /// A data segment is longer than this target declared that it takes.
+    /// A data segment exceeds this target's `MaxRecvDataSegmentLength`.
     TooLong,
 }
 
-/// Bytes that are not yet a whole PDU.
+/// A buffer for received bytes that have not been parsed into PDUs yet.
 #[derive(Debug, Default)]
 pub(crate) struct Framer {
     input: VecDeque<Bytes>,
@@ -31,12 +32,12 @@ impl Framer {
         }
     }
 
-    /// How many bytes wait.
+    /// Returns the number of buffered bytes.
     pub(crate) fn buffered(&self) -> usize {
         self.buffered
     }
 
-    /// The next PDU that is there as a whole.
+    /// Returns the next complete PDU, if any.
     pub(crate) fn next(&mut self, digests: Digests, max_data: usize) -> Result<Option<Pdu>, FrameError> {
         if self.buffered < BHS_BYTES {
             return Ok(None);
@@ -72,7 +73,7 @@ impl Framer {
         Ok(Some(Pdu { header, data: pieces, data_damaged }))
     }
 
-    /// Copies the first bytes without taking them; the caller knows that they are there.
+    /// Fills `into` without consuming input. Enough bytes must be buffered.
     fn peek(&self, into: &mut [u8]) {
         let mut at = 0;
         for piece in &self.input {
@@ -91,7 +92,7 @@ impl Framer {
         digest(&head[..bytes])[..] == head[bytes..]
     }
 
-    /// Takes the first `bytes`; the caller knows that they are there.
+    /// Removes and returns the first `bytes` bytes. Enough bytes must be buffered.
     fn take(&mut self, mut bytes: usize) -> Vec<Bytes> {
         self.buffered -= bytes;
         let mut taken = Vec::new();

@@ -1,4 +1,4 @@
-//! The full feature phase: routes each PDU to the file that knows it, and keeps what they share.
+//! The full feature phase. Dispatches each PDU to its handler and holds the state that the handlers share.
 //!
 //! Source: RFC 7143 4.2, 11.
 
@@ -18,7 +18,7 @@ use holdfast_types::{CloseReason, Exports, SessionOutput, Time, VolumeId};
 const _: () = assert!(DIGEST_BYTES == 4, "digests fill whole words");
 
 //= RFC 7143 11.17.1
-/// Why a PDU is rejected.
+/// The reason code of a Reject PDU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RejectReason {
     DataDigest = 0x02,
@@ -30,12 +30,12 @@ pub(crate) enum RejectReason {
     InvalidField = 0x09,
 }
 
-/// The volume of a session.
+/// The target that a session is logged in to, and its volume.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) name: String,
     pub(crate) volume: VolumeId,
-    /// As the initiator last heard of it.
+    /// The last known volume size in bytes, used to detect a resize.
     size: u64,
     pub(crate) attentions: Attentions,
 }
@@ -50,9 +50,9 @@ pub(crate) struct FullFeature {
     pub(crate) max_receive_bytes: u32,
     pub(crate) target: Option<Target>,
     pub(crate) tasks: Tasks,
-    /// What was asked of task management and is not answered yet.
+    /// Task management requests that have not been answered yet.
     pub(crate) pending_management: Vec<PendingManagement>,
-    /// Text of a request that is not at its end, and of a response that is not.
+    /// The partially received text request. `text_out` is the unsent rest of the text response.
     pub(crate) text_in: Vec<u8>,
     pub(crate) text_out: Bytes,
     pub(crate) last_received: Time,
@@ -82,12 +82,12 @@ impl FullFeature {
         }
     }
 
-    /// Data that is held or that the volume works on.
+    /// Returns the number of bytes that are buffered or in flight to the volume.
     pub(crate) fn held_bytes(&self) -> usize {
         self.tasks.held_bytes() + self.text_in.len() + self.text_out.len()
     }
 
-    /// A PDU arrived. A reason says that the session is over.
+    /// Handles a PDU. Returns a reason if the session must close.
     pub(crate) fn pdu(
         &mut self,
         now: Time,
@@ -133,8 +133,8 @@ impl FullFeature {
     }
 
     //= RFC 7143 7.8
-    /// A data segment does not match its digest. At error recovery level 0 a lost command cannot be repeated;
-    /// lost data ends its command.
+    /// Handles a data digest error. A damaged Data-Out PDU fails only its command. Any other damaged PDU
+    /// closes the session, because error recovery level 0 has no retransmission.
     fn on_data_digest_error(
         &mut self,
         pdu: &Pdu,
@@ -155,7 +155,7 @@ impl FullFeature {
         out.extend(encode(header, data, self.params.digests).into_iter().map(SessionOutput::Send));
     }
 
-    /// Lets in as many commands as there is room for.
+    /// Extends the command window to match the free slots in the task table.
     pub(crate) fn open_window(&mut self) {
         self.sequence.open(QUEUE_DEPTH.saturating_sub(self.tasks.len() as u32));
     }
@@ -188,7 +188,7 @@ impl FullFeature {
         (reason != REMOVE_FOR_RECOVERY).then_some(CloseReason::Logout)
     }
 
-    /// The unit as it is now; none when the volume was deleted.
+    /// Returns the current logical unit, or `None` if the volume was deleted.
     pub(crate) fn unit<'a>(
         target: &'a mut Target,
         exports: &'a Exports,
@@ -198,7 +198,7 @@ impl FullFeature {
         Some((unit, &mut target.attentions))
     }
 
-    /// The volumes changed. A reason says that the session is over.
+    /// Handles a change of the exported volumes. Returns a reason if the session must close.
     pub(crate) fn exports_changed(
         &mut self,
         exports: &Exports,

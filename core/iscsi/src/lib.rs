@@ -1,9 +1,9 @@
-//! iSCSI target sessions: bytes in; bytes and block requests out (RFC 7143, one connection a session, error
-//! recovery level 0). One target for each volume, with the volume as its logical unit 0.
+//! iSCSI target sessions (RFC 7143), with one connection per session and error recovery level 0. A session
+//! turns received bytes into bytes to send and block requests. Each volume is logical unit 0 of its own
+//! target.
 //!
-//! A [`Session`] keeps no time, opens no socket and never waits: a command whose volume waits is a row in a
-//! table, and everything else is answered meanwhile. What a peer can make it hold is bounded (see
-//! [`session::MAX_HELD_BYTES`]), and no bytes of a peer make it panic.
+//! A [`Session`] has no clock or socket and never blocks. While a command waits for its volume, other PDUs
+//! are still handled. Memory use is bounded (see [`session::MAX_HELD_BYTES`]), and no input causes a panic.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -27,17 +27,17 @@ use alloc::string::String;
 use holdfast_types::{Exports, VolumeId};
 pub use session::{Session, SessionConfig};
 
-/// What every target's name begins with; the volume's name follows.
+/// The prefix of every target name. The volume name follows it.
 pub const IQN_PREFIX: &str = "iqn.2026-11.io.holdfast:";
 //= RFC 7143 4.2.7.1
-/// The target of that name, as it is spelled here, and its volume. Names are compared without regard to case: RFC 3722 has
-/// them in small letters before that, and ours are.
+/// Looks up a target and returns its canonical name and its volume. The match ignores case: RFC 3722 folds
+/// names to lower case, and Holdfast's names are lower case.
 fn find_target(name: &str, exports: &Exports) -> Option<(String, VolumeId)> {
     let name = name.to_ascii_lowercase();
     let volume = exports.volumes.get(name.strip_prefix(IQN_PREFIX)?)?.volume;
     Some((name, volume))
 }
-/// The one portal group of a gateway.
+/// The tag of a gateway's only portal group.
 pub(crate) const PORTAL_GROUP: u16 = 1;
 
 #[cfg(test)]

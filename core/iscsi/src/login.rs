@@ -1,12 +1,12 @@
-//! The login phase: who the initiator is, whether it may, and what both sides agree on.
+//! The login phase: identifies and authenticates the initiator, and negotiates the session parameters.
 //!
 //! ```text
 //! SecurityNegotiation --> LoginOperationalNegotiation --> full feature phase
 //!           \______________________________________________/
 //! ```
 //!
-//! Every refusal is a login response with a status, after which the connection closes. Nothing of the volume
-//! is touched. What an initiator may make this hold is bounded by [`MAX_TEXT_BYTES`] and [`MAX_REQUESTS`].
+//! A refused login gets a response with an error status, and then the connection closes. Login never accesses
+//! the volume. [`MAX_TEXT_BYTES`] and [`MAX_REQUESTS`] bound its memory use.
 //!
 //! Source: RFC 7143 6, 11.12, 11.13.
 
@@ -26,9 +26,9 @@ use alloc::{
 };
 use holdfast_types::{CloseReason, ExportQuery, Exports, SessionLogin, VolumeId};
 
-/// How much text of one request may be spread over several PDUs.
+/// Maximum total text length of a request that spans several PDUs.
 const MAX_TEXT_BYTES: usize = 64 << 10;
-/// How many login requests one login may take.
+/// Maximum number of requests per login.
 const MAX_REQUESTS: u32 = 64;
 const CONTINUE: u8 = 0x40;
 const SECURITY: u8 = 0;
@@ -36,7 +36,7 @@ const OPERATIONAL: u8 = 1;
 const FULL_FEATURE: u8 = 3;
 
 //= RFC 7143 11.13.5
-/// Why a login is refused: status class and detail.
+/// The status class and detail of a refused login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     InitiatorError = 0x0200,
@@ -68,7 +68,7 @@ impl Refusal {
     }
 }
 
-/// How far authentication is.
+/// The progress of authentication.
 #[derive(Debug)]
 enum Auth {
     Open,
@@ -80,7 +80,7 @@ enum Auth {
     Proven,
 }
 
-/// Who the initiator is and what it wants, from its first request.
+/// The initiator's identity and requested session, from the first login request.
 #[derive(Clone, Debug)]
 struct InitialRequest {
     initiator: String,
@@ -89,7 +89,7 @@ struct InitialRequest {
     target: Option<(String, VolumeId)>,
 }
 
-/// A session that is agreed.
+/// The result of a successful login.
 #[derive(Debug)]
 pub(crate) struct Established {
     pub(crate) params: Params,
@@ -101,18 +101,18 @@ pub(crate) struct Established {
     pub(crate) login: SessionLogin,
 }
 
-/// What came of a login request.
+/// The outcome of a login request.
 #[derive(Debug)]
 pub(crate) enum Progress {
-    /// Answered, and more is to come.
+    /// The login continues with further requests.
     More,
-    /// Answered, and the session is in full feature phase.
+    /// The session enters the full feature phase.
     Established(Established),
-    /// Refused; the connection is to close.
+    /// The login was refused, and the connection must close.
     Refused(CloseReason),
 }
 
-/// A login under way.
+/// A login in progress.
 #[derive(Debug)]
 pub(crate) struct Login {
     needs_chap: bool,
@@ -130,7 +130,7 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// `tsih` names the session if it comes to be.
+    /// Starts a login. `tsih` becomes the session handle if the login succeeds.
     pub(crate) fn new(entropy: [u8; 32], tsih: u16, needs_chap: bool) -> Self {
         Self {
             needs_chap,
@@ -148,7 +148,7 @@ impl Login {
         }
     }
 
-    /// Answers a login request: the response's header and text, and what comes of it.
+    /// Handles a login request. Returns the header and text of the response, and the outcome.
     pub(crate) fn request(&mut self, pdu: &Pdu, exports: &Exports) -> (Header, Vec<u8>, Progress) {
         let mut header = self.response(pdu);
         let result = self.decide(pdu, exports);
@@ -176,7 +176,8 @@ impl Login {
         }
     }
 
-    /// What the first request seeks that a newer map than that of `exports` may have.
+    /// Checks whether the first login request must wait for an up-to-date cluster map. Returns the reason if
+    /// so: the request names an unknown volume, or opens a discovery session to list the volumes.
     pub(crate) fn needed_lookup(&self, pdu: &Pdu, exports: &Exports) -> Option<ExportQuery> {
         let is_refused_anyway = exports.not_joined || (self.needs_chap && exports.chap.is_none());
         if is_refused_anyway || self.initial_request.is_some() || pdu.header.flags() & CONTINUE != 0 {
@@ -224,7 +225,8 @@ impl Login {
         let pairs = pairs(&core::mem::take(&mut self.text)).ok_or(Refusal::InitiatorError)?;
         let mut text = Vec::new();
         if self.initial_request.is_none() {
-            // A login may begin with either stage.
+            // Adopt the stage of the first request. A login may begin with either the security or the
+            // operational stage.
             self.stage = stage;
             let leading = parse_initial_request(pdu, &pairs, exports)?;
             if leading.kind == SessionKind::Normal {
@@ -270,7 +272,8 @@ impl Login {
     ) -> Result<(), Refusal> {
         let get = |key: &str| pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
         //= RFC 7143 12.1.3
-        // CHAP_I or CHAP_C of the initiator asks this target to prove itself: it has no secret for that.
+        // Refuse mutual CHAP, which the initiator requests by sending `CHAP_I` or `CHAP_C`. This target has
+        // no secret to authenticate itself with.
         if get("CHAP_C").is_some() || get("CHAP_I").is_some() {
             return Err(Refusal::AuthenticationFailed);
         }
@@ -328,12 +331,12 @@ impl Login {
             let answer = if operational || is_identity_key(key) {
                 self.params.negotiate(key, offer, kind)
             } else {
-                // Operational keys have their own stage.
+                // Operational keys are not allowed in the security stage.
                 KeyResponse::Value("NotUnderstood".to_string())
             };
             let known = answer != KeyResponse::Value("NotUnderstood".to_string());
             //= RFC 7143 6.3
-            // A key is negotiated once.
+            // A key may be negotiated only once.
             if known && !is_identity_key(key) && !self.settled.insert(key.clone()) {
                 return Err(Refusal::InitiatorError);
             }
@@ -370,26 +373,28 @@ impl Login {
     }
 }
 
-/// What is answered, and the stage to go to.
+/// The response text and the next stage, if the stage changes.
 struct Decision {
     text: Vec<u8>,
     transit: Option<u8>,
 }
 
-/// The keys of a first request, which belong to no stage.
+/// Returns true for the keys that name the initiator, the target and the session type. They are valid in any
+/// login stage, because a login may skip the security stage.
 fn is_identity_key(key: &str) -> bool {
     matches!(key, "InitiatorName" | "InitiatorAlias" | "TargetName" | "SessionType")
 }
 
 //= RFC 7143 6.3, 13.4, 13.5, 13.21
-/// Reads the first request.
+/// Parses and validates the first login request.
 fn parse_initial_request(
     pdu: &Pdu,
     pairs: &[(String, String)],
     exports: &Exports,
 ) -> Result<InitialRequest, Refusal> {
     let get = |key: &str| pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
-    // A session has one connection, and a lost one is not resumed.
+    // Refuse a non-zero session handle (TSIH), which refers to an existing session. Adding or resuming a
+    // connection is not supported.
     if pdu.header.u16(14) != 0 {
         return Err(Refusal::SessionDoesNotExist);
     }

@@ -1,4 +1,4 @@
-//! NOP-Out and NOP-In: each side asks whether the other one is there.
+//! NOP-Out and NOP-In: the pings with which each side checks that the other is alive.
 //!
 //! Source: RFC 7143 11.18, 11.19.
 
@@ -11,11 +11,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{SessionOutput, Time};
 
-/// The transfer tag of the target's own pings: no answer is told from another.
+/// The transfer tag of all pings from the target. Replies do not need to be distinguished.
 const PING_TAG: u32 = 1;
 
 impl FullFeature {
-    /// Answers a ping, with the data that came with it. A NOP-Out without a tag answers the target's own.
+    /// Replies to a ping and echoes its data. Ignores a NOP-Out without a task tag, which is a reply to the
+    /// target's own ping.
     pub(crate) fn nop_out(&mut self, pdu: Pdu, out: &mut Vec<SessionOutput>) {
         if pdu.header.task_tag() == NO_TAG {
             return;
@@ -35,12 +36,12 @@ impl FullFeature {
         self.send(header, data, out);
     }
 
-    /// When the target wants to ask.
+    /// Returns the time of the next ping, or `None` while a ping is outstanding.
     pub(crate) fn ping_at(&self) -> Option<Time> {
         (!self.ping_outstanding).then_some(self.last_received + PING_AFTER)
     }
 
-    /// Asks, after a long silence, once.
+    /// Sends one ping once the initiator has been silent for `PING_AFTER`.
     pub(crate) fn ping_when_due(&mut self, now: Time, out: &mut Vec<SessionOutput>) {
         if self.ping_at().is_none_or(|due| now < due) {
             return;
@@ -49,7 +50,7 @@ impl FullFeature {
         self.ping(out);
     }
 
-    /// Asks whether the initiator is there.
+    /// Sends a NOP-In that requests a reply.
     pub(crate) fn ping(&mut self, out: &mut Vec<SessionOutput>) {
         let mut header = Header::new(response::NOP_IN);
         header.set_u32(16, NO_TAG);

@@ -1,5 +1,5 @@
-//! What a session's two sides agree on: the keys of RFC 7143 13, their defaults, and how each is decided from
-//! the initiator's offer and this target's limits.
+//! Negotiation of session parameters: the keys of RFC 7143 13 and their defaults. Each value follows from the
+//! initiator's offer and this target's limits.
 //!
 //! Source: RFC 7143 6.2, 13.
 
@@ -10,27 +10,26 @@ use alloc::{
     vec::Vec,
 };
 
-/// The longest data segment that this target takes, in full feature phase.
+/// Maximum data segment length that this target accepts in the full feature phase.
 pub(crate) const MAX_RECEIVE_BYTES: u32 = 256 << 10;
-/// The longest data segment in login phase (RFC 7143 13.12: the default of either side).
+/// Maximum data segment length during login. This is the default for both sides (RFC 7143 13.12).
 pub(crate) const LOGIN_RECEIVE_BYTES: u32 = 8192;
-/// The most data of a write that comes without being asked for.
+/// Maximum amount of unsolicited data per write.
 const FIRST_BURST_BYTES: u32 = 64 << 10;
-/// The most data that one R2T asks for.
+/// Maximum amount of data that one R2T requests.
 const MAX_BURST_BYTES: u32 = 1 << 20;
 const MAX_R2TS: u32 = 8;
-/// What a length's value may be (RFC 7143 13.12 to 13.14).
+/// Bounds for the values of length keys (RFC 7143 13.12 to 13.14).
 const MIN_LENGTH: u32 = 512;
 const MAX_LENGTH: u32 = (1 << 24) - 1;
 
-/// Which kind of session it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SessionKind {
     Discovery,
     Normal,
 }
 
-/// What is agreed.
+/// The negotiated session parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Params {
     pub(crate) digests: Digests,
@@ -39,7 +38,7 @@ pub(crate) struct Params {
     pub(crate) first_burst: u32,
     pub(crate) max_burst: u32,
     pub(crate) max_r2ts: u32,
-    /// The longest data segment that the initiator takes.
+    /// Maximum data segment length that the initiator accepts.
     pub(crate) max_send_bytes: u32,
 }
 
@@ -58,14 +57,14 @@ impl Default for Params {
     }
 }
 
-/// What is to be said to a key.
+/// The target's response to an offered key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeyResponse {
-    /// key=value
+    /// Respond with `key=value`.
     Value(String),
-    /// Nothing: the key declares.
+    /// No response is needed, as for a declarative key.
     Silent,
-    /// The value breaks the key's rules: the login fails.
+    /// The value is invalid for the key, so the login fails.
     Invalid,
 }
 
@@ -74,7 +73,7 @@ fn value(text: impl ToString) -> KeyResponse {
 }
 
 //= RFC 7143 6.2.2.3
-/// The keys that only say something.
+/// Declarative keys, which get no response.
 const DECLARED: [&str; 8] = [
     "InitiatorName",
     "InitiatorAlias",
@@ -87,7 +86,7 @@ const DECLARED: [&str; 8] = [
 ];
 
 impl Params {
-    /// Decides an operational key, and keeps what is decided.
+    /// Negotiates an operational key and stores the result.
     pub(crate) fn negotiate(&mut self, key: &str, offer: &str, kind: SessionKind) -> KeyResponse {
         if offer == "NotUnderstood" || offer == "Reject" || offer == "Irrelevant" {
             return KeyResponse::Silent;
@@ -142,14 +141,14 @@ impl Params {
         }
     }
 
-    /// Once all is said: the first burst is never longer than any burst.
+    /// Limits `FirstBurstLength` to `MaxBurstLength`. Call this after all keys are negotiated.
     pub(crate) fn finalise(&mut self) {
         //= RFC 7143 13.14
         self.first_burst = self.first_burst.min(self.max_burst);
     }
 }
 
-/// A number as RFC 7143 6.1 spells it: decimal or 0x hexadecimal.
+/// Parses a decimal or `0x` hexadecimal number (RFC 7143 6.1) within `min..=max`.
 fn number(text: &str, min: u32, max: u32) -> Option<u32> {
     let parsed = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(hex) => u32::from_str_radix(hex, 16).ok()?,
@@ -168,7 +167,7 @@ fn decide_min(offer: &str, min: u32, max: u32, ours: u32, keep: &mut u32) -> Key
     }
 }
 
-/// A boolean key decided by OR (`or`) or AND with our value.
+/// Negotiates a boolean key. Combines the offer with `ours` by OR if `or` is true, and otherwise by AND.
 fn decide_bool(offer: &str, or: bool, ours: bool, keep: &mut bool) -> KeyResponse {
     let offered = match offer {
         "Yes" => true,
@@ -180,7 +179,7 @@ fn decide_bool(offer: &str, or: bool, ours: bool, keep: &mut bool) -> KeyRespons
 }
 
 //= RFC 7143 6.2.1
-/// The first of the offered values that we have.
+/// Selects the first offered value that this target supports.
 fn decide_choice(offer: &str, ours: &[&str]) -> KeyResponse {
     match offer.split(',').find(|choice| ours.contains(choice)) {
         Some(choice) => value(choice),
@@ -195,7 +194,7 @@ fn decide_digest(offer: &str, keep: &mut bool) -> KeyResponse {
 }
 
 //= RFC 7143 6.1
-/// The pairs of a text segment; `None` when one is no pair.
+/// Parses the `key=value` pairs of a text segment. Returns `None` if any is malformed.
 pub(crate) fn pairs(text: &[u8]) -> Option<Vec<(String, String)>> {
     let mut pairs = Vec::new();
     for entry in text.split(|byte| *byte == 0).filter(|entry| !entry.is_empty()) {
@@ -208,7 +207,7 @@ pub(crate) fn pairs(text: &[u8]) -> Option<Vec<(String, String)>> {
     Some(pairs)
 }
 
-/// A pair as it goes on the wire.
+/// Appends a null-terminated `key=value` pair.
 pub(crate) fn push_pair(text: &mut Vec<u8>, key: &str, value: &str) {
     text.extend(format!("{key}={value}\0").into_bytes());
 }

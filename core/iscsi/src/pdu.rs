@@ -1,4 +1,5 @@
-//! Protocol data units: the basic header segment, its fields, and whole PDUs with digests on their way out.
+//! Protocol data units (PDUs): the fields of the basic header segment, and the encoding of outgoing PDUs with
+//! digests.
 //!
 //! Source: RFC 7143 11.
 
@@ -11,7 +12,7 @@ use holdfast_checksum::crc32c;
 pub(crate) const BHS_BYTES: usize = 48;
 /// Bytes in a digest.
 pub(crate) const DIGEST_BYTES: usize = 4;
-/// A tag that names nothing.
+/// The reserved tag value that means "no tag".
 pub(crate) const NO_TAG: u32 = 0xffff_ffff;
 
 //= RFC 7143 11.2.1.2
@@ -48,7 +49,7 @@ pub(crate) const FINAL: u8 = 0x80;
 pub(crate) struct Header(pub(crate) [u8; BHS_BYTES]);
 
 impl Header {
-    /// An empty one of that operation code, final.
+    /// Creates a zeroed header with `opcode` and the F bit set.
     pub(crate) fn new(opcode: u8) -> Self {
         let mut bytes = [0; BHS_BYTES];
         bytes[0] = opcode;
@@ -67,11 +68,11 @@ impl Header {
     pub(crate) fn is_final(&self) -> bool {
         self.0[1] & FINAL != 0
     }
-    /// Additional header segments, in bytes.
+    /// Returns the total length of the additional header segments.
     pub(crate) fn ahs_bytes(&self) -> usize {
         usize::from(self.0[4]) * 4
     }
-    /// The data segment, in bytes, without its padding.
+    /// Returns the length of the data segment, without padding.
     pub(crate) fn data_bytes(&self) -> usize {
         (usize::from(self.0[5]) << 16) | (usize::from(self.0[6]) << 8) | usize::from(self.0[7])
     }
@@ -80,11 +81,11 @@ impl Header {
         lun.copy_from_slice(&self.0[8..16]);
         lun
     }
-    /// The initiator task tag.
+    /// Returns the initiator task tag.
     pub(crate) fn task_tag(&self) -> u32 {
         self.u32(16)
     }
-    /// The target transfer tag of those PDUs that have one.
+    /// Returns the target transfer tag, for PDU types that have one.
     pub(crate) fn transfer_tag(&self) -> u32 {
         self.u32(20)
     }
@@ -109,44 +110,45 @@ impl Header {
     }
 }
 
-/// A PDU as it arrived. Additional header segments are checked and dropped: no command of ours needs one.
+/// A received PDU. Additional header segments are verified by the header digest and then dropped, because no
+/// supported command needs them.
 #[derive(Clone)]
 pub(crate) struct Pdu {
     pub(crate) header: Header,
-    /// The data segment, in pieces as they came from the socket, without padding.
+    /// The data segment without padding, in the chunks in which it was received.
     pub(crate) data: Vec<Bytes>,
-    /// The data segment does not match its digest.
+    /// True if the data segment does not match its digest.
     pub(crate) data_damaged: bool,
 }
 
 impl fmt::Debug for Pdu {
-    /// Without its data, which may prove who somebody is.
+    /// Omits the data, which may contain credentials.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pdu").field("opcode", &self.header.opcode()).finish_non_exhaustive()
     }
 }
 
 impl Pdu {
-    /// The data segment in one piece; for the short ones.
+    /// Copies the data segment into one buffer. Intended for short segments.
     pub(crate) fn text(&self) -> Vec<u8> {
         self.data.concat()
     }
 }
 
 //= RFC 7143 6.1, 13.1
-/// Which digests both sides agreed on.
+/// The digests negotiated for a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Digests {
     pub(crate) header: bool,
     pub(crate) data: bool,
 }
 
-/// The digest's bytes on the wire.
+/// Returns the CRC32C of `bytes` in wire order.
 pub(crate) fn digest(bytes: &[u8]) -> [u8; DIGEST_BYTES] {
     crc32c(bytes).to_le_bytes()
 }
 
-/// A PDU for the initiator, in pieces: header and padding of ours, the data as it is.
+/// Encodes a PDU as a list of chunks. The chunks of `data` are passed through unchanged.
 pub(crate) fn encode(mut header: Header, data: Vec<Bytes>, digests: Digests) -> Vec<Bytes> {
     let bytes: usize = data.iter().map(Bytes::len).sum();
     header.set_data_bytes(bytes);
@@ -167,7 +169,7 @@ pub(crate) fn encode(mut header: Header, data: Vec<Bytes>, digests: Digests) -> 
     pieces
 }
 
-/// The digest of a data segment and its padding.
+/// Returns the digest of a data segment and its padding.
 pub(crate) fn data_digest(data: &[Bytes], padding: usize) -> [u8; DIGEST_BYTES] {
     match data {
         [one] if padding == 0 => digest(one),

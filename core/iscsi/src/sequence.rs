@@ -1,25 +1,25 @@
-//! The numbers that both sides keep: StatSN of what the target says, and the window of command numbers that
-//! the initiator may use.
+//! Sequence numbers: the StatSN of the target's responses, and the window of CmdSNs that the initiator may
+//! use.
 //!
 //! Source: RFC 7143 4.2.2.
 
 use crate::pdu::Header;
 
-/// How many commands the initiator may have at the target at once.
+/// Maximum number of outstanding commands per session.
 pub(crate) const QUEUE_DEPTH: u32 = 128;
 
-/// What is to become of a command with a number.
+/// The result of checking a command's CmdSN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// It is next.
+    /// The command is the next in sequence.
     InOrder,
-    /// It is outside of the window: to be ignored.
+    /// The command is outside the window and must be ignored.
     Outside,
-    /// One before it is missing, and on one ordered connection will not come.
+    /// An earlier command is missing. On a single ordered connection it will never arrive.
     Gap,
 }
 
-/// The numbers of one connection.
+/// The sequence numbers of a connection.
 #[derive(Debug)]
 pub(crate) struct Sequence {
     stat_sn: u32,
@@ -28,19 +28,20 @@ pub(crate) struct Sequence {
 }
 
 impl Sequence {
-    /// From the command number of the login.
+    /// Starts the command window at the CmdSN of the login.
     pub(crate) fn new(command_sn: u32) -> Self {
         Self { stat_sn: 1, expected: command_sn, max: command_sn.wrapping_add(QUEUE_DEPTH - 1) }
     }
 
     //= RFC 7143 4.2.2.1
-    /// Judges a command's number, and counts it when it is next. An immediate command has no number of its own.
+    /// Checks a CmdSN and advances ExpCmdSN if it is in order. Immediate commands do not consume a number.
     pub(crate) fn arrived(&mut self, command_sn: u32, immediate: bool) -> Arrival {
         if immediate {
             return Arrival::InOrder;
         }
         let ahead = command_sn.wrapping_sub(self.expected);
-        // Compared as RFC 1982 does; an empty window lies behind `expected`.
+        // Compute the size of the command window in serial number arithmetic (RFC 1982). It is zero when
+        // `max` is `expected - 1`.
         let room = self.max.wrapping_add(1).wrapping_sub(self.expected);
         if ahead >= room {
             return Arrival::Outside;
@@ -52,7 +53,7 @@ impl Sequence {
         Arrival::InOrder
     }
 
-    /// Opens the window for as many commands as there is room; it never closes again by itself.
+    /// Advances MaxCmdSN to allow `room` more commands. MaxCmdSN never moves backwards.
     pub(crate) fn open(&mut self, room: u32) {
         let max = self.expected.wrapping_add(room.min(QUEUE_DEPTH)).wrapping_sub(1);
         if (max.wrapping_sub(self.max) as i32) > 0 {
@@ -60,20 +61,20 @@ impl Sequence {
         }
     }
 
-    /// Puts the numbers into a PDU that has a status number of its own.
+    /// Writes StatSN, ExpCmdSN and MaxCmdSN into `header`, and advances StatSN.
     pub(crate) fn stamp(&mut self, header: &mut Header) {
         self.stamp_without_status(header);
         header.set_u32(24, self.stat_sn);
         self.stat_sn = self.stat_sn.wrapping_add(1);
     }
 
-    /// Puts the numbers into a PDU that shows the next status number and does not use it.
+    /// Writes StatSN, ExpCmdSN and MaxCmdSN into `header`, without advancing StatSN.
     pub(crate) fn stamp_unnumbered(&mut self, header: &mut Header) {
         self.stamp_without_status(header);
         header.set_u32(24, self.stat_sn);
     }
 
-    /// Puts the numbers into a PDU that has no status number.
+    /// Writes ExpCmdSN and MaxCmdSN into a header that has no StatSN.
     pub(crate) fn stamp_without_status(&mut self, header: &mut Header) {
         header.set_u32(28, self.expected);
         header.set_u32(32, self.max);

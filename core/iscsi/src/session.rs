@@ -1,11 +1,11 @@
-//! One initiator's connection, which is its whole session.
+//! An initiator's session, which consists of exactly one connection.
 //!
 //! ```text
 //! Login --> FullFeature --> Closed
 //!    \________________________^
 //! ```
 //!
-//! This file takes the stream apart and hands each PDU to the phase that the session is in.
+//! This module splits the stream into PDUs and passes each to the current phase.
 
 use crate::{
     framer::{FrameError, Framer},
@@ -21,24 +21,25 @@ use holdfast_types::{
     BlockResult, CloseReason, Duration, ExportQuery, Exports, SessionId, SessionOutput, Time,
 };
 
-/// How long a login may take.
+/// Timeout for the whole login phase.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(15);
-/// After this much silence the target asks whether the initiator is there. Silence never ends a session: that
-/// is for the connection's own keepalive.
+/// Idle time after which the target pings the initiator. A missing reply never closes the session; TCP
+/// keepalive detects dead connections.
 pub const PING_AFTER: Duration = Duration::from_secs(30);
-/// How much data of commands the session asks for or has the volume work on at once. Further commands wait in
-/// the session.
+/// Maximum amount of command data that a session has solicited or submitted to the volume. Further commands
+/// queue in the session.
 pub const MAX_IN_FLIGHT_BYTES: usize = 8 << 20;
-/// How much a session holds at all before it takes no more input: what is in flight, and a first burst of each
-/// command that the window lets in. A peer that keeps to the window does not meet it.
+/// Memory use above which a session stops reading input. It allows for [`MAX_IN_FLIGHT_BYTES`] plus the
+/// unsolicited data (`FirstBurstLength`) of every command in the command window. An initiator that respects
+/// the window stays below this limit.
 pub const MAX_HELD_BYTES: usize = 24 << 20;
 
-/// What a session needs to know of where it runs.
+/// The settings that the gateway provides to a new session.
 #[derive(Clone)]
 pub struct SessionConfig {
     /// The portal's address as the initiator sees it, such as "127.0.0.1:3260", for SendTargets.
     pub portal: String,
-    /// Whether nobody may log in without CHAP: the portal can be reached from other hosts.
+    /// True if login requires CHAP, because other hosts can reach the portal.
     pub needs_chap: bool,
     /// Random bytes, fresh for every session: the source of CHAP challenges.
     pub entropy: [u8; 32],
@@ -55,14 +56,15 @@ enum Phase {
     Login {
         login: Box<Login>,
         deadline: Time,
-        /// A request that waits for a newer map, for as long as that takes. What follows it is not looked at yet.
+        /// A login request that is waiting, without timeout, for a cluster map refresh. Later input stays
+        /// unparsed until then.
         held: Option<Pdu>,
     },
     FullFeature(Box<FullFeature>),
     Closed,
 }
 
-/// A session: bytes in; bytes and block requests out.
+/// An iSCSI session, which turns received bytes into bytes to send and block requests.
 #[derive(Debug)]
 pub struct Session {
     config: SessionConfig,
@@ -71,10 +73,10 @@ pub struct Session {
 }
 
 impl Session {
-    /// A connection that was just accepted.
+    /// Creates the session for a newly accepted connection.
     pub fn new(now: Time, id: SessionId, config: SessionConfig) -> Self {
-        // A session handle is never zero (RFC 7143 11.13.4); sessions of one gateway differ in it as far as its
-        // two bytes go, and nothing is looked up by it.
+        // Derive the session handle (TSIH) from `id`. It must not be zero (RFC 7143 11.13.4). Handles repeat
+        // after 65535 sessions, which is harmless because they are never used for lookups.
         let tsih = (id.0 % u64::from(u16::MAX)) as u16 + 1;
         let login = Box::new(Login::new(config.entropy, tsih, config.needs_chap));
         Session {
@@ -84,7 +86,7 @@ impl Session {
         }
     }
 
-    /// Bytes arrived, cut anyhow.
+    /// Processes received bytes, which may be split at any point.
     pub fn received(&mut self, now: Time, bytes: Bytes, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if matches!(self.phase, Phase::Closed) {
             return;
@@ -110,8 +112,8 @@ impl Session {
         }
     }
 
-    /// Somebody looked for a newer map, as [`SessionOutput::LookForVolumes`] asked. If one was found, or this one is
-    /// still the newest, `exports` are as new as the question.
+    /// Continues the login after the cluster map refresh requested by [`SessionOutput::RefreshExports`].
+    /// `found` is true if the refresh succeeded, so that `exports` is at least as recent as that request.
     pub fn lookup_finished(
         &mut self,
         now: Time,
@@ -130,7 +132,7 @@ impl Session {
         self.received(now, Bytes::new(), exports, out);
     }
 
-    /// A submitted request has its result.
+    /// Handles the result of a submitted request.
     pub fn completed(
         &mut self,
         _now: Time,
@@ -144,8 +146,8 @@ impl Session {
         }
     }
 
-    /// Whether the initiator takes what it is sent. While it does not, commands that wait are not started, so that
-    /// what piles up for it is bounded.
+    /// Records whether the initiator is reading its responses. While it is not, queued commands do not start,
+    /// which bounds the unsent output.
     pub fn set_peer_reading(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if let Phase::FullFeature(full) = &mut self.phase {
             full.tasks.output_blocked = !takes;
@@ -153,14 +155,14 @@ impl Session {
         }
     }
 
-    /// Sends something that the initiator, or its host for it, acknowledges if it is there.
+    /// Sends a ping, which a live initiator or its host's TCP stack will acknowledge.
     pub fn ping(&mut self, out: &mut Vec<SessionOutput>) {
         if let Phase::FullFeature(full) = &mut self.phase {
             full.ping(out);
         }
     }
 
-    /// A volume was made, resized or deleted.
+    /// Handles the creation, resize or deletion of a volume.
     pub fn exports_changed(&mut self, _now: Time, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if let Phase::FullFeature(full) = &mut self.phase
             && let Some(reason) = full.exports_changed(exports, out)
@@ -169,7 +171,7 @@ impl Session {
         }
     }
 
-    /// A timer of [`Session::next_timer`] is due.
+    /// Handles the expiry of the timer from [`Session::next_timer`].
     pub fn timer(&mut self, now: Time, _exports: &Exports, out: &mut Vec<SessionOutput>) {
         match &mut self.phase {
             Phase::Login { deadline, held: None, .. } if now >= *deadline => {
@@ -180,7 +182,7 @@ impl Session {
         }
     }
 
-    /// When [`Session::timer`] wants to be called.
+    /// Returns the time at which [`Session::timer`] should be called next.
     pub fn next_timer(&self) -> Option<Time> {
         match &self.phase {
             Phase::Login { held: Some(_), .. } => None,
@@ -190,18 +192,19 @@ impl Session {
         }
     }
 
-    /// Whether more bytes may be read from the peer.
+    /// Returns true if more bytes may be read from the peer.
     pub fn wants_input(&self) -> bool {
         match &self.phase {
             Phase::Login { held: None, .. } => true,
-            // What hangs up while it waits is noticed only while it is read.
+            // Keep reading a limited amount while the login waits for a cluster map refresh. Otherwise a
+            // disconnect would go unnoticed.
             Phase::Login { held: Some(_), .. } => self.framer.buffered() <= LOGIN_RECEIVE_BYTES as usize,
             Phase::FullFeature(full) => full.held_bytes() + self.framer.buffered() <= MAX_HELD_BYTES,
             Phase::Closed => false,
         }
     }
 
-    /// How many bytes of data this session holds or has the volume work on: for metrics and tests.
+    /// Returns the number of bytes that are buffered or in flight to the volume. Used for metrics and tests.
     pub fn held_bytes(&self) -> usize {
         let held = match &self.phase {
             Phase::FullFeature(full) => full.held_bytes(),

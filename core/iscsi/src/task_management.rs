@@ -1,15 +1,16 @@
-//! Task management: commands that are given up. Such a command is never answered, and what still comes of its request is
-//! dropped.
+//! Task management: aborts and resets. An aborted command gets no response, and the result of its request is
+//! discarded.
 //!
-//! Who hears that a write is aborted goes on, over another path even, and writes the same blocks anew. So that is said only
-//! once the volume has answered the write: it has ended, or can never take effect (docs/decisions/0034). Reads that are
-//! aborted are waited for by nobody.
+//! After a write is aborted, the initiator may write the same blocks again, possibly over another path. The
+//! abort is therefore confirmed only when the volume has answered the write. By then the write has either
+//! finished or can never take effect (docs/decisions/0034). An abort does not wait for reads.
 //!
-//! A reset is answered when the volume has answered everything from before: an initiator whose commands wait for hosts to
-//! return resets the unit again and again if that seems to work, and after some times fails them (Linux: five). One that
-//! gets no answer, to an abort or to a reset, logs in anew instead, for as long as it takes (docs/decisions/0033).
+//! A reset is confirmed only when the volume has answered all earlier requests. If resets appeared to succeed
+//! during an outage, the initiator would repeat them and then fail its commands (Linux after five attempts).
+//! An initiator whose abort or reset gets no response instead logs in again, for as long as necessary
+//! (docs/decisions/0033).
 //!
-//! A reset reaches the commands of this session only: other gateways' initiators are not disturbed.
+//! A reset affects only the commands of this session, and not initiators on other gateways.
 //!
 //! Source: RFC 7143 11.5, 11.6; SAM-5 7.
 
@@ -31,14 +32,15 @@ const CLEAR_TASK_SET: u8 = 4;
 const LOGICAL_UNIT_RESET: u8 = 5;
 const TARGET_WARM_RESET: u8 = 6;
 const TASK_REASSIGN: u8 = 8;
-/// So many may wait for their answer; of further ones the oldest is never answered.
+/// Maximum number of pending task management requests. Beyond it, the oldest is dropped without a response.
 const MAX_PENDING_MANAGEMENT: usize = 2 * QUEUE_DEPTH as usize;
 
-/// A function that is done when these requests are not at the volume any more.
+/// An abort or reset whose response is delayed until the volume requests with tags in `requests` have
+/// completed.
 #[derive(Debug)]
 pub(crate) struct PendingManagement {
     requests: RangeInclusive<u64>,
-    /// Those that only read count, too.
+    /// True if the response waits for reads as well as writes. Resets do, and aborts do not.
     reads: bool,
     task_tag: u32,
 }
@@ -86,7 +88,7 @@ impl FullFeature {
         self.send(header, Vec::new(), out);
     }
 
-    /// Answers what has nothing at the volume any more.
+    /// Responds to each pending abort or reset that no longer has volume requests to wait for.
     pub(crate) fn complete_pending_management(&mut self, out: &mut Vec<SessionOutput>) {
         let tasks = &self.tasks;
         let done = self.pending_management.extract_if(.., |m| !tasks.any_in_flight(&m.requests, m.reads));
@@ -95,7 +97,8 @@ impl FullFeature {
         }
     }
 
-    /// Carries a function out, and says which requests have to be answered by the volume before it is done.
+    /// Executes a task management function. Returns its outcome and the volume requests that must complete
+    /// before the response is sent.
     fn manage(&mut self, header: &Header) -> (Outcome, RangeInclusive<u64>) {
         let function = header.flags() & 0x7f;
         let of_a_unit = matches!(function, ABORT_TASK_SET | CLEAR_TASK_SET | LOGICAL_UNIT_RESET);
@@ -108,10 +111,12 @@ impl FullFeature {
                 let task = header.transfer_tag();
                 let is_here = self.tasks.remove(task).is_some();
                 return match self.tasks.aborted_request(task) {
-                    // Also if it was aborted before, and that is not answered yet.
+                    // The aborted command still has a volume request in flight, which the response may have
+                    // to wait for. This also applies if the initiator repeats the abort.
                     Some(request) => (Outcome::Complete, request..=request),
                     None if is_here => (Outcome::Complete, 0..=0),
-                    // On one ordered connection a command that is not here was answered before, or never sent.
+                    // Report an unknown command as nonexistent. On a single ordered connection it cannot
+                    // arrive later: it has either completed or was never sent.
                     None => (Outcome::NoSuchTask, 0..=0),
                 };
             }

@@ -1,4 +1,5 @@
-//! Text requests in full feature phase: SendTargets, and the one key that may change during a session.
+//! Text requests in the full feature phase: `SendTargets`, and `MaxRecvDataSegmentLength`, the only key that
+//! may change during a session.
 //!
 //! Source: RFC 7143 11.10, 11.11, appendix C.
 
@@ -12,10 +13,10 @@ use alloc::{format, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{Exports, SessionOutput};
 
-/// How much text of one request may be spread over several PDUs.
+/// Maximum total text length of a request that spans several PDUs.
 const MAX_TEXT_BYTES: usize = 64 << 10;
 const CONTINUE: u8 = 0x40;
-/// The transfer tag of an exchange that goes on.
+/// The transfer tag of an unfinished text exchange.
 const EXCHANGE_TAG: u32 = 2;
 
 impl FullFeature {
@@ -26,7 +27,7 @@ impl FullFeature {
             return self.reject(&pdu.header, RejectReason::InvalidField, out);
         }
         if pdu.header.transfer_tag() == NO_TAG {
-            // A new exchange ends an old one.
+            // A new exchange discards any unfinished one.
             self.text_in = Vec::new();
             self.text_out = Bytes::new();
         }
@@ -81,7 +82,7 @@ impl FullFeature {
         }
     }
 
-    /// Sends as much text as the initiator takes; the rest waits for its next request.
+    /// Sends as much text as fits in one PDU. The rest waits for the initiator's next request.
     fn send_text(&mut self, pdu: &Pdu, request_goes_on: bool, out: &mut Vec<SessionOutput>) {
         let len = self.text_out.len().min(self.params.max_send_bytes as usize);
         let data = self.text_out.split_to(len);

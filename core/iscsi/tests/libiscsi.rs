@@ -1,6 +1,7 @@
-//! Real initiators against this crate's sessions: libiscsi's tools and QEMU's. (Its conformance suite runs against
-//! a cluster: tests/tests/conformance.rs.)
-//! A tool that is missing fails its test with the package that holds it.
+//! Tests sessions with real initiators: the tools of libiscsi and QEMU. If a tool is missing, its test fails
+//! and names the package to install.
+//!
+//! The libiscsi conformance suite runs against a cluster in tests/tests/conformance.rs.
 
 mod server;
 
@@ -10,7 +11,7 @@ use std::process::Command;
 
 const MIB: u64 = 1 << 20;
 
-/// Runs a tool and returns what it printed; fails when the tool does.
+/// Runs a tool and returns its output. Panics if the tool fails.
 fn run(package: &str, tool: &str, arguments: &[&str]) -> String {
     let (ok, text) = attempt(package, tool, arguments);
     assert!(ok, "{tool} {arguments:?} failed:\n{text}");

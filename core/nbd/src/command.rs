@@ -1,5 +1,5 @@
-//! Commands: what a client asks of its volume, checked and turned into block requests, and what their results
-//! look like to it ("Transmission phase").
+//! Validates NBD commands, turns them into block requests, and turns the results into replies ("Transmission
+//! phase").
 
 use crate::{
     negotiate::Agreement,
@@ -13,9 +13,9 @@ use holdfast_types::{
     VolumeId,
 };
 
-/// Bytes of reads and writes in flight above which nothing more is taken from the peer.
+/// Amount of read and write data in flight at which the session stops accepting commands.
 const IN_FLIGHT_BYTES_MAX: u64 = 8 << 20;
-/// Commands in flight above which nothing more is taken from the peer.
+/// Number of commands in flight at which the session stops accepting more.
 const IN_FLIGHT_COMMANDS_MAX: usize = 1024;
 
 /// The header of a command.
@@ -29,7 +29,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// None where the magic number is wrong.
+    /// Parses a header. Returns `None` if the magic number is wrong.
     pub(crate) fn parse(bytes: &[u8; wire::REQUEST_LEN]) -> Option<Header> {
         let mut bytes = bytes.as_slice();
         (bytes.get_u32() == wire::REQUEST_MAGIC).then(|| Header {
@@ -41,30 +41,31 @@ impl Header {
         })
     }
 
-    /// How many bytes of data follow the header.
+    /// Returns the number of data bytes that follow the header.
     pub(crate) fn payload(&self) -> usize {
         if self.kind == request::WRITE { self.len as usize } else { 0 }
     }
 }
 
-/// A command whose result is awaited.
+/// A command that is waiting for the volume.
 #[derive(Debug)]
 struct Pending {
     header: Header,
-    /// What it counts against the bound.
+    /// Bytes counted against `IN_FLIGHT_BYTES_MAX`.
     bytes: u64,
 }
 
-/// A connection on its volume.
+/// The state of a connection in the transmission phase.
 #[derive(Debug)]
 pub(crate) struct Transmission {
     agreed: Agreement,
     pending: BTreeMap<u64, Pending>,
     pending_bytes: u64,
     last_tag: u64,
-    /// The client said goodbye; what is in flight is still answered.
+    /// True once the client has sent `NBD_CMD_DISC`. Commands in flight still get their replies.
     disconnecting: bool,
-    /// The client does not take what it was sent: nothing is started that would add to it.
+    /// True while the client is not reading its replies. No new command starts, so that no more output
+    /// accumulates.
     pub(crate) output_blocked: bool,
 }
 
@@ -84,7 +85,7 @@ impl Transmission {
         self.agreed.volume
     }
 
-    /// Whether the next command may be taken now.
+    /// Returns true if another command may be accepted.
     pub(crate) fn can_accept_command(&self) -> bool {
         !self.disconnecting
             && !self.output_blocked
@@ -92,7 +93,7 @@ impl Transmission {
             && self.pending.len() < IN_FLIGHT_COMMANDS_MAX
     }
 
-    /// Why the connection is to end now, if it is.
+    /// Returns a reason if the connection should close at this point.
     pub(crate) fn close_reason(&self, exports: &Exports) -> Option<CloseReason> {
         if !self.pending.is_empty() {
             None
@@ -105,7 +106,7 @@ impl Transmission {
         }
     }
 
-    /// One command with its payload.
+    /// Handles a command and its payload.
     pub(crate) fn command(
         &mut self,
         header: Header,
@@ -119,7 +120,7 @@ impl Transmission {
         }
         match self.check(&header, exports) {
             Err(error) => out.push(self.failure(&header, error)),
-            // Reading ahead brings nothing that reading itself does not.
+            // Prefetching has no benefit here, so succeed without doing anything.
             Ok(()) if header.kind == request::CACHE => out.push(reply::simple(header.cookie, None)),
             Ok(()) => self.submit(header, data, out),
         }
@@ -144,7 +145,7 @@ impl Transmission {
         out.push(SessionOutput::Submit { tag: self.last_tag, volume: self.agreed.volume, request });
     }
 
-    /// Whether the command is one that this server offered, on a range that there is.
+    /// Checks that the command and its flags are supported and that its range is valid.
     fn check(&self, header: &Header, exports: &Exports) -> Result<(), NbdError> {
         let allowed = match header.kind {
             request::READ if self.agreed.structured => command_flag::DF,
@@ -155,7 +156,7 @@ impl Transmission {
             request::FLUSH => 0,
             _ => return Err(NbdError::Invalid),
         };
-        // FUA may stand on every command; every write is stable when it is answered anyway.
+        // FUA is allowed on every command. It has no effect, because every acknowledged write is durable.
         if header.flags & !(allowed | command_flag::FUA) != 0 {
             return Err(NbdError::Invalid);
         }
@@ -178,7 +179,8 @@ impl Transmission {
         }
     }
 
-    /// A command's result. A tag that is not awaited is passed over. Some: the connection ends at once.
+    /// Handles the result of a request, ignoring unknown tags. Returns a reason if the connection must close
+    /// immediately.
     pub(crate) fn completed(
         &mut self,
         tag: u64,
@@ -188,7 +190,8 @@ impl Transmission {
         let Pending { header, bytes } = self.pending.remove(&tag)?;
         self.pending_bytes -= bytes;
         match result {
-            // Not answered: the client goes on over another gateway, where the command may still succeed.
+            // This session is fenced, so close the connection instead of reporting an error. The client
+            // continues on another gateway, where the command may still succeed.
             Err(BlockError::Fenced) => {
                 return Some(CloseReason::Protocol("the session was taken over by another gateway"));
             }
@@ -215,13 +218,15 @@ impl Transmission {
                 let told = reply::block_status(header.cookie, header.len, one, &runs);
                 out.push(told.unwrap_or_else(|| self.failure(header, NbdError::Io)));
             }
-            // Something else than was asked for: wrong data is worse than none.
+            // The volume's reply has the wrong kind or length for this command. Fail rather than return wrong
+            // data.
             (request::READ | request::BLOCK_STATUS, _) => out.push(self.failure(header, NbdError::Io)),
             _ => out.push(reply::simple(header.cookie, None)),
         }
     }
 
-    /// With structured replies, a read must fail in one; block status exists only there.
+    /// Builds an error reply. If structured replies were negotiated, read and block status errors must use
+    /// them.
     fn failure(&self, header: &Header, error: NbdError) -> SessionOutput {
         let structured = matches!(header.kind, request::READ | request::BLOCK_STATUS);
         if structured && self.agreed.structured {
@@ -232,7 +237,8 @@ impl Transmission {
     }
 }
 
-/// "Error values": writing past the end is a lack of space, reading there is a mistake.
+/// Returns the error for access beyond the end of the volume: `ENOSPC` for writes, otherwise `EINVAL` (NBD
+/// protocol, "Error values").
 fn out_of_range(kind: u16) -> NbdError {
     match kind {
         request::WRITE | request::WRITE_ZEROES => NbdError::NoSpace,

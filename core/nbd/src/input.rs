@@ -1,13 +1,13 @@
-//! What was received and not yet understood. Payloads leave as slices of what came in; only headers, and input
-//! that drips in crumbs, are copied.
+//! The buffer for received but unparsed input. Payloads are returned as slices of the received chunks. Only
+//! headers and heavily fragmented input are copied.
 
 use alloc::{collections::VecDeque, vec::Vec};
 use bytes::{Buf, Bytes};
 
-/// Pieces smaller than this on average are gathered, so that a peer that sends single bytes costs no more
-/// memory than one that sends whole buffers.
+/// Average size of the received chunks below which they are merged into one. A peer that sends single bytes
+/// then uses no more memory than one that sends large buffers.
 const SMALL_CHUNK_BYTES: usize = 2048;
-/// So many pieces may be crumbs.
+/// Number of small chunks that are tolerated before compaction.
 const SMALL_CHUNKS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Input {
         self.len
     }
 
-    /// The first `N` bytes, left where they are.
+    /// Returns the first `N` bytes without consuming them.
     pub(crate) fn peek<const N: usize>(&self) -> Option<[u8; N]> {
         if self.len < N {
             return None;
@@ -49,12 +49,12 @@ impl Input {
         Some(header)
     }
 
-    /// Drops the first `count` bytes, which are there.
+    /// Discards the first `count` bytes. Panics if fewer are buffered.
     pub(crate) fn skip(&mut self, count: usize) {
         self.take(count);
     }
 
-    /// The first `count` bytes, which are there, in pieces that follow each other.
+    /// Removes the first `count` bytes and returns them as consecutive chunks. Panics if fewer are buffered.
     pub(crate) fn take(&mut self, mut count: usize) -> Vec<Bytes> {
         assert!(count <= self.len, "the caller looks at the length first");
         self.len -= count;
@@ -71,7 +71,7 @@ impl Input {
         taken
     }
 
-    /// The first `count` bytes, which are there, in one piece.
+    /// Removes the first `count` bytes and returns them as one buffer. Panics if fewer are buffered.
     pub(crate) fn take_whole(&mut self, count: usize) -> Bytes {
         let mut pieces = self.take(count);
         if pieces.len() == 1 {
@@ -80,13 +80,12 @@ impl Input {
         Bytes::from(pieces.concat())
     }
 
-    /// Forgets everything.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 }
 
-/// Reads numbers and strings off the front of an option's data; None when it ends too early.
+/// A parser for the numbers and strings in an option's data. Reads return `None` if the data is too short.
 pub(crate) struct Fields(pub(crate) Bytes);
 
 impl Fields {
@@ -96,7 +95,7 @@ impl Fields {
     pub(crate) fn u32(&mut self) -> Option<u32> {
         self.0.try_get_u32().ok()
     }
-    /// A string after its length.
+    /// Reads a length-prefixed string.
     pub(crate) fn string(&mut self) -> Option<Bytes> {
         let len = self.u32()? as usize;
         (len <= self.0.len()).then(|| self.0.split_to(len))

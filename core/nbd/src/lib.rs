@@ -1,11 +1,13 @@
-//! NBD server sessions: bytes in, bytes and block requests out.
+//! NBD server sessions, which turn received bytes into bytes to send and block requests.
 //!
-//! A [`Session`] speaks the server's side of one NBD connection: fixed newstyle negotiation, then commands. It
-//! promises that no input makes it panic or take unbounded memory, that each command is answered once, and that
-//! a command waits as long as its volume does. It opens nothing, keeps no time and knows nothing of segments or
-//! nodes: requests go out as [`SessionOutput`](holdfast_types::SessionOutput) and results come back by tag.
+//! A [`Session`] implements the server side of one connection: fixed newstyle negotiation, then commands. No
+//! input causes a panic or unbounded memory use. Each command gets one reply and waits for its volume without
+//! a timeout.
 //!
-//! Not offered: TLS, extended headers, resizing under a client, fast zeroes.
+//! A session does no I/O, has no clock, and knows nothing of segments or nodes. It emits requests as
+//! [`SessionOutput`](holdfast_types::SessionOutput) and receives the results by tag.
+//!
+//! Not supported: TLS, extended headers, online resize, fast zeroes.
 //!
 //! Source: the NBD protocol document (NetworkBlockDevice/nbd, doc/proto.md), cited by section.
 #![no_std]

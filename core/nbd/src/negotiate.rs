@@ -1,4 +1,4 @@
-//! Negotiation: what the client asks for before it is on a volume ("Newstyle negotiation", "Option types").
+//! Handles the options that a client sends before it opens a volume ("Newstyle negotiation", "Option types").
 
 use crate::{
     input::Fields,
@@ -11,10 +11,11 @@ use holdfast_types::{
     CloseReason, Export, ExportQuery, Exports, NOT_JOINED, ProcessId, SessionOutput, VolumeId,
 };
 
-/// How often a client may ask for all names. A few bytes ask for as many answers as there are volumes.
+/// Maximum number of `NBD_OPT_LIST` requests per connection. The limit bounds the output, because each
+/// request takes only a few bytes but causes one reply per volume.
 pub(crate) const MAX_LISTS: usize = 16;
 
-/// What has been agreed so far.
+/// The options negotiated so far.
 #[derive(Debug, Default)]
 pub(crate) struct Negotiation {
     /// See [`crate::SessionConfig::for_vms`].
@@ -26,7 +27,7 @@ pub(crate) struct Negotiation {
     allocation_of: Option<String>,
 }
 
-/// What was agreed when commands begin.
+/// The result of negotiation, used in the transmission phase.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Agreement {
     pub(crate) volume: VolumeId,
@@ -35,28 +36,29 @@ pub(crate) struct Agreement {
     pub(crate) allocation: bool,
 }
 
-/// Where an option leads.
+/// The session's next step after an option.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// More options follow.
     Stay,
-    /// Commands follow.
+    /// The transmission phase begins.
     Transmit(Agreement),
     /// The connection ends.
     Close(CloseReason),
 }
 
-/// What a client asked for.
+/// The export that a client's export name resolves to.
 struct ResolvedExport<'a> {
     name: &'a str,
     export: &'a Export,
     process: Option<ProcessId>,
 }
 
-/// An export by the name that the client gave; no name means the only one there is. A process of a virtual machine says which one it
-/// is: `VOLUME@VM.PROCESS`. Where none comes from, there is no such export.
+/// Resolves an export name. An empty name selects the only volume, if there is exactly one.
 ///
-/// `VOLUME=ID` matches only the volume with that id, and never a later one with the same name.
+/// A VM's process identifies itself with `VOLUME@VM.PROCESS`. This form matches only if `for_vms` is true.
+///
+/// `VOLUME=ID` matches only the volume with that ID, and never a later one with the same name.
 fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<ResolvedExport<'a>> {
     if name.is_empty() && exports.volumes.len() == 1 {
         return exports.volumes.iter().next().map(|(name, export)| ResolvedExport {
@@ -79,7 +81,8 @@ fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<Resolved
     id.is_none_or(|id| id == export.volume).then_some(ResolvedExport { name, export, process })
 }
 
-/// What an option seeks that a newer map than that of `exports` may have.
+/// Checks whether an option must wait for an up-to-date cluster map. Returns the reason if so: the option
+/// names an unknown volume, or lists the volumes.
 pub(crate) fn needed_lookup(
     number: u32,
     data: &Bytes,
@@ -105,7 +108,7 @@ impl Negotiation {
         (client_flags & !known == 0).then_some(Negotiation { for_vms, no_zeroes, ..Self::default() })
     }
 
-    /// One option with its data.
+    /// Handles an option and its data.
     pub(crate) fn option(
         &mut self,
         number: u32,
@@ -123,7 +126,8 @@ impl Negotiation {
             | option::SET_META_CONTEXT
                 if exports.not_joined =>
             {
-                // Not "unknown": of the export nothing is known here.
+                // Reply with `ERR_POLICY` rather than `ERR_UNKNOWN`. This node has not joined a cluster, so
+                // it cannot know whether the export exists.
                 out.push(option_reply(number, answer::ERR_POLICY, NOT_JOINED.as_bytes()));
             }
             option::EXPORT_NAME => return self.export_name(&data, exports, out),
@@ -159,7 +163,7 @@ impl Negotiation {
         Agreement { volume, process, structured: self.structured, allocation }
     }
 
-    /// The old way to begin: the answer has no room for a refusal.
+    /// Handles the legacy `NBD_OPT_EXPORT_NAME`. It has no error reply, so a failure closes the connection.
     fn export_name(&mut self, name: &[u8], exports: &Exports, out: &mut Vec<SessionOutput>) -> Step {
         let Some(found) = find(exports, name, self.for_vms) else {
             return Step::Close(CloseReason::NoSuchTarget);
@@ -200,7 +204,8 @@ impl Negotiation {
             data.put_u64(found.export.size);
             data.put_u16(wire::transmission::flags(structured));
         });
-        // Told to everyone: requests that do not keep to it are refused.
+        // Send the block size limits even if the client did not ask for them, because requests that violate
+        // them are refused.
         tell(info::BLOCK_SIZE, &|data| {
             data.put_u32(wire::MIN_BLOCK_BYTES);
             data.put_u32(wire::PREFERRED_BLOCK_BYTES);
@@ -216,7 +221,7 @@ impl Negotiation {
         if number == option::GO { Step::Transmit(self.agreement(&found)) } else { Step::Stay }
     }
 
-    /// Lists or chooses metadata contexts; gives the type of the last reply.
+    /// Lists or selects metadata contexts. Returns the type of the final reply.
     fn meta_context(
         &mut self,
         number: u32,
@@ -226,7 +231,7 @@ impl Negotiation {
     ) -> u32 {
         let choose = number == option::SET_META_CONTEXT;
         if choose {
-            // Whatever comes of this one, it replaces an earlier choice.
+            // `NBD_OPT_SET_META_CONTEXT` clears any earlier selection, even if the option then fails.
             self.allocation_of = None;
             if !self.structured {
                 return answer::ERR_INVALID;
@@ -239,7 +244,7 @@ impl Negotiation {
         let whole = wire::ALLOCATION_CONTEXT.as_bytes();
         let found = match choose {
             true => queries.iter().any(|query| query == whole),
-            // A list may be asked for everything, or for a namespace.
+            // A list request may also query all contexts or a whole namespace.
             false => queries.is_empty() || queries.iter().any(|query| query == whole || query == "base:"),
         };
         if found {
@@ -266,7 +271,7 @@ fn list(exports: &Exports, out: &mut Vec<SessionOutput>) {
     out.push(option_reply(option::LIST, answer::ACK, &[]));
 }
 
-/// The name and the types of information of NBD_OPT_INFO and NBD_OPT_GO.
+/// Parses the export name and information types of `NBD_OPT_INFO` and `NBD_OPT_GO`.
 fn info_request(fields: &mut Fields) -> Option<(Bytes, Vec<u16>)> {
     let name = fields.string().filter(|name| name.len() <= wire::MAX_NAME_BYTES)?;
     let count = fields.u16()?;
@@ -274,12 +279,12 @@ fn info_request(fields: &mut Fields) -> Option<(Bytes, Vec<u16>)> {
     fields.is_empty().then_some((name, wanted))
 }
 
-/// The name and the queries of NBD_OPT_LIST_META_CONTEXT and NBD_OPT_SET_META_CONTEXT.
+/// Parses the export name and queries of `NBD_OPT_LIST_META_CONTEXT` and `NBD_OPT_SET_META_CONTEXT`.
 fn meta_request(fields: &mut Fields) -> Option<(Bytes, Vec<Bytes>)> {
     let name = fields.string().filter(|name| name.len() <= wire::MAX_NAME_BYTES)?;
     let count = fields.u32()?;
     let mut queries = Vec::new();
-    // Each query takes bytes off the data, so a count that lies ends with the data.
+    // Each query consumes input, so the data length bounds the loop even if `count` is wrong.
     for _ in 0..count {
         queries.push(fields.string()?);
     }

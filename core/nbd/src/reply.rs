@@ -1,15 +1,15 @@
-//! Replies to options and commands, as bytes.
+//! Encodes replies to options and commands.
 
 use crate::wire::{self, NbdError, chunk};
 use alloc::vec::Vec;
 use bytes::{BufMut, Bytes};
 use holdfast_types::SessionOutput;
 
-/// The most runs told in one reply of block status. The protocol lets a server tell fewer than asked for; the
-/// client asks again for the rest.
+/// Maximum number of ranges in a block status reply. The protocol allows a partial reply, and the client then
+/// requests the rest.
 const STATUS_RUNS_MAX: usize = 64 << 10;
 
-/// A reply to an option.
+/// Encodes a reply to an option.
 pub(crate) fn option_reply(option: u32, kind: u32, data: &[u8]) -> SessionOutput {
     let mut out = Vec::with_capacity(20 + data.len());
     out.put_u64(wire::OPTION_REPLY_MAGIC);
@@ -20,7 +20,7 @@ pub(crate) fn option_reply(option: u32, kind: u32, data: &[u8]) -> SessionOutput
     SessionOutput::Send(out.into())
 }
 
-/// "Simple reply message". None: success.
+/// Encodes a "Simple reply message". An `error` of `None` means success.
 pub(crate) fn simple(cookie: u64, error: Option<NbdError>) -> SessionOutput {
     let mut out = Vec::with_capacity(16);
     out.put_u32(wire::SIMPLE_REPLY_MAGIC);
@@ -39,16 +39,16 @@ fn chunk_header(kind: u16, cookie: u64, payload: usize, capacity: usize) -> Vec<
     out
 }
 
-/// A structured reply that is one error.
+/// Encodes a structured reply with a single error chunk.
 pub(crate) fn structured_error(cookie: u64, error: NbdError) -> SessionOutput {
     let mut out = chunk_header(chunk::ERROR, cookie, 6, 6);
     out.put_u32(error as u32);
-    // The length of a message for people, which is left out: the number says it all.
+    // Length of the human-readable message, which is omitted because the error code is enough.
     out.put_u16(0);
     SessionOutput::Send(out.into())
 }
 
-/// A structured reply with all the data of a read in one chunk, which also serves a client that set DF.
+/// Encodes a structured read reply. All data goes into one chunk, which also satisfies the DF flag.
 pub(crate) fn structured_data(cookie: u64, offset: u64, data: Vec<Bytes>, out: &mut Vec<SessionOutput>) {
     let len: usize = data.iter().map(Bytes::len).sum();
     let mut header = chunk_header(chunk::OFFSET_DATA, cookie, 8 + len, 8);
@@ -57,8 +57,8 @@ pub(crate) fn structured_data(cookie: u64, offset: u64, data: Vec<Bytes>, out: &
     out.extend(data.into_iter().filter(|piece| !piece.is_empty()).map(SessionOutput::Send));
 }
 
-/// A structured reply with the runs of `base:allocation` over at most `len` bytes. `one`: only the first run.
-/// None when the runs say nothing of the first byte.
+/// Encodes a `base:allocation` reply that covers at most `len` bytes. If `one` is true, only the first range
+/// is reported. Returns `None` if `runs` covers no bytes.
 pub(crate) fn block_status(
     cookie: u64,
     len: u32,
@@ -73,7 +73,8 @@ pub(crate) fn block_status(
         let full = told.len() == STATUS_RUNS_MAX;
         match told.last_mut() {
             _ if part == 0 => {}
-            // No overflow: all parts together are at most `len`.
+            // Merge with the previous range. The sum cannot overflow, because all parts together are at most
+            // `len`.
             Some((last, allocated)) if *allocated == run.allocated => *last += part,
             Some(_) if one || full => break,
             _ => told.push((part, run.allocated)),

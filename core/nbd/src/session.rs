@@ -1,4 +1,4 @@
-//! A connection from its first byte to its last: which phase it is in, and what may be read in it.
+//! The state machine of an NBD connection. The current phase determines how input is parsed.
 
 use crate::{
     command::{Header, Transmission},
@@ -13,12 +13,13 @@ use holdfast_types::{
     VolumeId,
 };
 
-/// What may be set for sessions.
+/// The settings of an NBD session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionConfig {
-    /// A client that is on no volume after this long is turned away.
+    /// Time after which a client that has not opened a volume is disconnected.
     pub handshake_timeout: Duration,
-    /// Only processes of this host's virtual machines can come this way, and they may say so.
+    /// True if only this host's VM processes can reach the socket. Clients may then identify their process in
+    /// the export name.
     pub for_vms: bool,
 }
 
@@ -28,29 +29,31 @@ impl Default for SessionConfig {
     }
 }
 
-/// The server's side of one NBD connection.
+/// The server side of one NBD connection.
 ///
-/// The server speaks first: [`Session::start`] gives its greeting. Where nobody calls that, [`Session::timer`]
-/// does, for which [`Session::next_timer`] asks at once.
+/// The server sends the first message, which [`Session::start`] emits. Calling it is optional:
+/// [`Session::next_timer`] is due immediately, and [`Session::timer`] also sends the greeting.
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,
     for_vms: bool,
     opened: Time,
     deadline: Time,
-    /// When the peer was last heard, or given an answer that it had to wait for.
+    /// The time of the last input, or the end of the last wait for a cluster map refresh. It is used to
+    /// exclude those waits from the handshake timeout.
     last_activity: Time,
     input: Input,
-    /// An option that waits for a newer map, for as long as that takes. What follows it is not looked at yet.
+    /// An option that is waiting, without timeout, for a cluster map refresh. Later input stays unparsed
+    /// until then.
     held: Option<(u32, Bytes)>,
     phase: Phase,
 }
 
 #[derive(Debug)]
 enum Phase {
-    /// The greeting is not sent.
+    /// The greeting has not been sent yet.
     New,
-    /// Waits for the client's flags.
+    /// Waiting for the client's flags.
     Greeted,
     Options(Negotiation),
     Commands(Transmission),
@@ -58,7 +61,7 @@ enum Phase {
 }
 
 impl Session {
-    /// A connection that was just accepted.
+    /// Creates the session for a newly accepted connection.
     pub fn new(now: Time, id: SessionId, config: SessionConfig) -> Self {
         let deadline = now + config.handshake_timeout;
         let (input, held) = (Input::default(), None);
@@ -74,12 +77,11 @@ impl Session {
         }
     }
 
-    /// Its id.
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// Greets the client, once.
+    /// Sends the greeting, unless it has been sent already.
     pub fn start(&mut self, out: &mut Vec<SessionOutput>) {
         if !matches!(self.phase, Phase::New) {
             return;
@@ -92,7 +94,7 @@ impl Session {
         self.phase = Phase::Greeted;
     }
 
-    /// Bytes came from the peer.
+    /// Processes bytes received from the client.
     pub fn received(&mut self, now: Time, bytes: Bytes, exports: &Exports, out: &mut Vec<SessionOutput>) {
         self.start(out);
         if let Phase::Closed = self.phase {
@@ -103,8 +105,8 @@ impl Session {
         self.read(exports, out);
     }
 
-    /// Somebody looked for a newer map, as [`SessionOutput::LookForVolumes`] asked. If one was found, or this one is
-    /// still the newest, `exports` are as new as the question.
+    /// Continues negotiation after the cluster map refresh requested by [`SessionOutput::RefreshExports`].
+    /// `found` is true if the refresh succeeded, so that `exports` is at least as recent as that request.
     pub fn lookup_finished(
         &mut self,
         now: Time,
@@ -117,14 +119,14 @@ impl Session {
             self.held = Some((number, data));
             return out.push(SessionOutput::RefreshExports);
         }
-        // The client is not to blame for that time.
+        // Extend the handshake deadline by the time spent waiting for the cluster map.
         self.deadline += now.since(self.last_activity);
         self.last_activity = now;
         self.option(number, data, exports, out);
         self.read(exports, out);
     }
 
-    /// What a request came to. A tag that is not awaited is passed over.
+    /// Handles the result of a submitted request. Unknown tags are ignored.
     pub fn completed(
         &mut self,
         _now: Time,
@@ -140,8 +142,8 @@ impl Session {
         self.read(exports, out);
     }
 
-    /// Whether the client takes what it is sent. While it does not, no further command is begun, so that what piles
-    /// up for it is bounded.
+    /// Records whether the client is reading its replies. While it is not, no new command starts, which
+    /// bounds the unsent output.
     pub fn set_peer_reading(&mut self, takes: bool, exports: &Exports, out: &mut Vec<SessionOutput>) {
         if let Phase::Commands(transmission) = &mut self.phase {
             transmission.output_blocked = !takes;
@@ -149,13 +151,13 @@ impl Session {
         }
     }
 
-    /// Volumes came, went or changed their size. A client of a deleted one is sent away once nothing of it is
-    /// in flight; a new size counts from the next command on.
+    /// Handles the creation, resize or deletion of a volume. A client of a deleted volume is disconnected
+    /// once its commands have completed. A new size applies from the next command.
     pub fn exports_changed(&mut self, _now: Time, exports: &Exports, out: &mut Vec<SessionOutput>) {
         self.end_if_due(exports, out);
     }
 
-    /// The time that [`Session::next_timer`] gave has come.
+    /// Handles the expiry of the timer from [`Session::next_timer`].
     pub fn timer(&mut self, now: Time, _exports: &Exports, out: &mut Vec<SessionOutput>) {
         self.start(out);
         let is_late = self.held.is_none() && now >= self.deadline;
@@ -164,7 +166,7 @@ impl Session {
         }
     }
 
-    /// When [`Session::timer`] is to be called.
+    /// Returns the time at which [`Session::timer`] should be called next.
     pub fn next_timer(&self) -> Option<Time> {
         match self.phase {
             Phase::New => Some(self.opened),
@@ -174,18 +176,20 @@ impl Session {
         }
     }
 
-    /// Whether more should be read from the peer. While it is not, what is in flight is at its bound.
+    /// Returns true if more bytes may be read from the client. False applies back-pressure, for example at
+    /// the in-flight limit.
     pub fn wants_input(&self) -> bool {
         match &self.phase {
             Phase::New | Phase::Greeted => true,
-            // What hangs up while it waits is noticed only while it is read.
+            // Keep reading a limited amount while an option waits for a cluster map refresh. Otherwise a
+            // disconnect would go unnoticed.
             Phase::Options(_) => self.held.is_none() || self.input.len() <= wire::MAX_OPTION_BYTES,
             Phase::Commands(transmission) => transmission.can_accept_command(),
             Phase::Closed => false,
         }
     }
 
-    /// The volume that the client is on.
+    /// Returns the volume that the client has opened, if any.
     pub fn volume(&self) -> Option<VolumeId> {
         match &self.phase {
             Phase::Commands(transmission) => Some(transmission.volume()),
@@ -193,7 +197,7 @@ impl Session {
         }
     }
 
-    /// Takes from the input what is complete, as far as there is room for it.
+    /// Processes complete messages from the input while there is capacity.
     fn read(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) {
         while self.read_one(exports, out) {}
         self.end_if_due(exports, out);

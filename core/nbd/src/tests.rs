@@ -1,4 +1,4 @@
-//! Whole conversations, byte by byte as the protocol document has them.
+//! Tests of complete exchanges, checked byte by byte against the protocol document.
 
 use crate::{Session, SessionConfig};
 use alloc::{string::ToString, vec, vec::Vec};
@@ -22,16 +22,16 @@ fn exports(names: &[&str]) -> Exports {
     exports
 }
 
-/// A client at the other end, in memory.
+/// An in-memory client and the session that it talks to.
 struct Client {
     session: Session,
     exports: Exports,
-    /// What the session wants of the engine, in order.
+    /// The block requests that the session submitted, in order.
     submitted: Vec<(u64, BlockRequest)>,
     closed: Option<CloseReason>,
     logged_in: Option<VolumeId>,
     received: Vec<u8>,
-    /// The session asked for a newer map. It is told at once that these exports are the newest, unless this is false.
+    /// True if a requested map refresh succeeds immediately with the current exports.
     knows_newest: bool,
 }
 
@@ -85,7 +85,7 @@ impl Client {
         core::mem::take(&mut self.received)
     }
 
-    /// Greeted, flags exchanged.
+    /// Returns a client that has received the greeting and sent its flags.
     fn greeted() -> Client {
         let mut client = Client::new(exports(&["demo", "other"]));
         let greeting = client.send(&[0, 0, 0, 3]);
@@ -93,7 +93,7 @@ impl Client {
         client
     }
 
-    /// On the volume "demo".
+    /// Returns a client that has opened the volume `demo`.
     fn on_demo(structured: bool) -> Client {
         let mut client = Client::greeted();
         if structured {
@@ -353,7 +353,8 @@ fn meta_contexts_need_structured_replies_and_their_own_export() {
     }
     assert_eq!(client.send(&option(9, &meta_request("demo", &["qemu:"]))), option_answer(9, 1, b""));
     assert_eq!(client.send(&option(9, &meta_request("none", &[]))), option_answer(9, ERROR | 6, b""));
-    // Chosen for "demo"; on "other" it does not hold.
+    // `base:allocation` was selected for `demo` only, so a block status command on `other` must fail with
+    // `EINVAL` (22).
     client.send(&option(7, &info_request("other", &[])));
     assert_eq!(client.send(&command(0, 7, 5, 0, 4096)), simple_or_error(5, 22));
 }

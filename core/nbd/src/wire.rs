@@ -1,36 +1,36 @@
-//! The numbers of the protocol ("Values" in the protocol document), and the limits that are told to clients.
+//! Protocol constants ("Values" in the protocol document) and the limits advertised to clients.
 
 use holdfast_types::{BLOCK_BYTES, SECTOR_BYTES};
 
-/// The smallest piece a client may address.
+/// Minimum size and alignment of a request.
 pub const MIN_BLOCK_BYTES: u32 = SECTOR_BYTES as u32;
-/// What a client had better keep to: smaller writes are merged into blocks.
+/// Preferred request size. Smaller writes have to be merged into existing blocks.
 pub const PREFERRED_BLOCK_BYTES: u32 = BLOCK_BYTES as u32;
-/// The longest read or write. Every known client keeps to it without being told.
+/// Maximum length of a read or write. All known clients respect this limit even if it is not advertised.
 pub const MAX_PAYLOAD_BYTES: u32 = 32 << 20;
 
-/// "NBDMAGIC", the first word of a server.
+/// "NBDMAGIC", the first field of the server's greeting.
 pub(crate) const INIT_MAGIC: u64 = 0x4e42_444d_4147_4943;
-/// "IHAVEOPT", the second word of a server, the first of every option.
+/// "IHAVEOPT", the second field of the greeting and the first field of every option.
 pub(crate) const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054;
 pub(crate) const OPTION_REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
 pub(crate) const REQUEST_MAGIC: u32 = 0x2560_9513;
 pub(crate) const SIMPLE_REPLY_MAGIC: u32 = 0x6744_6698;
 pub(crate) const STRUCTURED_REPLY_MAGIC: u32 = 0x668e_33ef;
 
-/// Handshake flags, the same of both sides.
+/// Handshake flags. Server and client use the same values.
 pub(crate) const FLAG_FIXED_NEWSTYLE: u16 = 1;
 pub(crate) const FLAG_NO_ZEROES: u16 = 2;
 
 pub(crate) const CLIENT_FLAGS_LEN: usize = 4;
 pub(crate) const OPTION_HEADER_LEN: usize = 16;
 pub(crate) const REQUEST_LEN: usize = 28;
-/// The longest data of an option. A name has at most 4096 bytes; a few queries fit beside it.
+/// Maximum length of an option's data: enough for a 4096-byte name and a few queries.
 pub(crate) const MAX_OPTION_BYTES: usize = 16 << 10;
-/// Names are at most this long ("String values").
+/// Maximum length of an export name (NBD protocol, "String values").
 pub(crate) const MAX_NAME_BYTES: usize = 4096;
 
-/// Options.
+/// Option types (`NBD_OPT_*`) that a client sends during negotiation.
 pub(crate) mod option {
     pub(crate) const EXPORT_NAME: u32 = 1;
     pub(crate) const ABORT: u32 = 2;
@@ -42,7 +42,7 @@ pub(crate) mod option {
     pub(crate) const SET_META_CONTEXT: u32 = 10;
 }
 
-/// Types of option replies. What is not known (TLS and extended headers among them) gets `ERR_UNSUP`.
+/// Option reply types. Unsupported options, including TLS and extended headers, get `ERR_UNSUP`.
 pub(crate) mod answer {
     pub(crate) const ACK: u32 = 1;
     pub(crate) const SERVER: u32 = 2;
@@ -74,8 +74,8 @@ pub(crate) mod transmission {
     const CAN_MULTI_CONN: u16 = 1 << 8;
     const SEND_CACHE: u16 = 1 << 10;
 
-    /// What every volume offers. A completed write is stable and seen by every reader, whatever connection and
-    /// gateway it came through, which is more than FUA and multi-conn ask for.
+    /// Returns the flags that every volume advertises. A completed write is durable and visible through every
+    /// connection and gateway, which exceeds the requirements of FUA and multi-conn.
     pub(crate) const fn flags(structured: bool) -> u16 {
         let df = if structured { SEND_DF } else { 0 };
         HAS_FLAGS | SEND_FLUSH | SEND_FUA | SEND_TRIM | SEND_WRITE_ZEROES | CAN_MULTI_CONN | SEND_CACHE | df
@@ -110,9 +110,9 @@ pub(crate) mod chunk {
     pub(crate) const ERROR: u16 = (1 << 15) | 1;
 }
 
-/// What `base:allocation` says of a range that holds no data: a hole that reads as zeros.
+/// The `base:allocation` state of an unallocated range: a hole that reads as zeros.
 pub(crate) const STATE_HOLE_ZERO: u32 = 1 | 2;
-/// The only metadata context, and its number in replies.
+/// The only supported metadata context. Replies refer to it by `ALLOCATION_ID`.
 pub(crate) const ALLOCATION_CONTEXT: &str = "base:allocation";
 pub(crate) const ALLOCATION_ID: u32 = 1;
 

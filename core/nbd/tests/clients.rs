@@ -1,5 +1,5 @@
-//! Real clients against a session: qemu-img, qemu-io, nbdinfo, nbdcopy and fio over a socket, with a volume in
-//! memory behind it. A missing tool is a failure that names its package.
+//! Tests sessions with real clients over a socket and an in-memory volume: qemu-img, qemu-io, nbdinfo,
+//! nbdcopy and fio. If a tool is missing, its test fails and names the package to install.
 
 use bytes::Bytes;
 use holdfast_nbd::{Session, SessionConfig};
@@ -94,7 +94,7 @@ fn serve(mut stream: TcpStream, memory: &Mutex<Memory>, exports: &Exports) -> st
     }
 }
 
-/// A server with one volume, and its address.
+/// Starts a server with one volume. Returns its URL and the volume.
 fn server() -> (String, Arc<Mutex<Memory>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("nbd://{}/demo", listener.local_addr().unwrap());
@@ -113,7 +113,7 @@ fn server() -> (String, Arc<Mutex<Memory>>) {
     (url, memory)
 }
 
-/// Runs a client and gives what it printed; `package` is where it comes from.
+/// Runs a client and returns its output. `package` is the package that provides it.
 fn run(package: &str, program: &str, arguments: &[&str]) -> String {
     let output = Command::new("timeout")
         .args(["60", program])

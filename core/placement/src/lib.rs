@@ -1,8 +1,10 @@
-//! Pure planners: where the copies of new segments go, where a lost copy goes, and what to grant when an owner is gone.
+//! Pure planners for placing new segments, replacing lost copies, and taking over from a lost owner.
 //!
-//! Promise: the same facts give the same plan, on every node and in every order of asking; a plan never puts
-//! two copies on one node. They do not know the cluster map (holdfast-cluster hands them what they need of
-//! it), and they change nothing: control decides whether a plan is carried out.
+//! Promise: the same input yields the same plan on every node, regardless of input order. A plan never puts
+//! two copies of a segment on one node.
+//!
+//! The planners do not depend on the cluster map; holdfast-cluster passes in the data they need. They change
+//! nothing: the control plane decides whether to execute a plan.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

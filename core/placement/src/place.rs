@@ -1,5 +1,5 @@
-//! Where the copies of new segments go: each on another node, on the disks that carry least for their size,
-//! the first copy (the owner's) on the node that owns least.
+//! Places the copies of new segments. Each copy goes to a different node, on the disk with the fewest copies
+//! relative to its size. The chosen node that owns the fewest segments becomes the owner.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{NodeId, ReplicaRef, write_quorum};
@@ -8,36 +8,37 @@ use thiserror::Error;
 /// A disk that may take a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The disk, in its incarnation.
+    /// The disk, with its node and current incarnation.
     pub replica: ReplicaRef,
-    /// Its size in bytes.
+    /// Size of the disk in bytes.
     pub size: u64,
-    /// How many segments have a copy on it.
+    /// Number of copies already on the disk.
     pub copies: u64,
-    /// Whether its node answers. One that does not may take a minority of a segment's copies.
+    /// True if the disk's node is up. Down nodes may receive only a minority of a segment's copies.
     pub up: bool,
-    /// Whether it is slow: it takes a copy only if no other disk can.
+    /// True if the disk is slow. A slow disk receives a copy only if no other disk can.
     pub slow: bool,
 }
 
-/// The copies of one segment; the owner's first.
+/// The copies of one segment, with the owner's copy first.
 pub type Placement = Vec<ReplicaRef>;
 
-/// Too few nodes to place on.
+/// The error returned when too few nodes are available for a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{need} nodes with room are needed and there are {have}; {up} are up and {need_up} must be")]
 pub struct PlaceError {
-    /// How many nodes it takes.
+    /// Number of nodes required.
     pub need: usize,
-    /// How many have a disk with room.
+    /// Number of nodes that have a disk with free space.
     pub have: usize,
-    /// How many of these are up.
+    /// Number of nodes that have free space and are up.
     pub up: usize,
-    /// How many must be, so that the segment can be written to.
+    /// Number of nodes that must be up to form a write quorum.
     pub need_up: usize,
 }
 
-/// Plans `count` segments of `copies` copies each. `owned` says how many segments each node owns already.
+/// Plans `count` segments with `copies` copies each. `owned` is the number of segments that each node already
+/// owns.
 pub fn place_segments(
     candidates: &[Candidate],
     owned: &BTreeMap<NodeId, u64>,
@@ -70,8 +71,8 @@ pub fn place_segments(
     Ok(plan)
 }
 
-/// The disk on a node not chosen yet that has the fewest copies for its size; nodes that are up
-/// come first, then disks that are not slow.
+/// Returns the index of the best disk on a node not yet chosen. Prefers nodes that are up, then disks that
+/// are not slow, then the fewest copies relative to size.
 fn least_loaded(disks: &[Candidate], chosen: &[ReplicaRef]) -> usize {
     let free = |d: &Candidate| !chosen.iter().any(|c| c.node == d.replica.node);
     let mut best: Option<usize> = None;
@@ -81,11 +82,12 @@ fn least_loaded(disks: &[Candidate], chosen: &[ReplicaRef]) -> usize {
             _ => Some(i),
         };
     }
-    // The caller counted at least as many nodes as copies, so a node that is not chosen is left.
+    // The caller checked that there are at least as many nodes as copies, so an unchosen node remains.
     best.expect("a node is left")
 }
 
-/// Whether `a` is to be preferred to `b`: by state, then by (copies + 1) / size without a division.
+/// Returns true if `a` is a better disk for a new copy than `b`. Prefers a node that is up, then a disk that
+/// is not slow, then the lower `(copies + 1) / size`.
 pub(crate) fn lighter(a: &Candidate, b: &Candidate) -> bool {
     if (a.up, a.slow) != (b.up, b.slow) {
         return (a.up, !a.slow) > (b.up, !b.slow);
@@ -94,7 +96,7 @@ pub(crate) fn lighter(a: &Candidate, b: &Candidate) -> bool {
         < u128::from(b.copies + 1) * u128::from(a.size.max(1))
 }
 
-/// Which of the chosen copies is to be the owner's.
+/// Returns the index of the chosen copy whose node should own the segment.
 fn least_owning(chosen: &[ReplicaRef], owned: &BTreeMap<NodeId, u64>, disks: &[Candidate]) -> usize {
     let load = |c: &ReplicaRef| {
         let disk = disks.iter().find(|d| d.replica == *c).map(|d| (!d.up, d.slow));

@@ -1,11 +1,13 @@
-//! Where a lost copy is placed anew: on another disk of its node if there is one, which keeps the copies spread as they
-//! were; else on the disk that carries least for its size, on a node without a copy of the segment.
+//! Chooses the replacement disk for a lost copy.
+//!
+//! Another disk on the same node is preferred, because this preserves the distribution of copies. Otherwise
+//! the least loaded disk, relative to its size, on a node without a copy of the segment is chosen.
 
 use crate::place::{Candidate, lighter};
 use holdfast_types::{NodeId, ReplicaRef};
 
-/// The disk that takes over from `lost`. `others`: the nodes of the segment's other copies. None: no node that is up
-/// has room.
+/// Returns the disk that replaces `lost`, or `None` if no eligible node is up and has space. `others` lists
+/// the nodes of the segment's other copies.
 pub fn replacement(candidates: &[Candidate], lost: &ReplicaRef, others: &[NodeId]) -> Option<ReplicaRef> {
     let may = |c: &&Candidate| c.up && c.replica.disk != lost.disk && !others.contains(&c.replica.node);
     let mut best: Option<&Candidate> = None;
@@ -18,7 +20,8 @@ pub fn replacement(candidates: &[Candidate], lost: &ReplicaRef, others: &[NodeId
     best.map(|c| c.replica)
 }
 
-/// Whether `a` is to be preferred to `b`. Of equals the one with the lower number is taken, whatever their order.
+/// Returns true if `a` is preferable to `b`. Ties go to the lower ID, so the result does not depend on input
+/// order.
 fn better(a: &Candidate, b: &Candidate, home: NodeId) -> bool {
     let is_home = |c: &Candidate| c.replica.node == home && !c.slow;
     let (a_home, b_home) = (is_home(a), is_home(b));

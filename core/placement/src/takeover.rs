@@ -1,86 +1,90 @@
-//! What to grant for a segment whose owner is gone, or whose write quorum is.
+//! Chooses the next grant for a segment that has lost its owner or its write quorum.
 //!
-//! The rule (replication.md §1): a takeover's S' is the reachable part of active.S and never adds; activation
-//! seals r(active.S) of active.S whatever S' is. Two choices are left open and made here.
+//! Notation: active.S is the active in-sync set, S' the set to grant, w the write quorum and r the seal
+//! quorum. By replication.md §1, a takeover's S' is the reachable part of active.S and never adds copies.
+//! Activation seals r(active.S) copies of active.S, regardless of S'. This module decides the cases that the
+//! rule leaves open:
 //!
-//! With at least w(active.S) reachable, S' is all of active.S. "Reachable part" is there so that activation can
-//! bring w(S') to the log; w(active.S) of the same set can. A grant that keeps a dead member is a grant of the
-//! same S under a new epoch: it adds nothing, and every set of r(S') still meets every set of w(S'). So that
-//! rule is kept, and a host that is back after a short restart takes the tail of the journal instead of a
-//! resync; a host that stays away is dropped by the owner soon after. With fewer than w but at least
-//! r(active.S) reachable (two copies, one gone) S' is the reachable part: waiting would stall writes. A copy
-//! that is lost (wiped, failed, in an older incarnation) is never kept: it can never acknowledge, and in S' it
-//! would only make the seal of the next takeover harder to reach.
+//! - If at least w(active.S) copies are reachable, S' is all of active.S. The rule says "reachable part" only
+//!   so that activation can bring w(S') copies up to date, which is possible here. Granting the same set
+//!   under a new epoch adds nothing, and every seal quorum still intersects every write quorum. A host that
+//!   restarts quickly then catches up from the journal tail and needs no resync. The owner soon drops a host
+//!   that stays down.
+//! - If fewer than w(active.S) but at least r(active.S) copies are reachable (one of two, for example), S' is
+//!   the reachable part. Waiting would stall writes.
+//! - If fewer than r(active.S) copies are reachable, no grant could be activated, so none is made.
 //!
-//! With fewer than r(active.S) reachable nothing can be activated, and nothing is granted.
+//! A lost copy (wiped, failed, or from an older disk incarnation) is never kept. It can never acknowledge,
+//! and would only make the next takeover's seal quorum harder to reach.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{GrantReason, NodeId, ReplicaRef, seal_quorum, write_quorum};
 
-/// A copy in S, and what control knows of it.
+/// The state of a copy in the in-sync set S, as known to the control plane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyAvailability {
-    /// The copy.
     pub replica: ReplicaRef,
-    /// Whether it exists: its disk is not lost, in that incarnation.
+    /// True if the copy's data exists: its disk is not lost and is in the same incarnation.
     pub intact: bool,
-    /// Whether its node is up, besides.
+    /// True if the copy is intact and both its node and its disk respond.
     pub reachable: bool,
-    /// Whether its node may own: up and not about to stop.
+    /// True if the copy's node may become the owner: it is up and not stopping.
     pub may_own: bool,
-    /// Whether its disk is slow, so that its node owns only if no other can.
+    /// True if the copy's disk is slow. Its node then becomes the owner only if no other node can.
     pub slow: bool,
 }
 
-/// Where a segment stands.
+/// The state of a segment from which its next grant is planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeoverInput {
-    /// The copies of active.S.
+    /// The copies of the active in-sync set.
     pub active: Vec<CopyAvailability>,
-    /// The copies of the granted S.
+    /// The copies of the granted in-sync set.
     pub granted: Vec<ReplicaRef>,
     /// The granted owner.
     pub owner: NodeId,
-    /// Whether the owner is still in the run of its daemon that the grant names, and that run is not down.
+    /// True if the daemon incarnation named in the grant is still current and not down.
     pub owner_lives: bool,
     /// Whether the grant is the active configuration.
     pub activated: bool,
-    /// Whether it was not activated for so long that another owner should try.
+    /// True if the activation has timed out, so another owner should try.
     pub stuck: bool,
 }
 
-/// What to grant.
+/// The planner's decision for one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NextGrant {
-    /// Nothing: the granted owner serves, or can activate.
+    /// No new grant is needed: the granted owner is serving or can still activate.
     Keep,
-    /// This.
+    /// A new grant should be proposed.
     Grant {
         /// The new owner.
         owner: NodeId,
-        /// S'.
+        /// The new in-sync set S'.
         set: Vec<ReplicaRef>,
-        /// Why.
         reason: GrantReason,
     },
-    /// Too few copies of active.S are reachable to decide anything.
+    /// Too few copies of the active in-sync set are reachable to make a grant.
     Wait {
-        /// How many are.
+        /// Number of reachable copies.
         reachable: usize,
-        /// How many must be.
+        /// Number of reachable copies required.
         need: usize,
     },
 }
 
-/// Plans the next grant of one segment. `owned` says how many segments each node owns; the caller counts on.
+/// Plans the next grant of one segment. `owned` is the number of segments that each node owns; the caller
+/// updates it between calls.
 pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<NodeId, u64>) -> NextGrant {
     let reachable: Vec<CopyAvailability> = segment.active.iter().copied().filter(|c| c.reachable).collect();
     let is_reachable = |r: &ReplicaRef| reachable.iter().any(|c| c.replica == *r);
     let owner_has_copy = segment.granted.iter().any(|r| r.node == segment.owner && is_reachable(r))
-        // A copy that an unactivated grant adds is not in active.S; the owner's own always is.
+        // Only the active set needs to be searched for a reachable copy on the owner's node. A pending grant
+        // may add copies, but never the owner's own.
         || (segment.activated && segment.active.iter().any(|c| c.replica.node == segment.owner && c.reachable));
     let owner_ok = segment.owner_lives && owner_has_copy;
-    // What is not in active.S is being added by a living owner: taken as reachable, its owner knows better.
+    // A granted copy outside the active set is being added by a live owner. Trust the owner and count the
+    // copy as reachable.
     let added = segment.granted.iter().filter(|r| !segment.active.iter().any(|c| c.replica == **r)).count();
     let granted_reach = segment.granted.iter().filter(|r| is_reachable(r)).count() + added;
     let quorum_ok = granted_reach >= write_quorum(segment.granted.len());
@@ -89,7 +93,8 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<NodeId, u64>) -> Nex
     }
     let need = seal_quorum(segment.active.len());
     let mut owners: Vec<CopyAvailability> = reachable.iter().copied().filter(|c| c.may_own).collect();
-    // After a stuck owner each gets a try, also a slow one.
+    // Exclude nodes with slow disks from the candidate owners, if others exist. After an activation timeout
+    // (`stuck`), keep them, so that every node gets a turn.
     if !segment.stuck && owners.iter().any(|c| !c.slow) {
         owners.retain(|c| !c.slow);
     }
@@ -103,14 +108,16 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<NodeId, u64>) -> Nex
         false => choose_owner(segment, &owners, owned),
     };
     if owner_ok && owner == segment.owner && set == segment.granted {
-        // The same again would only restart what is under way.
+        // Keep the current grant. Granting the same owner and set again would only restart the activation in
+        // progress.
         return NextGrant::Keep;
     }
     let reason = if owner_ok && owner == segment.owner { GrantReason::Drop } else { GrantReason::Takeover };
     NextGrant::Grant { owner, set, reason }
 }
 
-/// S' out of active.S: all that is intact when that leaves a write quorum reachable, else what is reachable.
+/// Returns the next in-sync set: all intact copies if a write quorum is reachable, otherwise only the
+/// reachable copies.
 fn next_set(active: &[CopyAvailability], reachable: &[CopyAvailability]) -> Vec<ReplicaRef> {
     let intact: Vec<ReplicaRef> = active.iter().filter(|c| c.intact).map(|c| c.replica).collect();
     if reachable.len() >= write_quorum(active.len()) && reachable.len() >= write_quorum(intact.len()) {
@@ -119,9 +126,11 @@ fn next_set(active: &[CopyAvailability], reachable: &[CopyAvailability]) -> Vec<
     reachable.iter().map(|c| c.replica).collect()
 }
 
-/// The node of the old owner when it may own again (its caches are warm, and clients talk to it), else the one
-/// that owns least. After a stuck owner it is the next node's turn, round and round, so that each gets a try; the
-/// stuck one is only taken again when it is the only one.
+/// Chooses the next owner. Prefers the old owner's node, which has warm caches and client connections, then
+/// the node that owns the fewest segments.
+///
+/// After an activation timeout, the nodes take turns in round-robin order. The stuck owner is chosen again
+/// only if it is the sole candidate.
 fn choose_owner(segment: &TakeoverInput, owners: &[NodeId], owned: &BTreeMap<NodeId, u64>) -> NodeId {
     if !segment.stuck && owners.contains(&segment.owner) {
         return segment.owner;
@@ -129,7 +138,7 @@ fn choose_owner(segment: &TakeoverInput, owners: &[NodeId], owned: &BTreeMap<Nod
     let share = |n: &NodeId| if segment.stuck { 0 } else { owned.get(n).copied().unwrap_or(0) };
     let later = |n: &NodeId| segment.stuck && *n > segment.owner;
     let key = |n: &&NodeId| (segment.stuck && **n == segment.owner, !later(n), share(n), **n);
-    // The caller made sure that there is one.
+    // The caller checked that `owners` is not empty.
     *owners.iter().min_by_key(key).expect("a node may own")
 }
 

@@ -1,4 +1,4 @@
-//! The table of takeovers: who is there on the left, what is granted on the right.
+//! Table-driven takeover tests. Each row maps the states of the copies to the expected grant.
 
 use super::*;
 use alloc::{format, string::String};
@@ -8,7 +8,8 @@ fn copy_of(node: u16) -> ReplicaRef {
     ReplicaRef { node: NodeId(node), disk: DiskId(u128::from(node)), incarnation: DiskIncarnation(1) }
 }
 
-/// Copies on nodes 1.. in the states of the letters: u(p), d(own), l(ost), s(topping), (slo)w.
+/// Returns one copy per letter, on nodes 1, 2 and so on. The states are `u` (up), `d` (down), `l` (lost), `s`
+/// (stopping) and `w` (slow).
 fn copies(states: &str) -> Vec<CopyAvailability> {
     let copy = |(i, state): (usize, char)| CopyAvailability {
         replica: copy_of(i as u16 + 1),

@@ -1,25 +1,26 @@
-//! The limits and times of replication, each with its reason. The defaults are the product's.
+//! Limits and timeouts of replication. The defaults are the production values.
 
 use holdfast_types::Duration;
 
-/// Bytes of records on their way to one copy.
+/// Maximum bytes of records in flight to one copy.
 const COPY_IN_FLIGHT_BYTES: usize = 8 << 20;
-/// Bytes of records that a node keeps in memory for copies that are behind.
+/// Maximum bytes of records that a node keeps in memory for lagging copies.
 const RETAINED_BYTES: usize = 32 << 20;
 
-/// How a read proves that no newer owner exists.
+/// The method by which an owner confirms, before it answers a read, that no newer owner exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadCheck {
-    /// Leases of w(S) copies. Costs nothing per read.
+    /// The owner holds leases from a write quorum of copies. This adds no cost per read.
     Lease,
-    /// A question to w(S) copies for each burst of reads: for hosts whose clock may stop (replication.md H10).
+    /// The owner queries a write quorum of copies for each burst of reads. Intended for hosts whose clock may
+    /// stop, which makes leases unsafe (replication.md H10).
     Quorum,
 }
 
-/// Of every replica.
+/// Settings shared by all replicas.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
-    /// How long a lease lasts, counted from when it is granted. The same on all nodes.
+    /// Lease duration, counted from when the lease is granted. Must be equal on all nodes.
     pub lease: Duration,
 }
 
@@ -29,47 +30,53 @@ impl Default for ReplicaConfig {
     }
 }
 
-/// Of every owner.
+/// Settings shared by all owners.
 #[derive(Clone, Debug)]
 pub struct OwnerConfig {
-    /// How long a lease lasts. The same on all nodes.
+    /// Lease duration. Must be equal on all nodes.
     pub lease: Duration,
-    /// How far two hosts' clocks may drift apart, in thousandths: that much shorter is the lease at the owner.
+    /// Maximum clock drift between two hosts, in thousandths. The owner shortens its leases by this fraction.
     pub drift_per_mille: u64,
-    /// How reads are checked.
     pub reads: ReadCheck,
-    /// Bytes of records that are not committed, or not yet in the own copy. Above it requests queue.
+    /// Maximum bytes of records that are uncommitted or not yet in the local copy. Further requests are
+    /// queued.
     pub in_flight_bytes: usize,
-    /// Records that are not committed.
+    /// Maximum number of uncommitted records.
     pub in_flight_records: usize,
-    /// Requests that queue. Above it the gateway is told to come again.
+    /// Maximum number of queued requests. Beyond it, the gateway must retry.
     pub queued_requests: usize,
-    /// Bytes of data that queue.
+    /// Maximum bytes of data in queued requests.
     pub queued_bytes: usize,
-    /// Bytes of records on their way to one copy.
+    /// Maximum bytes of records in flight to one copy.
     pub copy_in_flight_bytes: usize,
-    /// Bytes of committed records that all owners of a node together keep in memory for copies that are behind. Older
-    /// ones come from the own copy's journal; a copy that needs what is not there any more leaves S.
+    /// Maximum bytes of committed records that all owners of a node together keep in memory for lagging
+    /// copies. Older records are read from the local journal. A copy that needs trimmed records is dropped
+    /// from the in-sync set S.
     pub retained_bytes: usize,
-    /// A copy that is away or stuck for longer leaves S.
+    /// Time after which an unreachable or stuck copy is dropped from the in-sync set S.
     pub drop_after: Duration,
-    /// The same where no quorum is possible without it: every write waits for that.
+    /// Shorter timeout that applies instead of `drop_after` if no write quorum is possible without the copy.
+    /// All writes are blocked until the copy responds or is dropped.
     pub drop_after_blocking: Duration,
-    /// The same of one that is reached, has room and acknowledges nothing. A host that is gone, or its disk, is known sooner by
-    /// other signs; on a network that is full the next packet may be the fourth attempt, three seconds later, and
-    /// one copy alone is what a second loss would end.
+    /// Timeout that applies instead of `drop_after_blocking` if the copy is reachable and has free space, but
+    /// acknowledges nothing.
+    ///
+    /// It is longer because the cause may be network congestion: a packet may only arrive with its fourth
+    /// attempt, three seconds later. Dropping the copy too early leaves the data on a single disk. A failed
+    /// host or disk is detected sooner by other means.
     pub stuck_after_blocking: Duration,
-    /// A phase of an activation that lasts for longer is stuck: a copy is left out, or another node is to own.
+    /// Timeout for each activation phase. When it expires, the owner tries to continue without the
+    /// unresponsive copy, or asks another node to take over.
     pub activation_timeout: Duration,
-    /// What is unanswered is sent again after this, then at growing intervals.
+    /// Initial interval for resending unanswered messages. Later intervals grow.
     pub resend: Duration,
-    /// The longest of those intervals.
+    /// Maximum resend interval.
     pub resend_max: Duration,
-    /// A commit that no append carried on is told to the copies after this.
+    /// Delay before the commit LSN is sent to the copies separately, if no append has carried it.
     pub commit_heartbeat: Duration,
-    /// Requests that wait for longer without any commit are an event.
+    /// Time that requests may wait without any commit before a stall event is reported.
     pub stall: Duration,
-    /// Extents of a resync that are under way at once.
+    /// Maximum number of extents that a resync has in flight.
     pub resync_window: usize,
 }
 

@@ -1,15 +1,19 @@
-//! Which requests the log holds, and who is fenced: the memory by which a repeat is answered and not applied
-//! again (replication.md H12, after RIFL). It covers the whole log, what is not committed included, thus an entry
-//! carries the LSN of its record and goes when that record is cut.
+//! The deduplication table, which tracks logged requests and fences so that a retry is not applied twice
+//! (replication.md H12; the design follows the RIFL paper).
 //!
-//! Only success is in the log, so the answer to a request found here is always "done". A compare that found
-//! another content leaves no record: its repeat is compared anew, which is as good as an answer that was delayed.
+//! The table covers the whole log, including uncommitted records. Each entry therefore carries the LSN of its
+//! record, and is removed if that record is truncated.
 //!
-//! A gateway sends a write under a later run's number only when none from before waits for an answer. So that write's record
-//! ends the earlier runs of its node: nothing of them is kept any more, however often a node comes and goes.
+//! Only successful requests are logged, so the reply to a request in the table is always "done". A COMPARE
+//! AND WRITE that finds different content leaves no record. The owner remembers this failure in memory and
+//! repeats it for a retry. Only a new owner compares again, as if the original request had been delayed.
 //!
-//! Fences of sessions add up while a run lasts, one for each initiator that died with writes under way. Beyond a limit the whole
-//! gateway is fenced instead, and begins a new run.
+//! A gateway writes under a new incarnation only when no write of an earlier incarnation awaits a reply. The
+//! first record of a new incarnation therefore removes the entries of that node's earlier incarnations. This
+//! bounds the table however often a node restarts.
+//!
+//! Session fences accumulate during an incarnation, one for each initiator that died with writes in flight.
+//! Beyond a limit, the whole gateway is fenced instead and starts a new incarnation.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,30 +23,30 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// How far a gateway's numbers may reach above its `low`.
+/// Size of the deduplication window: how far a gateway's sequence numbers may run ahead of its oldest
+/// unanswered write.
 pub const WINDOW: u64 = 1024;
-/// The most sessions of a gateway's run that are fenced one by one.
+/// Maximum number of individually fenced sessions per gateway incarnation.
 pub const MAX_FENCED_SESSIONS: usize = 64;
 
-/// A fence that the log holds.
+/// A fence in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
-    /// Its record.
+    /// LSN of the fence record.
     pub lsn: Lsn,
-    /// It is against everything of the gateway, not against one session.
+    /// True if the fence covers the whole gateway instead of a single session.
     pub whole_gateway: bool,
 }
 
-/// The latest generation of writers that the log fences the earlier ones for.
+/// The latest writer generation that has a fence in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatestWriter {
-    /// The generation.
     pub generation: Generation,
-    /// The fence's record.
+    /// LSN of the log record that fenced all older generations.
     pub lsn: Lsn,
 }
 
-/// The repeats of a whole log.
+/// The logged requests and fences of a whole log, by gateway incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DedupTable {
     gateways: BTreeMap<GatewayId, Entry>,
@@ -50,7 +54,8 @@ pub struct DedupTable {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Entry {
-    /// 0: nothing of this run was ever in the log.
+    /// The sequence number below which the gateway will not retry any request. Zero if no request of this
+    /// incarnation was ever logged.
     low: u64,
     done: BTreeMap<u64, Lsn>,
     fenced: Option<Lsn>,
@@ -58,7 +63,7 @@ struct Entry {
 }
 
 impl DedupTable {
-    /// The table of a copy as its store found it.
+    /// Builds the table from a copy's stored state.
     pub fn from_state(state: &ReplicaState) -> Self {
         let mut table = Self::default();
         table.merge(&state.dedup);
@@ -71,7 +76,7 @@ impl DedupTable {
         table
     }
 
-    /// Adds what was trimmed elsewhere.
+    /// Adds the deduplication state of records that are no longer in the log.
     pub fn merge(&mut self, state: &DedupState) {
         for (gateway, repeats) in &state.gateways {
             let entry = self.gateways.entry(*gateway).or_default();
@@ -87,7 +92,7 @@ impl DedupTable {
         }
     }
 
-    /// Takes note of a record that is now in the log.
+    /// Updates the table for a newly appended record.
     pub fn note(&mut self, record: &Record) {
         if let Some(tag) = &record.request {
             self.note_tag(record.position.lsn, tag);
@@ -119,30 +124,32 @@ impl DedupTable {
         }
     }
 
-    /// Records after `lsn` were cut. What a gateway said of its answers stays: that was no record.
+    /// Removes the entries of the records after `lsn`, when the log is truncated there. Keeps each gateway's
+    /// low-water mark, because truncation does not change which replies the gateway has received.
     pub fn cut_after(&mut self, lsn: Lsn) {
         for entry in self.gateways.values_mut() {
             entry.done.retain(|_, at| *at <= lsn);
             entry.sessions.retain(|_, at| *at <= lsn);
             entry.fenced = entry.fenced.filter(|at| *at <= lsn);
         }
-        // A generation of writers is nothing but its fence.
+        // Remove the entries of writer generations whose fence was just truncated. These entries hold nothing
+        // else.
         self.gateways
             .retain(|gateway, entry| Generation::from_fence(*gateway).is_none() || entry.fenced.is_some());
     }
 
-    /// Who writes, by the latest fence against earlier generations, committed or not.
+    /// Returns the latest writer generation with a fence in the log, whether committed or not.
     pub fn latest_writer(&self) -> Option<LatestWriter> {
         let (gateway, entry) = self.generations().next_back()?;
         Some(LatestWriter { generation: Generation::from_fence(*gateway)?, lsn: entry.fenced? })
     }
 
-    /// The generations of writers that the log fences, in their order.
+    /// Iterates over the entries of writer generations in ascending order.
     fn generations(&self) -> impl DoubleEndedIterator<Item = (&GatewayId, &Entry)> {
         self.gateways.range(..=Generation(u64::MAX).fence())
     }
 
-    /// The gateway said that everything below `low` was answered.
+    /// Records that the gateway has the replies to all requests below `low`.
     pub fn raise_low(&mut self, gateway: GatewayId, low: u64) {
         if let Some(entry) = self.gateways.get_mut(&gateway).filter(|e| e.low > 0) {
             entry.low = entry.low.max(low);
@@ -150,20 +157,20 @@ impl DedupTable {
         }
     }
 
-    /// Whether the gateway has the answer to that write, or no use for one any more: it comes late.
+    /// Returns true for a late duplicate of a write: the gateway already has the reply or no longer needs it.
     pub fn is_stale(&self, id: RequestId) -> bool {
         let last_run = GatewayId { incarnation: ProcessIncarnation(u64::MAX), ..id.gateway };
         let mut since = self.gateways.range(id.gateway..=last_run);
         since.any(|(gateway, e)| if *gateway == id.gateway { id.seq < e.low } else { e.low > 0 })
     }
 
-    /// The record that carried the request out, if the log holds one.
+    /// Returns the LSN of the request's record, if the request is in the log.
     pub fn done(&self, id: RequestId) -> Option<Lsn> {
         self.gateways.get(&id.gateway)?.done.get(&id.seq).copied()
     }
 
-    /// The record that fenced the session or its whole gateway. The session's own counts first: its initiator is
-    /// known to go on elsewhere.
+    /// Returns the fence against the session or its whole gateway. A session fence takes precedence, because
+    /// the initiator is then known to have failed over.
     pub fn fenced(&self, gateway: GatewayId, session: Option<SessionId>) -> Option<Fence> {
         let entry = self.gateways.get(&gateway)?;
         let own = session.and_then(|s| entry.sessions.get(&s)).map(|lsn| (*lsn, false));
@@ -171,15 +178,15 @@ impl DedupTable {
         Some(Fence { lsn, whole_gateway })
     }
 
-    /// What is to be fenced so that the session is: itself, or its whole gateway when that has too many fences, or is none but a
-    /// generation of writers.
+    /// Chooses the scope of a fence against `session`. Returns `None` (the whole gateway) if the gateway has
+    /// too many session fences or represents a writer generation.
     pub fn fence_for(&self, gateway: GatewayId, session: SessionId) -> Option<SessionId> {
         let fences = self.gateways.get(&gateway).map_or(0, |e| e.sessions.len());
         (fences < MAX_FENCED_SESSIONS && Generation::from_fence(gateway).is_none()).then_some(session)
     }
 
-    /// Everything up to there is committed. Where that has a fence of the whole gateway, those of its sessions say nothing more, and
-    /// of the generations of writers the latest says all.
+    /// Removes fences that are redundant as of `committed`. A committed gateway fence replaces its session
+    /// fences, and the latest committed generation fence replaces earlier ones.
     pub fn fold(&mut self, committed: Lsn) {
         let fenced = self.gateways.values_mut().filter(|e| e.fenced.is_some_and(|at| at <= committed));
         fenced.for_each(|e| e.sessions.clear());
@@ -189,12 +196,12 @@ impl DedupTable {
         }
     }
 
-    /// Every gateway of which something is known.
+    /// Iterates over all gateways that have an entry.
     pub fn gateways(&self) -> impl Iterator<Item = GatewayId> {
         self.gateways.keys().copied()
     }
 
-    /// The part up to `lsn`, as a store keeps it.
+    /// Returns the state up to `lsn`, in the form that a store persists.
     pub fn state_at(&self, lsn: Lsn) -> DedupState {
         let part = |e: &Entry| GatewayDedupState {
             low: e.low,

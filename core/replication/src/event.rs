@@ -1,166 +1,127 @@
-//! What is worth keeping of a segment's replication: evidence for the event log, without any decision in it.
+//! Replication events for the event log. This module contains no decision logic.
 
 use core::fmt;
 use holdfast_types::{BlockIndex, Duration, Epoch, LogPosition, Lsn, ReplicaRef};
 
-/// Something that an operator may want to know of later.
+/// A replication event that may be of interest to an operator.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplicationEvent {
-    /// The owner went on to another phase.
-    Phase {
-        /// Its epoch.
-        epoch: Epoch,
-        /// Which.
-        phase: &'static str,
-    },
-    /// Control recorded the epoch as active; requests are served.
+    /// The owner entered a new phase.
+    Phase { epoch: Epoch, phase: &'static str },
+    /// The control plane recorded the epoch as active, and the owner is serving requests.
     Activated {
-        /// Its epoch.
         epoch: Epoch,
-        /// The position of its START record.
+        /// Position of the epoch's START record.
         tail: LogPosition,
-        /// How long it took since the grant came.
+        /// Time since the grant arrived.
         took: Duration,
     },
-    /// Another grant took the segment away.
+    /// A newer grant replaced this owner.
     Superseded {
         /// The epoch that ended.
         epoch: Epoch,
     },
-    /// This copy's log is behind what the others have trimmed: it cannot become the owner's.
+    /// This node cannot become the owner, because the other copies have already trimmed records that its copy
+    /// lacks.
     OwnCopyTooOld {
-        /// The log's end.
+        /// End of the local log.
         last: LogPosition,
     },
-    /// This copy lost part of what it held: it cannot become the owner's before another one has mended it.
+    /// The local copy lost some of its data. This node cannot become the owner until another owner has
+    /// repaired the copy.
     OwnCopyIncomplete,
-    /// A copy is to leave S.
+    /// A copy is being dropped from the in-sync set S.
     Dropping {
-        /// Which.
         replica: ReplicaRef,
-        /// How many records it is behind.
+        /// Lag in records.
         behind: u64,
-        /// Why.
         why: DropReason,
     },
-    /// S has only one copy: one more lost disk loses data.
-    OneCopyLeft {
-        /// The last one.
-        replica: ReplicaRef,
-    },
-    /// A learner is complete and is to enter S.
-    Adding {
-        /// Which.
-        replica: ReplicaRef,
-    },
-    /// A resync began.
+    /// The in-sync set S has only one copy, so losing its disk would lose data.
+    OneCopyLeft { replica: ReplicaRef },
+    /// A learner is complete and is being added to the in-sync set S.
+    Adding { replica: ReplicaRef },
     ResyncStarted {
-        /// Of which copy.
         replica: ReplicaRef,
-        /// How many extents it compares or copies; zero: the log's tail is enough.
+        /// Number of extents to compare or copy. Zero if replaying the log is enough.
         extents: u32,
-        /// What the copy has already.
+        /// The LSN up to which the copy already has the data.
         since: Lsn,
     },
-    /// A resync ended; the copy was compared.
+    /// A resync finished, including the checksum comparison.
     ResyncFinished {
-        /// Of which copy.
         replica: ReplicaRef,
-        /// How many images went over.
+        /// Number of images transferred. An image holds the changed blocks of one extent.
         images: u64,
-        /// How many bytes of data they held.
+        /// Total bytes of data in the images.
         bytes: u64,
-        /// How long it took.
         took: Duration,
     },
-    /// Blocks of a learner did not compare equal; they are copied again.
+    /// Some blocks of a learner differ from the owner's and are copied again.
     ResyncDiffers {
-        /// Of which copy.
         replica: ReplicaRef,
-        /// How many blocks.
+        /// Number of differing blocks.
         blocks: u32,
     },
-    /// A block does not pass its checksum.
-    BadBlock {
-        /// On which copy.
-        replica: ReplicaRef,
-        /// Which.
-        block: BlockIndex,
-    },
+    /// A block failed its checksum.
+    BadBlock { replica: ReplicaRef, block: BlockIndex },
     /// A damaged block was replaced by a good copy.
     Healed {
-        /// On which copy.
         replica: ReplicaRef,
-        /// Which.
         block: BlockIndex,
-        /// From which copy.
+        /// The copy that supplied the good block.
         from: ReplicaRef,
     },
-    /// No copy of the block is good.
-    Unreadable {
-        /// Which.
-        block: BlockIndex,
-    },
-    /// Requests wait and nothing was committed for a while.
+    /// No copy has an intact version of the block.
+    Unreadable { block: BlockIndex },
+    /// Requests are waiting, and nothing has been committed for a while.
     Stalled {
-        /// How many wait.
+        /// Number of waiting requests.
         requests: u64,
-        /// For how long.
+        /// Duration of the stall so far.
         since: Duration,
     },
-    /// What was stalled goes on.
+    /// Stalled requests are making progress again.
     Resumed,
-    /// A copy lost what it had acknowledged (replication.md H20).
+    /// A copy lost records that it had acknowledged (replication.md H20).
     Regressed {
-        /// Which.
         replica: ReplicaRef,
-        /// What it acknowledged.
+        /// The highest LSN that the copy acknowledged.
         acknowledged: Lsn,
-        /// Where its log ends now.
+        /// The current end of the copy's log.
         last: LogPosition,
     },
-    /// A copy was told to cut what it applied. It refuses everything from now on.
+    /// An owner tried to truncate records that a copy had already applied. The copy refuses all further
+    /// requests.
     Diverged {
-        /// Which.
         replica: ReplicaRef,
-        /// What it applied.
+        /// The highest LSN that the copy applied.
         applied: Lsn,
-        /// Where the owner's log parts from it.
+        /// The LSN at which the owner's log diverges from the copy's.
         at: Lsn,
     },
-    /// A copy's disk has no room for new data.
-    DiskFull {
-        /// Which copy's.
-        replica: ReplicaRef,
-    },
-    /// A copy's disk that was full has room again.
-    SpaceAvailable {
-        /// Which copy's.
-        replica: ReplicaRef,
-    },
-    /// A copy's store refused an order.
-    StoreRefused {
-        /// Which.
-        replica: ReplicaRef,
-        /// Why.
-        reason: holdfast_types::StoreRefusal,
-    },
+    /// A copy's disk has no space for new data.
+    DiskFull { replica: ReplicaRef },
+    /// A copy's disk that was full has free space again.
+    SpaceAvailable { replica: ReplicaRef },
+    /// A copy's store refused an operation.
+    StoreRefused { replica: ReplicaRef, reason: holdfast_types::StoreRefusal },
 }
 
-/// Why a copy leaves S.
+/// The reason why a copy is dropped from the in-sync set S.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropReason {
-    /// Its node is not reachable.
+    /// The copy's node is unreachable.
     Unreachable,
-    /// It acknowledges nothing.
+    /// The copy has stopped acknowledging records.
     Stuck,
-    /// Its disk has no room for what the others have.
+    /// The copy's disk has no space for data that the other copies hold.
     Full,
-    /// What it needs is not in the log any more.
+    /// The records that the copy needs have been trimmed.
     TooFarBehind,
-    /// It lost what it had acknowledged.
+    /// The copy lost records that it had acknowledged.
     Regressed,
-    /// It lost a part of what it held.
+    /// The copy lost some of its data.
     Incomplete,
 }
 

@@ -1,35 +1,38 @@
-//! Which epoch each record of a log belongs to, as runs. Two logs are equal up to an LSN at which both have the
-//! same epoch (replication.md I4, after Raft §5.3), so that two indexes tell where two logs part without any
-//! record being looked at.
+//! A run-length index of the epochs in a log.
+//!
+//! Two logs are equal up to any LSN at which both have the same epoch (replication.md I4, after Raft §5.3).
+//! Comparing two indexes therefore shows where the logs diverge, without reading any record.
 
 use alloc::vec::Vec;
 use holdfast_types::{Epoch, LogPosition, Lsn, ReplicaState};
 use serde::{Deserialize, Serialize};
 
-/// More runs than this are folded into the trim point, oldest first.
+/// Maximum number of runs (ranges of records with the same epoch) in a log index. Beyond it, the index
+/// forgets its oldest runs by advancing its trim point.
 pub const MAX_RUNS: usize = 512;
 
 /// A log's index: the point before its first record, and the runs of equal epochs after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogIndex {
     trim: LogPosition,
-    /// First LSN of the run, and its epoch. Both rise.
+    /// First LSN and epoch of each run. Both are strictly increasing.
     runs: Vec<(Lsn, Epoch)>,
     last: LogPosition,
 }
 
 impl LogIndex {
-    /// An empty log after `trim`.
+    /// Creates the index of an empty log that starts after `trim`.
     pub fn starting_at(trim: LogPosition) -> Self {
         Self { trim, runs: Vec::new(), last: trim }
     }
 
-    /// The index of a copy as its store found it.
+    /// Builds the index from a copy's stored state.
     pub fn from_state(state: &ReplicaState) -> Self {
         Self { trim: state.trim, runs: state.epochs.clone(), last: state.last }
     }
 
-    /// Whether runs, trim point and end agree with each other: what comes from the wire may not.
+    /// Returns true if the runs, the trim point and the end are consistent. An index received from the
+    /// network may not be.
     pub fn is_valid(&self) -> bool {
         let mut before = (self.trim.lsn, Epoch(0));
         for (first, epoch) in &self.runs {
@@ -47,17 +50,17 @@ impl LogIndex {
         }
     }
 
-    /// The position before the first record.
+    /// Returns the position before the first record.
     pub fn trim(&self) -> LogPosition {
         self.trim
     }
 
-    /// The last record's position.
+    /// Returns the position of the last record.
     pub fn last(&self) -> LogPosition {
         self.last
     }
 
-    /// The epoch at `lsn`: of its record, or of the trim point.
+    /// Returns the epoch of the record or trim point at `lsn`.
     pub fn epoch_at(&self, lsn: Lsn) -> Option<Epoch> {
         if lsn == self.trim.lsn {
             return Some(self.trim.epoch);
@@ -69,12 +72,11 @@ impl LogIndex {
         after.checked_sub(1).map(|i| self.runs[i].1)
     }
 
-    /// The position at `lsn`.
     pub fn position(&self, lsn: Lsn) -> Option<LogPosition> {
         self.epoch_at(lsn).map(|epoch| LogPosition { epoch, lsn })
     }
 
-    /// Whether the log has a record, or its trim point, at exactly this position.
+    /// Returns true if the log has a record or its trim point at exactly this position.
     pub fn has(&self, position: LogPosition) -> bool {
         self.epoch_at(position.lsn) == Some(position.epoch)
     }
@@ -89,7 +91,7 @@ impl LogIndex {
         self.last = position;
     }
 
-    /// Forgets everything after `lsn`.
+    /// Truncates the index after `lsn`.
     pub fn cut_after(&mut self, lsn: Lsn) {
         assert!(lsn >= self.trim.lsn, "what was trimmed cannot be cut");
         if lsn >= self.last.lsn {
@@ -102,7 +104,8 @@ impl LogIndex {
         };
     }
 
-    /// Folds the oldest runs into the trim point while there are too many; never above `committed`.
+    /// Bounds the index to [`MAX_RUNS`] runs by advancing the trim point over the oldest runs. Never moves
+    /// the trim point past `committed`.
     pub fn fold(&mut self, committed: Lsn) {
         while self.runs.len() > MAX_RUNS && self.runs[1].0.0 - 1 <= committed.0 {
             let lsn = Lsn(self.runs[1].0.0 - 1);
@@ -111,7 +114,8 @@ impl LogIndex {
         }
     }
 
-    /// The last position up to which both logs are equal, as far as what both still know reaches.
+    /// Returns the last position up to which both logs are equal, or `None` if their untrimmed parts share no
+    /// position.
     pub fn common(&self, other: &LogIndex) -> Option<LogPosition> {
         let low = self.trim.lsn.max(other.trim.lsn);
         let mut high = self.last.lsn.min(other.last.lsn);
@@ -120,7 +124,7 @@ impl LogIndex {
             if mine == theirs {
                 return Some(LogPosition { epoch: mine, lsn: high });
             }
-            // The log with the higher epoch here cannot agree before its run began.
+            // The logs cannot match anywhere in the run with the higher epoch, so skip that run.
             let start = if mine > theirs { self.run_start(high) } else { other.run_start(high) };
             high = Lsn(start.0.checked_sub(1)?);
         }

@@ -1,9 +1,9 @@
-//! One segment's replication: the owner that orders its writes, the copies that keep them, and the messages
-//! between them, exactly by replication.md. Each is a machine without I/O: facts in, orders out.
+//! Replication of a segment, as specified in replication.md: the owner that sequences writes, the replicas
+//! that store them, and the messages between them. Owner and replica are state machines without I/O.
 //!
-//! It promises the invariants I1 to I15 of that document, as far as store and control keep their contracts
-//! (`holdfast_types::order`, `holdfast_types::segment`). It does not know disks, connections, initiators or time
-//! other than what it is told.
+//! The crate guarantees invariants I1 to I15 of that document, provided that the store and the control plane
+//! keep their contracts (`holdfast_types::order`, `holdfast_types::segment`). It learns about disks,
+//! connections, initiators and time only through its inputs.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

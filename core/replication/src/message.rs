@@ -1,7 +1,8 @@
-//! The messages between the owner of a segment, its copies and the gateways: plain data. What they mean is
-//! replication.md §1; how they look on the wire is [`crate::wire`]. Every message of replication names the
-//! segment with its incarnation, the epoch, and the copy with its disk's incarnation, so that none is ever
-//! taken for another's (replication.md H5, H19).
+//! Messages between a segment's owner, its copies and the gateways. See replication.md §1 for their semantics
+//! and [`crate::wire`] for their encoding.
+//!
+//! Every replication message carries the segment incarnation, the epoch and the copy's disk incarnation. A
+//! message can therefore never be attributed to the wrong segment, owner or copy (replication.md H5, H19).
 
 use crate::dedup::DedupTable;
 use crate::index::LogIndex;
@@ -13,7 +14,7 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Anything that nodes say to each other about a segment.
+/// Any message that nodes exchange about a segment.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Message {
     /// Between the owner and a copy.
@@ -25,7 +26,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// Whether it belongs to a bulk copy, which must never delay client I/O.
+    /// Returns true for the bulk traffic of resyncs and checks, which must never delay client I/O.
     pub fn is_bulk(&self) -> bool {
         match self {
             Message::Replication(e) => {
@@ -45,208 +46,154 @@ impl Message {
 /// A message between an owner and a copy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Envelope {
-    /// Which segment.
     pub segment: SegmentKey,
     /// The owner's epoch, in both directions.
     pub epoch: Epoch,
-    /// The copy concerned: addressee of the owner's messages, sender of the replies.
+    /// The copy that receives the owner's message or sends the reply.
     pub replica: ReplicaRef,
-    /// What is said.
     pub body: Body,
 }
 
-/// What an owner and a copy say to each other. `number` pairs a reply with what it answers. Those that carry data
-/// are put on the wire by hand and stand last: serde numbers the variants that it knows in order, without the
-/// skipped ones when it reads and with them when it writes.
+/// The content of a message between an owner and a copy. The `number` fields match replies with their
+/// requests.
+///
+/// Variants that carry data are skipped by serde and encoded by hand. They must come last, because serde
+/// counts skipped variants when it writes a variant index, but not when it reads one. An ordinary variant
+/// after them would be decoded wrongly.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Body {
-    /// Promise the envelope's epoch.
+    /// Asks the copy to promise that it will reject all epochs older than this message's epoch.
     Seal {
-        /// Whether the reply is to carry the repeats: asked of the owner's own copy only.
+        /// True if the reply must include the deduplication table. Set only for the owner's local copy.
         with_dedup: bool,
     },
-    /// The promise is durable.
+    /// Confirms that the seal is durable, and reports the copy's state.
     SealReply(SealState),
-    /// The copy's log is durable and equal to the owner's up to `matched`.
+    /// Acknowledges an append.
     Appended {
-        /// The last LSN that is.
+        /// The LSN up to which the copy's log is durable and equal to the owner's.
         matched: Lsn,
-        /// The store was told that everything up to here is committed.
+        /// The commit LSN that the copy has passed to its store.
         committed: Lsn,
     },
-    /// The copy has no record at the position that the append follows.
-    Need {
-        /// What it has.
-        index: LogIndex,
-    },
-    /// The copy has promised a higher epoch, or refuses to go on.
+    /// The copy has no record at the append's `prev` position, and reports its log index.
+    Need { index: LogIndex },
+    /// The copy rejects the owner's message, because it is sealed at a higher epoch.
     Rejected {
-        /// The epoch promised.
+        /// The epoch at which the copy is sealed.
         sealed: Epoch,
     },
-    /// The copy could not store an append. Sent again later, it may pass.
-    Refused {
-        /// Why.
-        reason: holdfast_types::StoreRefusal,
-    },
-    /// Grant a read lease.
-    Lease {
-        /// Pairs.
-        number: u64,
-    },
-    /// The lease is granted, or another owner's is still running.
+    /// The copy could not store an append. A later retry may succeed.
+    Refused { reason: holdfast_types::StoreRefusal },
+    /// Requests a read lease.
+    Lease { number: u64 },
     LeaseReply {
-        /// Pairs.
         number: u64,
-        /// Whether it is granted.
+        /// False if another owner's lease may still be valid.
         granted: bool,
     },
-    /// Is this epoch still the highest promised?
-    Probe {
-        /// Pairs.
-        number: u64,
-    },
-    /// It is.
-    ProbeReply {
-        /// Pairs.
-        number: u64,
-    },
-    /// Records after `after` are wanted.
+    /// Asks the copy to confirm that no newer owner has sealed it.
+    Probe { number: u64 },
+    /// Confirms that no newer owner has sealed the copy.
+    ProbeReply { number: u64 },
+    /// Requests the records after `after`.
     Fetch {
-        /// Pairs.
         number: u64,
-        /// The record before the first one wanted.
+        /// The LSN just before the first requested record.
         after: Lsn,
-        /// About how many bytes at most.
+        /// Approximate size limit of the reply.
         max_bytes: u32,
     },
-    /// One block's committed content and version are wanted.
+    /// Requests the committed content and LSN of a block.
     Read {
-        /// Pairs.
         number: u64,
-        /// Which block.
         block: BlockIndex,
-        /// Not before everything up to here is committed at the copy.
+        /// The minimum commit LSN that the copy must have reached.
         min_lsn: Lsn,
     },
-    /// What came of it.
     HealReply {
-        /// Pairs.
         number: u64,
-        /// Whether the block was replaced; it may have moved on instead.
+        /// True if the block was replaced. A block whose LSN has changed is not replaced.
         replaced: bool,
     },
-    /// Start the log anew after `base`, as a learner.
+    /// Makes the copy restart its log after `base`, as a learner.
     Learn {
-        /// The position before the first record to come.
+        /// The position just before the first record of the new log.
         base: LogPosition,
     },
-    /// The log starts anew.
+    /// The learner has restarted its log after `base`.
     LearnReply {
-        /// After what.
         base: LogPosition,
         /// The LSN up to which the copy was complete.
         since: Lsn,
     },
-    /// The blocks are in place and durable, or the disk is full.
     ImageReply {
-        /// Pairs.
         number: u64,
-        /// Whether they are in place.
+        /// True if the blocks are in place and durable. False if, for example, the disk is full.
         installed: bool,
     },
-    /// What the disk holds of an extent is wanted.
-    Digest {
-        /// Pairs.
-        number: u64,
-        /// Which extent.
-        extent: ExtentIndex,
-    },
-    /// What the disk holds.
+    /// Requests the digests of an extent's blocks as stored on disk.
+    Digest { number: u64, extent: ExtentIndex },
     DigestReply {
-        /// Pairs.
         number: u64,
-        /// The committed LSN of which this is the state.
+        /// The committed LSN at which the digest was taken.
         at: Lsn,
-        /// Block by block, in order.
+        /// Digests in block order.
         blocks: Vec<BlockDigest>,
     },
-    /// Keep room for records after `after` that put data into the extent.
+    /// Reserves disk space for writes to `extent` whose LSN is above `after`.
     ReserveSpace {
-        /// Pairs.
         number: u64,
-        /// Which extent.
         extent: ExtentIndex,
-        /// The owner's last record.
+        /// The owner's last LSN.
         after: Lsn,
     },
-    /// It is kept, or why not.
     ReserveSpaceReply {
-        /// Pairs.
         number: u64,
-        /// None: it is kept.
+        /// `None` if the space was reserved.
         refusal: Option<holdfast_types::StoreRefusal>,
-        /// How many extents the disk has left for new data.
+        /// Number of extents that remain free for new data.
         spare: u64,
     },
-    /// Every image is in place and compared: the copy is complete.
+    /// Marks the learner as complete, after the resync has copied and compared all changed extents.
     Finish {
-        /// The repeats of everything committed.
+        /// Deduplication state of all committed records.
         dedup: DedupState,
     },
-    /// The copy counts as complete, durably.
+    /// The copy is durably marked as complete.
     FinishReply,
-    /// The owner reads under no lease any more that was asked for by this number or an earlier one.
+    /// Releases all leases that the owner requested with `number` or an earlier number.
     Release {
-        /// The last number that it asked with.
+        /// The number of the owner's last lease request.
         number: u64,
     },
-    /// Records that follow `prev`. Carried with the data in the payload.
+    /// Appends records after `prev`. Their data travels in the message payload.
     #[serde(skip)]
     Append {
-        /// The record before the first one.
+        /// The position just before the first record.
         prev: LogPosition,
-        /// What follows; may be empty.
+        /// The records to append. Empty if the owner only sends the commit LSN or queries the copy's log
+        /// position.
         records: Vec<Record>,
-        /// Everything up to here is committed.
+        /// The owner's commit LSN.
         commit: Lsn,
     },
-    /// Records, or none when the first one is not in the log any more.
+    /// Consecutive records. Empty if the first requested record has been trimmed.
     #[serde(skip)]
-    FetchReply {
-        /// Pairs.
-        number: u64,
-        /// They follow each other.
-        records: Vec<Record>,
-    },
-    /// The block, or nothing when the copy cannot vouch for it.
+    FetchReply { number: u64, records: Vec<Record> },
+    /// The requested block, or `None` if the copy cannot supply an intact, current version.
     #[serde(skip)]
-    ReadReply {
-        /// Pairs.
-        number: u64,
-        /// The block.
-        block: Option<ImageBlock>,
-    },
-    /// Replace a damaged block if it still has this LSN.
+    ReadReply { number: u64, block: Option<ImageBlock> },
+    /// Replaces a damaged block with the intact `block`, provided that both have the same LSN.
     #[serde(skip)]
-    Heal {
-        /// Pairs.
-        number: u64,
-        /// The good copy.
-        block: ImageBlock,
-    },
-    /// Blocks of an extent, to be put in place where they are newer.
+    Heal { number: u64, block: ImageBlock },
+    /// Blocks of a single extent. The copy installs each block that is newer than its own.
     #[serde(skip)]
-    Image {
-        /// Pairs.
-        number: u64,
-        /// The blocks, of one extent.
-        blocks: Vec<ImageBlock>,
-    },
+    Image { number: u64, blocks: Vec<ImageBlock> },
 }
 
 impl Body {
-    /// Whether it goes from a copy to the owner.
+    /// Returns true if a copy sends this message to the owner.
     pub fn is_for_owner(&self) -> bool {
         match self {
             Body::SealReply(_)
@@ -281,82 +228,71 @@ impl Body {
     }
 }
 
-/// What a copy says of itself when it has promised an epoch (replication.md §1, SEAL).
+/// The state that a copy reports in reply to a seal (replication.md §1, SEAL).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SealState {
-    /// Its log.
     pub index: LogIndex,
-    /// Everything up to here is committed, as far as it knows.
+    /// The highest LSN that the copy knows to be committed.
     pub applied: Lsn,
-    /// How long another owner may still read under a lease of this copy's.
+    /// Remaining time for which another owner may read under a lease from this copy.
     pub lease_left: Duration,
-    /// None: complete. Else an unfinished learner, and the LSN up to which it was complete.
+    /// For an unfinished learner, the LSN up to which it was complete. `None` if the copy is complete.
     pub incomplete_since: Option<Lsn>,
-    /// The repeats of its whole log, when asked for.
+    /// Deduplication table of the copy's whole log, if requested.
     pub dedup: Option<DedupTable>,
 }
 
 /// A gateway's request to the owner of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentRequest {
-    /// The same through all repeats.
+    /// Request ID, unchanged across retries.
     pub id: RequestId,
     /// The initiator's session.
     pub session: SessionId,
-    /// The generation of the volume's writers that the session belongs to, as far as the gateway knows.
+    /// The session's writer generation, as known to the gateway.
     pub generation: Generation,
-    /// Everything below was answered to the gateway and is not repeated.
+    /// Low-water mark. The gateway has received the replies to all requests with a lower sequence number, and
+    /// will not retry them.
     pub low: u64,
-    /// Which segment.
     pub segment: SegmentKey,
-    /// What to do.
     pub op: SegmentOp,
 }
 
-/// What to do with a segment. Offsets are bytes within it; offsets and lengths are multiples of a sector.
+/// An operation on a segment. Offsets are relative to the segment. Offsets and lengths are in bytes and are
+/// multiples of the sector size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SegmentOp {
-    /// Read.
     Read {
-        /// From here.
         offset: u64,
-        /// How many bytes.
         len: u32,
     },
-    /// Write; the pieces follow each other.
+    /// Writes the buffers contiguously.
     Write {
-        /// From here.
         offset: u64,
-        /// The content.
         data: Vec<Bytes>,
     },
-    /// The range reads as zeros afterwards.
+    /// Makes the range read as zeros.
     Zero {
-        /// From here.
         offset: u64,
-        /// How many bytes.
         len: u64,
     },
-    /// Write if the content is as given; never across a block's end.
+    /// Writes `data` if the current content equals `compare`. The range must be within a single block.
     CompareAndWrite {
-        /// From here.
         offset: u64,
-        /// What must be there.
+        /// Expected content.
         compare: Bytes,
-        /// What to write, as long.
+        /// New content, of the same length as `compare`.
         data: Bytes,
     },
-    /// Which parts hold data.
+    /// Queries which parts of the range are allocated.
     Status {
-        /// From here.
         offset: u64,
-        /// How many bytes.
         len: u64,
     },
 }
 
 impl SegmentOp {
-    /// How many bytes of data it carries.
+    /// Returns the payload size in bytes.
     pub fn data_bytes(&self) -> usize {
         match self {
             SegmentOp::Write { data, .. } => data.iter().map(Bytes::len).sum(),
@@ -364,11 +300,11 @@ impl SegmentOp {
             SegmentOp::Read { .. } | SegmentOp::Zero { .. } | SegmentOp::Status { .. } => 0,
         }
     }
-    /// Whether it leaves everything as it is.
+    /// Returns true if the operation does not modify the segment.
     pub fn is_read(&self) -> bool {
         matches!(self, SegmentOp::Read { .. } | SegmentOp::Status { .. })
     }
-    /// First byte and length.
+    /// Returns the offset and length in bytes.
     pub fn span(&self) -> (u64, u64) {
         match self {
             SegmentOp::Read { offset, len } => (*offset, u64::from(*len)),
@@ -379,37 +315,35 @@ impl SegmentOp {
     }
 }
 
-/// The owner's answer.
+/// The owner's reply to a [`SegmentRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentReply {
-    /// The request's.
     pub id: RequestId,
-    /// Which segment.
     pub segment: SegmentKey,
-    /// The owner's.
+    /// The owner's epoch.
     pub epoch: Epoch,
-    /// The answer.
     pub result: SegmentResult,
 }
 
-/// What a request came to.
+/// The result of a [`SegmentRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SegmentResult {
-    /// Done.
     Ok(BlockReply),
-    /// Failed for good.
+    /// The request failed permanently.
     Failed(BlockError),
-    /// Another node owns the segment by now. Ask there.
+    /// The owner has changed. The gateway must retry with the new owner.
     NotOwner,
-    /// Too much waits here already. Ask again a little later.
+    /// The owner's queue is full. The gateway must retry after a short delay.
     Busy,
-    /// The gateway's run is fenced: the request is not in the log and never will be under this id. (That its
-    /// session is fenced is an answer to the initiator, if there still is one: [`BlockError::Fenced`].)
+    /// The gateway incarnation is fenced. The request is not in the log and will never be accepted under this
+    /// ID.
+    ///
+    /// If only the request's session is fenced, the result is `Failed` with [`BlockError::Fenced`] instead.
     Fenced,
-    /// A later generation of writers has the volume: the request is not in the log, and is not taken into it under its own
-    /// generation any more.
+    /// A later writer generation holds the volume. The request is not in the log and will never be accepted
+    /// with its current generation.
     Superseded {
-        /// The latest that the segment has seen.
+        /// The latest generation that the segment has seen.
         by: Generation,
     },
 }

@@ -1,10 +1,11 @@
-//! How messages look between nodes. A frame is a header and a payload. The header holds a version byte and the
-//! small fields and lengths (postcard); the payload holds the bulk data, one piece after the other. The codec
-//! never copies the data: encoding hands the pieces out, decoding slices what came.
+//! The wire format of messages between nodes.
 //!
-//! Everything that comes in is checked before it becomes a message: lengths against what there is and against
-//! bounds, ranges against the segment, checksums' count against the blocks. The data's checksums are not
-//! recomputed here: the copy that stores or the owner that adopts does that. No input makes it panic.
+//! A frame consists of a header and a payload. The header holds a version byte, then the small fields and
+//! lengths encoded with postcard. The payload holds the concatenated bulk data. The codec never copies data:
+//! encoding shares the buffers, and decoding slices the received payload.
+//!
+//! The decoder validates all lengths, ranges and checksum counts, and never panics. It does not verify the
+//! data checksums. The copy that stores the data, or the owner that adopts it, does so.
 
 use crate::message::{Body, Envelope, Message, SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use alloc::{sync::Arc, vec::Vec};
@@ -18,51 +19,42 @@ use holdfast_types::{
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The version of this format; a frame of another one is refused.
+/// Version of this format. Frames with any other version are rejected.
 pub const VERSION: u8 = 1;
-/// The most records that one message carries.
+/// Maximum number of records per message.
 pub const MAX_RECORDS: usize = 4096;
-/// The most data that a request or a reply carries.
+/// Maximum bytes of data in a request or a reply.
 pub const MAX_REQUEST_BYTES: usize = 64 << 20;
 
-/// A message as it goes over a connection.
+/// An encoded message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// Small fields and lengths.
     pub header: Bytes,
-    /// The data, in pieces that follow each other.
+    /// The bulk data, as consecutive buffers.
     pub payload: Vec<Bytes>,
 }
 
-/// Why a frame is not a message. The peer's fault, always.
+/// The reason why a frame cannot be decoded. The sending peer is always at fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WireError {
-    /// Nothing at all.
     #[error("the header is empty")]
     Empty,
-    /// Another version.
     #[error("wire version {found}, this node speaks {VERSION}")]
-    Version {
-        /// Which.
-        found: u8,
-    },
-    /// The header cannot be read.
+    Version { found: u8 },
     #[error("the header is malformed")]
     Header,
-    /// There is less data than the header says, or more.
+    /// The payload length does not match the header.
     #[error("the header announces {announced} bytes of data, {found} came")]
     Length {
-        /// What the header says.
+        /// Payload length according to the header.
         announced: u64,
-        /// What came.
+        /// Actual payload length.
         found: u64,
     },
     /// A field is out of its bounds.
     #[error("{field} is out of bounds")]
-    Bounds {
-        /// Which.
-        field: &'static str,
-    },
+    Bounds { field: &'static str },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -86,7 +78,7 @@ enum Head {
         epoch: Epoch,
         result: ResultHead,
     },
-    /// A request to the disk of a virtual machine, which an earlier build does not know.
+    /// A request to a VM's disk. Older builds do not know this variant.
     VmRequest {
         id: RequestId,
         session: SessionId,
@@ -99,7 +91,7 @@ enum Head {
 
 #[derive(Serialize, Deserialize)]
 enum BodyHead {
-    /// Everything that carries no data.
+    /// Any message without bulk data.
     Plain(Body),
     Append {
         prev: LogPosition,
@@ -175,7 +167,7 @@ enum ResultHead {
     InUse,
 }
 
-/// A message as it goes over a connection.
+/// Encodes a message as a frame without copying its data.
 pub fn encode(message: &Message) -> Frame {
     let mut payload = Vec::new();
     let head = match message {
@@ -199,7 +191,7 @@ pub fn encode(message: &Message) -> Frame {
     let mut header = alloc::vec![VERSION];
     match postcard::to_allocvec(&head) {
         Ok(bytes) => header.extend_from_slice(&bytes),
-        // Into memory, nothing but a type without an encoding fails, and `body_head` gives no such type.
+        // Encoding into memory fails only for variants that serde skips, and `body_head` never returns those.
         Err(error) => unreachable!("a header that cannot be encoded: {error}"),
     }
     Frame { header: Bytes::from(header), payload }
@@ -288,7 +280,7 @@ fn result_head(result: &SegmentResult, payload: &mut Vec<Bytes>) -> ResultHead {
     }
 }
 
-/// The message of a frame.
+/// Decodes and validates a frame.
 pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
     let (version, head) = header.split_first().ok_or(WireError::Empty)?;
     if *version != VERSION {
@@ -319,7 +311,7 @@ pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
     Ok(message)
 }
 
-/// Hands out the payload piece by piece.
+/// A cursor that returns consecutive slices of the payload.
 struct PayloadReader {
     payload: Bytes,
     at: usize,
@@ -448,14 +440,14 @@ fn op_of(head: OpHead, data: &mut PayloadReader) -> Result<SegmentOp, WireError>
     Ok(op)
 }
 
-/// Whether a request's range lies in a segment, in whole sectors, and carries no more than it may.
+/// Returns true if the request covers whole sectors within a segment and respects the size limits.
 pub(crate) fn op_is_valid(op: &SegmentOp) -> bool {
     let (offset, len) = op.span();
     let sectors = |x: u64| x.is_multiple_of(SECTOR_BYTES as u64);
     let inside = offset <= SEGMENT_BYTES && len <= SEGMENT_BYTES - offset;
     let fits = || match op {
         SegmentOp::Read { len, .. } => *len as usize <= MAX_REQUEST_BYTES,
-        // It becomes one record.
+        // A write must fit into a single record.
         SegmentOp::Write { .. } => BlockRange::covering(offset, len).bytes() <= MAX_RECORD_BYTES,
         SegmentOp::CompareAndWrite { compare, data, .. } => {
             let block = BLOCK_BYTES as u64;

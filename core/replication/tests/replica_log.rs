@@ -1,4 +1,4 @@
-//! A copy's acknowledgements after its log was cut or began anew in the same epoch.
+//! Tests a copy's acknowledgements after its log was truncated or reset within an epoch.
 
 use holdfast_replication::{Body, Envelope, Replica, ReplicaConfig, ReplicaOutput};
 use holdfast_types::*;
@@ -37,7 +37,7 @@ impl Copy {
     }
 }
 
-/// Every LSN that the copy acknowledges or tells its store to commit.
+/// Returns every LSN that the copy acknowledges or commits to its store.
 fn claims(out: &[ReplicaOutput]) -> Vec<Lsn> {
     let of = |o: &ReplicaOutput| match o {
         ReplicaOutput::Send { message: Envelope { body: Body::Appended { matched, .. }, .. }, .. } => {
@@ -67,7 +67,8 @@ fn a_log_that_was_cut_does_not_acknowledge_what_it_held_before() {
     let old = vec![record(at(1, 1)), record(at(2, 2)), record(at(2, 3)), record(at(2, 4))];
     copy.deliver(Body::Append { prev: LogPosition::ZERO, records: old, commit: Lsn(0) });
     copy.stored(1, StoreOutcome::Appended { last: at(2, 4) });
-    // The owner of the same epoch has adopted another log meanwhile.
+    // The owner has adopted a different log within the same epoch, and replaces records 2 to 4 with a single
+    // record. The copy must then acknowledge nothing above LSN 2.
     copy.deliver(Body::Append { prev: at(1, 1), records: vec![record(at(3, 2))], commit: Lsn(0) });
     let out = copy.stored(2, StoreOutcome::Appended { last: at(3, 2) });
     assert!(claims(&out).iter().all(|lsn| *lsn <= Lsn(2)), "{:?}", claims(&out));
@@ -92,7 +93,7 @@ fn a_copy_that_lost_data_reports_incomplete_until_it_is_resynced() {
         commit: Lsn(0),
     }));
     assert!(out.contains(&incomplete), "that was not lost on the way: {out:?}");
-    // It is mended, and loses another part just before it is told that all of it was compared.
+    // The copy loses more data at the end of its resync. It must refuse `Finish` and stay incomplete.
     let base = at(9, 2);
     copy.deliver(Body::Learn { base });
     copy.stored(1, StoreOutcome::Sealed);

@@ -1,4 +1,4 @@
-//! New data and the room for it: an owner against three copies that say what the test tells them to.
+//! Tests space reservations, using a real owner and three scripted copies.
 
 use bytes::Bytes;
 use holdfast_replication::{
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const EXTENT: u64 = EXTENT_BYTES as u64;
 
-/// What a copy says when it is asked for room.
+/// A copy's scripted reply to a space reservation.
 #[derive(Clone, Copy, PartialEq)]
 enum SpaceReply {
     Reserved,
@@ -22,12 +22,12 @@ struct Scene {
     owner: Owner,
     now: Time,
     space_replies: BTreeMap<u16, SpaceReply>,
-    /// The index of each copy's log.
+    /// The last position in each copy's log.
     last: BTreeMap<u16, LogPosition>,
     records: Vec<Record>,
     replies: BTreeMap<u64, SegmentResult>,
     asked: Vec<u32>,
-    /// Extents that every copy has left.
+    /// Number of free extents that each copy reports.
     spare: u64,
     seq: u64,
 }
@@ -41,7 +41,7 @@ fn gateway() -> GatewayId {
 }
 
 impl Scene {
-    /// An owner on node 1 that serves.
+    /// Creates an active owner on node 1.
     fn new() -> Self {
         let set: Vec<ReplicaRef> = (1..=3).map(copy).collect();
         let info = SegmentInfo {
@@ -154,7 +154,7 @@ impl Scene {
         self.process_outputs(out);
     }
 
-    /// A request under the next number.
+    /// Submits a request with the next sequence number, and returns that number.
     fn submit(&mut self, op: SegmentOp) -> u64 {
         self.seq += 1;
         self.request(self.seq, 1, op);
@@ -171,7 +171,7 @@ impl Scene {
             Some(other) => panic!("{other:?}"),
         }
     }
-    /// Lets time go by, timer by timer.
+    /// Advances the clock, firing each timer that becomes due.
     fn wait(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(at) = self.owner.next_timer().filter(|at| *at <= end) {
@@ -183,7 +183,7 @@ impl Scene {
         }
         self.now = self.now.max(end);
     }
-    /// How often a request is in the log.
+    /// Returns the number of log records that carry this request's tag.
     fn logged(&self, seq: u64) -> usize {
         self.records.iter().filter(|r| r.request.is_some_and(|t| t.seq == seq)).count()
     }
@@ -204,7 +204,7 @@ fn space_is_reserved_once_per_extent_and_again_after_a_discard() {
     scene.submit(SegmentOp::Zero { offset: 5 * EXTENT, len: EXTENT });
     scene.write(5);
     assert_eq!(scene.asked, [5, 5]);
-    // Over two extents, both are needed.
+    // A write that spans two extents needs both reserved.
     let across = SegmentOp::Write {
         offset: 8 * EXTENT - BLOCK_BYTES as u64,
         data: vec![Bytes::from(vec![7; 2 * BLOCK_BYTES])],
@@ -225,7 +225,7 @@ fn the_next_extent_is_asked_for_ahead_while_there_is_plenty() {
     assert_eq!(scene.asked, [5, 6, 7], "the last answer said that there was plenty");
     scene.write(7);
     assert_eq!(scene.asked, [5, 6, 7]);
-    // What was not used for long is asked for anew: the copies may have given it back.
+    // An old unused reservation is requested again, because the copies may have released it.
     scene.wait(Duration::from_secs(6));
     scene.spare = 1000;
     scene.write(9);
@@ -242,7 +242,7 @@ fn one_full_copy_refuses_new_data_at_once_and_nothing_else() {
     let seq = scene.write(1);
     assert_eq!((scene.reply(seq), scene.logged(seq)), ("no space", 0));
     assert!(scene.owner.status().copies[2].full);
-    // What is there is changed, read and discarded.
+    // Overwrites, reads and discards still succeed.
     let overwrite = scene.write(0);
     let read = scene.submit(SegmentOp::Read { offset: EXTENT, len: 512 });
     let discard = scene.submit(SegmentOp::Zero { offset: 512, len: 2 * EXTENT });
@@ -270,7 +270,7 @@ fn later_requests_overtake_a_write_that_waits_for_space() {
         assert_eq!(scene.reply(seq), "done");
     }
     assert_eq!(scene.reply(waits), "waits");
-    // The discard was committed, and the copy has room.
+    // Copy 2 now has free space, as if the discard above had freed it. The waiting write must complete.
     scene.space_replies.insert(2, SpaceReply::Reserved);
     scene.wait(Duration::from_millis(200));
     assert_eq!(scene.reply(waits), "done");
@@ -297,7 +297,7 @@ fn a_copy_that_does_not_answer_is_waited_for_briefly_and_once() {
     assert_eq!(scene.reply(first), "done");
     let second = scene.write(2);
     assert_eq!(scene.reply(second), "done");
-    // Without a quorum it is waited for as long as it takes.
+    // Without a quorum, the write waits indefinitely.
     scene.space_replies.insert(2, SpaceReply::Nothing);
     let third = scene.write(3);
     scene.wait(Duration::from_secs(60));
@@ -314,13 +314,13 @@ fn a_late_duplicate_of_a_failed_write_fails_but_a_new_request_succeeds() {
     let failed = scene.write(1);
     assert_eq!(scene.reply(failed), "no space");
     scene.space_replies.insert(3, SpaceReply::Reserved);
-    // The gateway had sent it twice; the second one comes now.
+    // A late duplicate of the failed write must fail too, although there is space now.
     scene.replies.clear();
     scene.request(failed, 1, write(1));
     assert_eq!((scene.reply(failed), scene.logged(failed)), ("no space", 0));
     let retry = scene.write(1);
     assert_eq!((scene.reply(retry), scene.logged(retry)), ("done", 1));
-    // A repeat of that one is answered from the log, and not applied again.
+    // A duplicate of the successful write is answered from the log and is not applied again.
     scene.replies.clear();
     scene.request(retry, 1, write(1));
     assert_eq!((scene.reply(retry), scene.logged(retry)), ("done", 1));

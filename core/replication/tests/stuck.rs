@@ -1,5 +1,5 @@
-//! An owner whose activation does not go on, and one that hands its segment over: each against copies of which some
-//! are silent although their hosts answer. Messages and stores take no time; only waiting does.
+//! Tests stalled activations and handovers, with copies that are unresponsive although their hosts are up.
+//! Messages and store operations take no simulated time; only explicit waits do.
 
 #[allow(dead_code, reason = "the network of the other tests trims logs as well")]
 #[path = "network/store.rs"]
@@ -25,11 +25,11 @@ struct Rig {
     info: SegmentInfo,
     owner: Owner,
     copies: BTreeMap<NodeId, (Replica, Store)>,
-    /// Nodes whose disk takes no order any more.
+    /// Nodes whose disk no longer completes any operation.
     hung: BTreeSet<NodeId>,
-    /// A node whose disk refuses every order.
+    /// A node whose disk fails every operation.
     failed: Option<NodeId>,
-    /// No other node's copy hears anything.
+    /// True if all messages to remote copies are dropped.
     mute: bool,
     proposals: Vec<(u64, SegmentCommand)>,
     takeover_candidates: Vec<NodeId>,
@@ -38,7 +38,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// Copies on nodes 1 to `count`, granted to node 1 for the first time.
+    /// Creates copies on nodes 1 to `count`, with the first epoch granted to node 1.
     fn new(count: u16, hung: &[u16]) -> Rig {
         let members: Vec<ReplicaRef> = (1..=count).map(copy).collect();
         let (owner, owner_incarnation) = (NodeId(1), ProcessIncarnation(1));
@@ -82,7 +82,7 @@ impl Rig {
         rig
     }
 
-    /// The next owner, after control granted it what was proposed last.
+    /// Applies the last proposed grant and returns a rig with the new owner.
     fn granted(mut self) -> Rig {
         let Some((_, SegmentCommand::Grant { expect, owner, owner_incarnation, set, .. })) =
             self.proposals.pop()
@@ -133,7 +133,7 @@ impl Rig {
         }
     }
 
-    /// A message to a copy, and what the copy answers.
+    /// Delivers a message to a copy and returns its replies.
     fn deliver(&mut self, from: NodeId, to: NodeId, message: Envelope) -> Vec<Envelope> {
         let (now, hung, failed) = (self.now, self.hung.contains(&to), self.failed == Some(to));
         if self.mute && to != from {
@@ -170,7 +170,7 @@ impl Rig {
         self.now = end;
     }
 
-    /// Control records what was proposed last.
+    /// Accepts the last activation proposal on behalf of the control plane.
     fn activate(&mut self) {
         let (number, command) = self.proposals.pop().expect("an activation was proposed");
         let SegmentCommand::Activated { epoch, tail, .. } = command else { panic!("{command:?}") };
@@ -241,7 +241,7 @@ fn an_owner_whose_own_disk_hangs_passes_the_segment_on_to_a_node_that_answers() 
 fn an_owner_with_an_incomplete_copy_is_replaced_and_its_copy_dropped() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
-    // Node 1 starts again, and its store says that it may lack anything.
+    // Node 1 restarts, and its store reports the copy as incomplete.
     let (_, mut store) = rig.copies.remove(&NodeId(1)).expect("it is there");
     store.order(StoreOrder::Reset { base: store.state().last, sealed: Epoch(1) }, &mut Vec::new());
     let replica = Replica::new(rig.now, key(), copy(1), store.state(), ReplicaConfig::default());
@@ -354,8 +354,9 @@ fn activation_never_drops_two_hung_copies_of_three() {
     assert!(rig.proposals.is_empty() && rig.takeover_candidates.is_empty(), "{:?}", rig.proposals);
 }
 
-/// The owner died before it could drop a copy that its disk had held up. The one that is left has everything, and nobody can
-/// bring the other up to date before a set is active.
+/// A new owner must activate without a copy that needs trimmed records, because a resync is only possible in
+/// an active epoch. Here, node 3 falls behind on a hung disk, and the owner dies before it can drop that
+/// copy. Node 2 has all the data and takes over.
 #[test]
 fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
     let mut rig = Rig::new(3, &[]);
@@ -364,7 +365,7 @@ fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
     (1..=3).for_each(|seq| rig.write(seq));
     rig.advance(ms(500));
     assert_eq!(rig.replies.len(), 3, "two of three have it");
-    // Node 1 owned, and is gone. Node 2's log begins behind what node 3 has.
+    // The owner, node 1, is down. Node 2 has trimmed the records that node 3 needs.
     let mut copies = BTreeMap::new();
     for (node, (_, mut store)) in rig.copies {
         if node == NodeId(2) {
@@ -409,7 +410,7 @@ fn after_a_hand_over_the_next_owner_does_not_wait_for_leases() {
     rig.call(|o, now, out| {
         o.propose_owner(now, NodeId(2), ProcessIncarnation(1), GrantReason::Handover, out)
     });
-    // What is read from here on waits: there is no lease to read under.
+    // Further reads wait, because the leases were released.
     rig.read(2);
     assert_eq!(rig.replies.len(), 1);
     let mut rig = rig.granted();
@@ -462,13 +463,15 @@ fn a_hand_over_that_control_refuses_lets_reads_go_on_at_once() {
 fn a_copy_that_has_just_started_gives_no_lease_and_reads_go_on_all_the_same() {
     let mut rig = Rig::new(2, &[]);
     rig.activate();
-    // The process on node 2 starts anew: it does not know what leases it gave, and gives none for a second.
+    // Node 2 restarts and has forgotten its leases, so it grants none for a second. A read must still
+    // succeed, because the refusal confirms that no newer owner exists.
     let (_, store) = rig.copies.remove(&NodeId(2)).expect("it is there");
     let replica = Replica::new(rig.now, key(), copy(2), store.state(), ReplicaConfig::default());
     rig.copies.insert(NodeId(2), (replica, store));
     rig.read(1);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
-    // Another read needs another answer: the first one says nothing of what came later.
+    // Without a lease, each read needs a new confirmation from node 2. The next read must therefore wait
+    // while messages to that node are dropped.
     rig.mute = true;
     rig.advance(ms(100));
     rig.read(2);
@@ -498,7 +501,7 @@ fn a_drop_is_reported_once_even_if_its_proposal_is_retried() {
             }
         }
         assert_eq!(said(&rig), times);
-        // It is back before control could record anything; the next time is another one.
+        // The copy returns before the drop is recorded. Its next outage is reported as a new event.
         rig.call(|owner, now, out| owner.link(now, NodeId(3), true, out));
         rig.advance(ms(500));
         assert_eq!(said(&rig), times);

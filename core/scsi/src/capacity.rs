@@ -1,5 +1,5 @@
-//! READ CAPACITY, REPORT LUNS, TEST UNIT READY, REQUEST SENSE and the commands that ask for nothing that a
-//! volume does: START STOP UNIT, PREVENT ALLOW MEDIUM REMOVAL.
+//! READ CAPACITY, REPORT LUNS, TEST UNIT READY and REQUEST SENSE. Also START STOP UNIT and PREVENT ALLOW
+//! MEDIUM REMOVAL, which have no effect on a volume.
 //!
 //! Source: SBC-4 5.19, 5.20, 5.31; SPC-4 6.33, 6.39, 6.47.
 
@@ -9,9 +9,8 @@ use crate::{
 };
 use alloc::{vec, vec::Vec};
 
-/// READ CAPACITY (10)
 pub(crate) fn read_capacity_10(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
-    // PMI and an address are obsolete; an address without PMI is an error.
+    // The PMI and LBA fields are obsolete. A non-zero LBA without PMI is an error.
     if cdb.u32(2) != 0 && !cdb.bits(8, 0x01) {
         return Err(Sense::cdb_field(2, None));
     }
@@ -21,22 +20,19 @@ pub(crate) fn read_capacity_10(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     Ok(Step::data(data, usize::MAX))
 }
 
-/// READ CAPACITY (16)
 pub(crate) fn read_capacity_16(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let mut data = vec![0; 32];
     data[..8].copy_from_slice(&cx.unit.blocks().saturating_sub(1).to_be_bytes());
     data[8..12].copy_from_slice(&LOGICAL_BLOCK_BYTES.to_be_bytes());
     data[13] = PHYSICAL_BLOCK_EXPONENT;
-    data[14] = 0x80 | 0x40; // LBPME, LBPRZ
+    data[14] = 0x80 | 0x40; // LBPME: thin provisioning; LBPRZ: unmapped blocks read as zeros
     Ok(Step::data(data, cdb.u32(10) as usize))
 }
 
-/// TEST UNIT READY
 pub(crate) fn test_unit_ready(_cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     Ok(Step::good())
 }
 
-/// REPORT LUNS
 pub(crate) fn report_luns(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     let luns: &[u64] = match cdb.byte(2) {
         0x00 | 0x02 => &[0],
@@ -51,27 +47,27 @@ pub(crate) fn report_luns(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     Ok(Step::data(data, cdb.u32(6) as usize))
 }
 
-/// REQUEST SENSE: hands over a unit attention that waits.
+/// Handles REQUEST SENSE, which reports and clears the oldest pending unit attention.
 pub(crate) fn request_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let sense = cx.attentions.take().unwrap_or(Sense::NONE);
     Ok(sense_data(cdb, sense))
 }
 
-/// The answer to REQUEST SENSE with that sense.
+/// Builds the REQUEST SENSE response for `sense`.
 pub(crate) fn sense_data(cdb: &Cdb, sense: Sense) -> Step {
     let data = if cdb.bits(1, 0x01) { sense.descriptor() } else { sense.fixed() };
     Step::data(data, usize::from(cdb.byte(4)))
 }
 
-/// START STOP UNIT. The volume is shared: starting and stopping it are accepted and change nothing. There is
-/// nothing to eject and there are no power conditions.
+/// Handles START STOP UNIT. Start and stop succeed without effect, because the volume is shared. Eject and
+/// power conditions are rejected.
 pub(crate) fn start_stop_unit(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     cdb.reject_if_set(4, 0xf0)?;
     cdb.reject_if_set(4, 0x02)?;
     Ok(Step::good())
 }
 
-/// PREVENT ALLOW MEDIUM REMOVAL. The medium is not removable.
+/// Handles PREVENT ALLOW MEDIUM REMOVAL, which has no effect because the medium is not removable.
 pub(crate) fn prevent_allow(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     cdb.reject_if_set(4, 0x02)?;
     Ok(Step::good())

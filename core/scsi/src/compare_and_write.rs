@@ -1,4 +1,5 @@
-//! COMPARE AND WRITE: the initiators' lock. Decided at the volume, in the order of its writes.
+//! COMPARE AND WRITE, which initiators use for locking. The volume performs the comparison, in order with its
+//! other writes.
 //!
 //! Source: SBC-4 5.3.
 
@@ -12,13 +13,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::BlockRequest;
 
-/// A COMPARE AND WRITE that waits for both blocks.
+/// A COMPARE AND WRITE that is waiting for its compare data and write data.
 #[derive(Debug)]
 pub struct CompareAndWrite {
     extent: Extent,
 }
 
-/// COMPARE AND WRITE
 pub(crate) fn compare_and_write(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     cdb.reject_if_set(1, 0xe0)?;
     let blocks = cdb.byte(13);
@@ -31,8 +31,11 @@ pub(crate) fn compare_and_write(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
 }
 
 impl CompareAndWrite {
-    /// Judges how much data the initiator offers. None is right for no blocks, which is no error; but 256 blocks are
-    /// none in a field of one byte, and were neither compared nor written.
+    /// Validates the transfer length that the initiator announced.
+    ///
+    /// A block count of zero is rejected if the command comes with data. The initiator may have meant 256
+    /// blocks, which wraps to zero in the one-byte field. Accepting the command would falsely report those
+    /// blocks as written.
     pub(crate) fn check_transfer_length(&self, bytes: u32) -> Result<(), Sense> {
         match (self.extent.blocks, bytes) {
             (0, 1..) => Err(Sense::cdb_field(13, None)),

@@ -1,19 +1,17 @@
-//! A run of logical blocks that a CDB names, checked against the unit.
+//! Ranges of logical blocks from a CDB, checked against the size of the unit.
 
 use crate::{LogicalUnit, Sense, SenseCode, unit::LOGICAL_BLOCK_BYTES};
 
-/// A run of logical blocks that lies in the unit.
+/// A range of logical blocks within the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// The first block.
     pub lba: u64,
-    /// How many.
     pub blocks: u64,
 }
 
 impl Extent {
     //= SBC-4 4.26
-    /// The run, or LBA OUT OF RANGE.
+    /// Returns the range, or LBA OUT OF RANGE if it extends beyond the unit.
     pub fn checked(unit: &LogicalUnit<'_>, lba: u64, blocks: u64) -> Result<Extent, Sense> {
         let end = lba.checked_add(blocks);
         if end.is_none_or(|end| end > unit.blocks()) {
@@ -21,15 +19,15 @@ impl Extent {
         }
         Ok(Extent { lba, blocks })
     }
-    /// Where it starts, in bytes.
+    /// Returns the start offset in bytes.
     pub fn offset(&self) -> u64 {
         self.lba * u64::from(LOGICAL_BLOCK_BYTES)
     }
-    /// How long it is, in bytes.
+    /// Returns the length in bytes.
     pub fn bytes(&self) -> u64 {
         self.blocks * u64::from(LOGICAL_BLOCK_BYTES)
     }
-    /// The first `blocks` of it at most, and what is left.
+    /// Splits the range into a first part of at most `blocks` blocks and the rest.
     pub fn split(self, blocks: u64) -> (Extent, Extent) {
         let first = self.blocks.min(blocks);
         let rest = Extent { lba: self.lba + first, blocks: self.blocks - first };

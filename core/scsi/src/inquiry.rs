@@ -1,24 +1,23 @@
-//! INQUIRY: standard data, and the way to the vital product data pages.
+//! INQUIRY: the standard data, and dispatch to the vital product data pages.
 //!
 //! Source: SPC-4 6.6.
 
 use crate::{Cdb, Context, Sense, Step, StepResult, vpd};
 use alloc::{vec, vec::Vec};
 
-/// The vendor, as in SCSI identification: 8 characters.
+/// The SCSI vendor identification.
 pub(crate) const VENDOR: &[u8; 8] = b"HOLDFAST";
 const PRODUCT: &[u8; 16] = b"Volume          ";
 const REVISION: &[u8; 4] = b"0001";
 const STANDARD_BYTES: usize = 74;
-/// Peripheral qualifier 3, type 1Fh: no device can be here.
+/// Peripheral qualifier 3, type 1Fh: this LUN cannot have a device.
 const NO_DEVICE: u8 = 0x7f;
-/// SAM-5, SPC-4, SBC-3, iSCSI (SPC-4 table E).
+/// Codes of the standards that this target claims to follow: SAM-5, SPC-4, SBC-3 and iSCSI (SPC-4 table E).
 const VERSION_DESCRIPTORS: [u16; 4] = [0x00a0, 0x0460, 0x04c0, 0x0960];
 
-/// INQUIRY
 pub(crate) fn inquiry(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let allocation = usize::from(cdb.u16(3));
-    // CMDDT, obsolete.
+    // Reject the obsolete CMDDT bit.
     cdb.reject_if_set(1, 0x02)?;
     if cdb.bits(1, 0x01) {
         return Ok(Step::data(vpd::page(cdb.byte(2), cx)?, allocation));
@@ -30,7 +29,7 @@ pub(crate) fn inquiry(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
 }
 
 //= SPC-4 6.6.2
-/// INQUIRY of a logical unit that does not exist.
+/// Handles INQUIRY for a logical unit that does not exist.
 pub(crate) fn absent_unit(cdb: &Cdb) -> StepResult {
     if cdb.bits(1, 0x03) || cdb.byte(2) != 0 {
         return Err(Sense::illegal(crate::SenseCode::LOGICAL_UNIT_NOT_SUPPORTED));

@@ -11,24 +11,23 @@ use holdfast_types::{BlockRequest, StatusRange};
 
 const HEADER_BYTES: usize = 8;
 const DESCRIPTOR_BYTES: usize = 16;
-/// How far one command looks, in blocks (1 GiB).
+/// Maximum number of blocks that one command examines (1 GiB).
 const MAX_BLOCKS: u64 = 1 << 21;
-/// How many runs one command reports.
+/// Maximum number of ranges in one response.
 const MAX_DESCRIPTORS: usize = 256;
 const MAPPED: u8 = 0;
 const DEALLOCATED: u8 = 1;
 
-/// A GET LBA STATUS that waits for the volume.
+/// A GET LBA STATUS that is waiting for the volume.
 #[derive(Debug)]
 pub struct LbaStatus {
     extent: Extent,
     allocation: usize,
 }
 
-/// GET LBA STATUS
 pub(crate) fn get_lba_status(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let lba = cdb.u64(2);
-    // One block at least is to be there.
+    // The starting block must exist.
     Extent::checked(&cx.unit, lba, 1).map_err(|_| Sense::illegal(SenseCode::LBA_OUT_OF_RANGE))?;
     let extent = Extent { lba, blocks: (cx.unit.blocks() - lba).min(MAX_BLOCKS) };
     let request = BlockRequest::Status { offset: extent.offset(), len: extent.bytes() };
@@ -54,7 +53,7 @@ impl LbaStatus {
     }
 }
 
-/// The runs, neighbours of one kind joined, none beyond the range and none empty.
+/// Merges adjacent ranges with the same status, clips them to `bytes` in total, and drops empty ranges.
 fn merged(runs: &[StatusRange], bytes: u64) -> Vec<StatusRange> {
     let mut merged: Vec<StatusRange> = Vec::new();
     let mut left = bytes;

@@ -1,9 +1,11 @@
-//! SCSI block commands: a CDB in; data, status and sense out, or a request to the volume and what to make of
-//! its result. The device model of one logical unit (SAM-5, SPC-4, SBC-4), for any transport.
+//! SCSI block commands: the transport-independent device model of one logical unit (SAM-5, SPC-4, SBC-4). A
+//! CDB becomes requests to the volume, and their results become data, status and sense.
 //!
-//! Nothing here knows of iSCSI, keeps time or holds the data of more than one command. [`execute`] begins a
-//! command; the [`Step`] that it returns says what is needed next, until one of them is [`Step::Respond`].
-//! No CDB and no data of an initiator makes it panic.
+//! [`execute`] starts a command. Each [`Step`] tells the caller what is needed next, until [`Step::Respond`]
+//! ends the command.
+//!
+//! This crate does not depend on iSCSI, has no clock, and holds no data across commands. No input from an
+//! initiator makes it panic.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -32,7 +34,7 @@ pub use sense::{FieldPointer, Sense, SenseCode, SenseKey};
 pub use task::{DataTask, RunningTask, sense_of};
 pub use unit::{Attentions, LogicalUnit};
 
-/// What a command is carried out in.
+/// The context in which a command executes.
 pub(crate) struct Context<'a> {
     pub(crate) unit: LogicalUnit<'a>,
     pub(crate) attentions: &'a mut Attentions,
@@ -41,17 +43,16 @@ pub(crate) struct Context<'a> {
 /// The logical unit that a command is for (SAM-5 4.6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lun {
-    /// Logical unit 0.
     Zero,
     /// The REPORT LUNS well known logical unit.
     ReportLuns,
-    /// One that does not exist.
+    /// A logical unit that does not exist.
     Other,
 }
 
 impl Lun {
     //= SAM-5 4.6.4
-    /// From the eight bytes that the transport carries: peripheral and flat addressing.
+    /// Decodes the transport's 8-byte LUN field. Supports peripheral and flat addressing.
     pub fn from_bytes(bytes: [u8; 8]) -> Lun {
         match bytes {
             [0x00 | 0x40, 0, 0, 0, 0, 0, 0, 0] => Lun::Zero,
@@ -65,7 +66,7 @@ const REQUEST_SENSE: u8 = 0x03;
 const INQUIRY: u8 = 0x12;
 const REPORT_LUNS: u8 = 0xa0;
 
-/// Begins a command.
+/// Starts a command and returns its first step.
 pub fn execute(cdb: &Cdb, lun: Lun, unit: LogicalUnit<'_>, attentions: &mut Attentions) -> Step {
     let mut cx = Context { unit, attentions };
     dispatch(cdb, lun, &mut cx).unwrap_or_else(Step::check)

@@ -1,5 +1,5 @@
-//! MODE SENSE and MODE SELECT. The pages say what cannot be changed: no volatile cache, commands may be
-//! reordered, sense in fixed format. MODE SELECT accepts what changes nothing.
+//! MODE SENSE and MODE SELECT. All settings are fixed: no volatile cache, commands may be reordered, and
+//! sense uses the fixed format. MODE SELECT succeeds only if it changes nothing.
 //!
 //! Source: SPC-4 6.11 to 6.14, 7.5; SBC-4 6.5.
 
@@ -20,17 +20,18 @@ const PAGES: [u8; 3] = [CACHING, CONTROL, INFORMATIONAL_EXCEPTIONS];
 
 const MODE_SENSE_6: u8 = 0x1a;
 const MODE_SELECT_6: u8 = 0x15;
-/// Device-specific parameter: DPOFUA, not write protected.
+/// The device-specific parameter in the mode header: DPO and FUA are supported, and the unit is not write
+/// protected.
 const DPOFUA: u8 = 0x10;
 const HEADER_6_BYTES: usize = 4;
 const HEADER_10_BYTES: usize = 8;
 const SHORT_DESCRIPTOR_BYTES: usize = 8;
 const LONG_DESCRIPTOR_BYTES: usize = 16;
-/// Page control (SPC-4 table 171).
+/// Value of the page control field that requests the mask of changeable bits (SPC-4 table 171).
 const CHANGEABLE: u8 = 1;
 const SAVED: u8 = 3;
 
-/// A page as it is, or the mask of what may be changed in it: nothing.
+/// Returns a page's current values, or its mask of changeable bits, which is all zero.
 fn page(code: u8, control: u8) -> Vec<u8> {
     let mut page = match code {
         CACHING => vec![CACHING, 0x12],
@@ -40,7 +41,7 @@ fn page(code: u8, control: u8) -> Vec<u8> {
     page.resize(2 + usize::from(page[1]), 0);
     if code == CONTROL && control != CHANGEABLE {
         page[3] = 0x10; // QUEUE ALGORITHM MODIFIER: reordering is not restricted
-        page[8] = 0xff; // BUSY TIMEOUT PERIOD: without limit
+        page[8] = 0xff; // BUSY TIMEOUT PERIOD: unlimited
         page[9] = 0xff;
     }
     page
@@ -58,7 +59,7 @@ fn descriptor(blocks: u64, long: bool) -> Vec<u8> {
     bytes
 }
 
-/// MODE SENSE (6), (10)
+/// Handles MODE SENSE (6) and (10).
 pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let six = cdb.opcode() == MODE_SENSE_6;
     let (control, code, subpage) = (cdb.byte(2) >> 6, cdb.byte(2) & 0x3f, cdb.byte(3));
@@ -87,7 +88,7 @@ pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     Ok(Step::data(data, allocation))
 }
 
-/// A MODE SELECT that waits for its pages.
+/// A MODE SELECT that is waiting for its parameter list.
 #[derive(Debug)]
 pub struct ModeSelect {
     bytes: usize,
@@ -95,9 +96,10 @@ pub struct ModeSelect {
     blocks: u64,
 }
 
-/// MODE SELECT (6), (10)
+/// Handles MODE SELECT (6) and (10).
 pub(crate) fn mode_select(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
-    // SP: nothing can be saved. Without PF the pages are of no known format.
+    // Reject the SP (save pages) bit, because pages cannot be saved. Require the PF (page format) bit,
+    // because the format is otherwise unknown.
     cdb.reject_if_set(1, 0x01)?;
     if !cdb.bits(1, 0x10) {
         return Err(Sense::cdb_field(1, Some(4)));
@@ -130,7 +132,7 @@ impl ModeSelect {
         Ok(Step::good())
     }
 
-    /// A block descriptor may only say what is so; zero blocks mean "as they are".
+    /// Checks that a block descriptor matches the current values. A block count of zero means "unchanged".
     fn check_descriptor(&self, given: &[u8], at: usize, long: bool) -> Result<(), Sense> {
         if given.is_empty() {
             return Ok(());
@@ -148,10 +150,10 @@ impl ModeSelect {
     }
 }
 
-/// Every page is to be one of ours, as it is.
+/// Checks that every page is supported and matches its current values.
 fn check_pages(mut pages: &[u8], mut at: usize) -> Result<(), Sense> {
     while !pages.is_empty() {
-        // PS is reserved here.
+        // Mask out the PS (parameters saveable) bit, which is reserved in MODE SELECT.
         let code = pages[0] & 0x7f;
         if !PAGES.contains(&code) {
             return Err(Sense::parameter_field(at as u16));

@@ -1,7 +1,7 @@
-//! The table of commands: what each is called by, which bits of its CDB mean something, and who carries it
-//! out. Dispatch and REPORT SUPPORTED OPERATION CODES read the same table.
+//! The table of supported commands, with their opcodes, CDB usage masks and handlers. Both dispatch and
+//! REPORT SUPPORTED OPERATION CODES use it.
 //!
-//! Source: SPC-4 6.35, 6.36; the usage masks are those of each command's CDB.
+//! Source: SPC-4 6.35, 6.36. The usage masks follow each command's CDB definition.
 
 use crate::{
     Cdb, Context, Sense, SenseCode, Step, StepResult, capacity, compare_and_write, inquiry, lba_status, mode,
@@ -9,13 +9,12 @@ use crate::{
 };
 use alloc::{vec, vec::Vec};
 
-/// A command of this target.
+/// A command that this target supports.
 pub(crate) struct Command {
     opcode: u8,
     action: Option<u8>,
-    /// The CDB with a one for each bit that is looked at.
+    /// The CDB usage data: the opcode, then a mask of the bits that the target evaluates.
     usage: &'static [u8],
-    /// Carries it out.
     pub(crate) run: fn(&Cdb, &mut Context<'_>) -> StepResult,
 }
 
@@ -31,9 +30,9 @@ const fn with_action(
     Command { opcode: usage[0], action: Some(action), usage, run }
 }
 
-/// The bits of an address and a length that fill their bytes.
+/// Usage mask for a fully used byte, such as part of an address or length.
 const F: u8 = 0xff;
-/// CONTROL: NACA is looked at.
+/// Usage mask for the CONTROL byte. Only NACA is evaluated.
 const C: u8 = 0x04;
 
 const COMMANDS: &[Command] = &[
@@ -74,14 +73,15 @@ const COMMANDS: &[Command] = &[
     plain(&[0xaf, 0xf6, F, F, F, F, F, F, F, F, 0, C], verify::verify),
 ];
 
-/// The command that a CDB names.
+/// Looks up the command for a CDB.
 pub(crate) fn find(cdb: &Cdb) -> Result<&'static Command, Sense> {
     let mut known = false;
     for command in COMMANDS.iter().filter(|c| c.opcode == cdb.opcode()) {
         known = true;
         if command.action.is_none_or(|action| action == cdb.service_action()) {
             //= SAM-5 5.2
-            // NACA is not supported (NORMACA is zero).
+            // Reject the NACA bit in the CONTROL byte. This target does not support it, and reports NORMACA
+            // as zero in INQUIRY.
             cdb.reject_if_set(command.usage.len() as u16 - 1, C)?;
             return Ok(command);
         }
@@ -97,7 +97,7 @@ pub(crate) fn find(cdb: &Cdb) -> Result<&'static Command, Sense> {
 /// Command timeouts descriptor: no timeout is stated (SPC-4 6.35.4).
 const TIMEOUTS: [u8; 12] = [0, 0x0a, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// REPORT SUPPORTED OPERATION CODES
+/// Handles REPORT SUPPORTED OPERATION CODES.
 fn report_opcodes(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     let timeouts = cdb.bits(2, 0x80);
     let (opcode, action) = (cdb.byte(3), cdb.u16(4));
@@ -149,9 +149,10 @@ fn one_opcode(command: Option<&Command>, timeouts: bool) -> Vec<u8> {
     data
 }
 
-/// REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS
+/// Handles REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS.
 fn report_task_management(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
-    // ABORT TASK, ABORT TASK SET, CLEAR TASK SET, LOGICAL UNIT RESET, TARGET RESET.
+    // Set one bit per supported function: ABORT TASK, ABORT TASK SET, CLEAR TASK SET, LOGICAL UNIT RESET and
+    // TARGET RESET.
     let mut data = vec![0x80 | 0x40 | 0x10 | 0x08 | 0x02, 0, 0, 0];
     if cdb.bits(2, 0x80) {
         data[3] = 0x0c;

@@ -14,16 +14,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::BlockRequest;
 
-/// How a family of CDBs spells the first block and the number of blocks.
+/// The size of a CDB, which determines the layout of its LBA and length fields.
 #[derive(Clone, Copy, Debug)]
 enum CdbLayout {
-    /// 6 bytes: 21 bits of address, 8 of length, and no protection field.
+    /// A 21-bit LBA, an 8-bit length, and no protection field.
     Six,
-    /// 10 bytes.
     Ten,
-    /// 12 bytes.
     Twelve,
-    /// 16 bytes.
     Sixteen,
 }
 
@@ -36,7 +33,7 @@ impl CdbLayout {
             _ => CdbLayout::Ten,
         }
     }
-    /// First block and number of blocks; for a 6-byte CDB, zero means 256.
+    /// Returns the LBA and the number of blocks. In a 6-byte CDB, a length of zero means 256.
     fn fields(self, cdb: &Cdb) -> (u64, u64) {
         match self {
             CdbLayout::Six => {
@@ -58,14 +55,14 @@ impl CdbLayout {
     }
 }
 
-/// The run of blocks that a CDB of any form names.
+/// Returns the bounds-checked block range of a CDB of any size.
 pub(crate) fn extent(cdb: &Cdb, cx: &Context<'_>) -> Result<Extent, Sense> {
     let (lba, blocks) = CdbLayout::from_cdb(cdb).fields(cdb);
     Extent::checked(&cx.unit, lba, blocks)
 }
 
-/// The same for a command that moves the blocks themselves: refuses protection information, which this unit
-/// has not, and more than MAXIMUM TRANSFER LENGTH.
+/// Returns the block range of a command that transfers the blocks. Rejects protection information, which is
+/// unsupported, and lengths above MAXIMUM TRANSFER LENGTH.
 pub(crate) fn transfer(cdb: &Cdb, cx: &Context<'_>) -> Result<Extent, Sense> {
     let form = CdbLayout::from_cdb(cdb);
     if !matches!(form, CdbLayout::Six) {
@@ -79,7 +76,7 @@ pub(crate) fn transfer(cdb: &Cdb, cx: &Context<'_>) -> Result<Extent, Sense> {
     Ok(extent)
 }
 
-/// READ (6), (10), (12), (16)
+/// Handles READ (6), (10), (12) and (16).
 pub(crate) fn read(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let extent = transfer(cdb, cx)?;
     if extent.blocks == 0 {
@@ -89,12 +86,12 @@ pub(crate) fn read(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     Ok(Step::Submit { request, task: RunningTask::Read(extent.bytes()) })
 }
 
-/// WRITE (6), (10), (12), (16)
+/// Handles WRITE (6), (10), (12) and (16).
 pub(crate) fn write(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     Ok(need_data(transfer(cdb, cx)?, AfterWrite::Nothing))
 }
 
-/// WRITE AND VERIFY (10), (12), (16)
+/// Handles WRITE AND VERIFY (10), (12) and (16).
 pub(crate) fn write_and_verify(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let extent = transfer(cdb, cx)?;
     let after = match (cdb.byte(1) >> 1) & 0b11 {
@@ -112,17 +109,17 @@ fn need_data(extent: Extent, after: AfterWrite) -> Step {
     Step::NeedData { bytes: extent.bytes() as u32, task: DataTask::Write(Write { extent, after }) }
 }
 
-/// What follows a write.
+/// The verification that follows a write.
 #[derive(Clone, Copy, Debug)]
 enum AfterWrite {
     Nothing,
-    /// The blocks are to be readable.
+    /// Checks that the blocks are readable.
     Read,
-    /// The blocks are to be what was written.
+    /// Checks that the blocks match the written data.
     Compare,
 }
 
-/// A write that waits for its data.
+/// A write that is waiting for its data.
 #[derive(Debug)]
 pub struct Write {
     extent: Extent,
@@ -130,8 +127,8 @@ pub struct Write {
 }
 
 impl Write {
-    /// An initiator that offers fewer whole blocks than it names has those written; the transport reports the
-    /// rest as a residual.
+    /// Submits the write. If the initiator sent fewer whole blocks than the CDB specifies, only those are
+    /// written. The transport reports the rest as a residual.
     pub(crate) fn data(mut self, data: Vec<Bytes>) -> StepResult {
         let given = total(&data);
         if given > self.extent.bytes() || !given.is_multiple_of(u64::from(LOGICAL_BLOCK_BYTES)) {
@@ -153,7 +150,7 @@ impl Write {
 }
 
 //= SBC-4 5.33
-/// SYNCHRONIZE CACHE (10), (16). The range is checked; the flush is of every earlier write.
+/// Handles SYNCHRONIZE CACHE (10) and (16). The range is validated, but the flush covers all earlier writes.
 pub(crate) fn synchronize_cache(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     extent(cdb, cx)?;
     Ok(Step::Submit { request: BlockRequest::Flush, task: RunningTask::Last })

@@ -1,5 +1,4 @@
-//! What a command comes to: a status, with data for the initiator or sense, or a step that needs something
-//! first.
+//! The final response to a command, and the steps that lead to it.
 
 use crate::{DataTask, RunningTask, Sense};
 use alloc::{vec, vec::Vec};
@@ -9,84 +8,76 @@ use holdfast_types::BlockRequest;
 /// A status code (SAM-5 5.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// The command did what it says.
     Good = 0x00,
-    /// It did not; the sense says why.
+    /// The command failed, and the sense data gives the reason.
     CheckCondition = 0x02,
-    /// No room for another command now.
+    /// The target cannot queue another command at the moment.
     TaskSetFull = 0x28,
 }
 
-/// The end of a command.
+/// The final result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// How it ended.
     pub status: Status,
-    /// Data for the initiator, in pieces that follow each other.
+    /// Data for the initiator, as consecutive chunks.
     pub data: Vec<Bytes>,
-    /// Why it failed.
+    /// The reason for a failure.
     pub sense: Option<Sense>,
 }
 
 impl Response {
-    /// Done, nothing to hand over.
+    /// Returns a GOOD response without data.
     pub fn good() -> Self {
         Self { status: Status::Good, data: Vec::new(), sense: None }
     }
-    /// Done, with data.
+    /// Returns a GOOD response with the given chunks of data.
     pub fn pieces(data: Vec<Bytes>) -> Self {
         Self { status: Status::Good, data, sense: None }
     }
-    /// Done, with data, of which the initiator takes `allocation` bytes.
+    /// Returns a GOOD response with `data`, truncated to the initiator's `allocation` length.
     pub fn data(mut data: Vec<u8>, allocation: usize) -> Self {
         data.truncate(allocation);
         Self::pieces(vec![Bytes::from(data)])
     }
-    /// Failed.
+    /// Returns a CHECK CONDITION response.
     pub fn check(sense: Sense) -> Self {
         Self { status: Status::CheckCondition, data: Vec::new(), sense: Some(sense) }
     }
-    /// How many bytes of data.
+    /// Returns the total length of the data.
     pub fn data_bytes(&self) -> usize {
         self.data.iter().map(Bytes::len).sum()
     }
 }
 
-/// What a command needs next.
+/// The action that a command needs next from the transport.
 #[derive(Debug)]
 pub enum Step {
-    /// Nothing: this is its end.
+    /// Send this response. The command is complete.
     Respond(Response),
-    /// The initiator's data, `bytes` of it; then [`DataTask::data`].
+    /// Receive data from the initiator, then call [`DataTask::data`].
     NeedData {
-        /// How many bytes the CDB asks for.
+        /// The transfer length according to the CDB.
         bytes: u32,
-        /// The command.
         task: DataTask,
     },
-    /// A request to the volume; then [`RunningTask::completed`].
-    Submit {
-        /// The request.
-        request: BlockRequest,
-        /// The command.
-        task: RunningTask,
-    },
+    /// Submit a request to the volume, then call [`RunningTask::completed`].
+    Submit { request: BlockRequest, task: RunningTask },
 }
 
 impl Step {
-    /// The end, with sense.
+    /// Completes the command with CHECK CONDITION.
     pub fn check(sense: Sense) -> Step {
         Step::Respond(Response::check(sense))
     }
-    /// The end, with data of which the initiator takes `allocation` bytes.
+    /// Completes the command with `data`, truncated to the initiator's `allocation` length.
     pub fn data(data: Vec<u8>, allocation: usize) -> Step {
         Step::Respond(Response::data(data, allocation))
     }
-    /// The end, nothing to hand over.
+    /// Completes the command with GOOD and no data.
     pub fn good() -> Step {
         Step::Respond(Response::good())
     }
 }
 
-/// A step, or the sense that ends the command: lets handlers use `?`.
+/// The next step, or the sense that fails the command. This lets handlers use `?`.
 pub type StepResult = Result<Step, Sense>;

@@ -1,4 +1,5 @@
-//! Sense data: why a command did not end in GOOD. Built as values, encoded in fixed or descriptor format.
+//! Sense data, which explains why a command failed, and its encoding in fixed or descriptor format.
+//!
 //! Source: SPC-4 4.5.
 
 use alloc::{vec, vec::Vec};
@@ -10,7 +11,7 @@ pub enum SenseKey {
     NoSense = 0x0,
     /// The data cannot be read or written.
     MediumError = 0x3,
-    /// The device failed in a way that is not the medium's.
+    /// The device failed for a reason unrelated to the medium.
     HardwareError = 0x4,
     /// The command is not valid.
     IllegalRequest = 0x5,
@@ -18,7 +19,7 @@ pub enum SenseKey {
     UnitAttention = 0x6,
     /// The device refuses to write.
     DataProtect = 0x7,
-    /// The command was given up; the initiator may repeat it.
+    /// The command was aborted. The initiator may retry it.
     AbortedCommand = 0xb,
     /// Compared data differs.
     Miscompare = 0xe,
@@ -31,19 +32,14 @@ pub struct SenseCode(pub u8, pub u8);
 impl SenseCode {
     /// NO ADDITIONAL SENSE INFORMATION
     pub const NONE: SenseCode = SenseCode(0x00, 0x00);
-    /// COMMANDS CLEARED BY DEVICE SERVER
     pub const COMMANDS_CLEARED_BY_DEVICE_SERVER: SenseCode = SenseCode(0x2f, 0x02);
-    /// WRITE PROTECTED
     pub const WRITE_PROTECTED: SenseCode = SenseCode(0x27, 0x00);
-    /// UNEXPECTED UNSOLICITED DATA
     pub const UNEXPECTED_UNSOLICITED_DATA: SenseCode = SenseCode(0x0c, 0x0c);
     /// INCORRECT AMOUNT OF DATA (RFC 7143 11.4.7.2)
     pub const INCORRECT_AMOUNT_OF_DATA: SenseCode = SenseCode(0x0c, 0x0d);
-    /// INVALID FIELD IN COMMAND INFORMATION UNIT: the transport moves another amount than the CDB asks for
+    /// INVALID FIELD IN COMMAND INFORMATION UNIT: the transport's transfer length does not match the CDB.
     pub const INVALID_FIELD_IN_INFORMATION_UNIT: SenseCode = SenseCode(0x0e, 0x03);
-    /// UNRECOVERED READ ERROR
     pub const UNRECOVERED_READ_ERROR: SenseCode = SenseCode(0x11, 0x00);
-    /// PARAMETER LIST LENGTH ERROR
     pub const PARAMETER_LIST_LENGTH_ERROR: SenseCode = SenseCode(0x1a, 0x00);
     /// MISCOMPARE DURING VERIFY OPERATION
     pub const MISCOMPARE_DURING_VERIFY: SenseCode = SenseCode(0x1d, 0x00);
@@ -51,11 +47,8 @@ impl SenseCode {
     pub const INVALID_OPERATION_CODE: SenseCode = SenseCode(0x20, 0x00);
     /// LOGICAL BLOCK ADDRESS OUT OF RANGE
     pub const LBA_OUT_OF_RANGE: SenseCode = SenseCode(0x21, 0x00);
-    /// INVALID FIELD IN CDB
     pub const INVALID_FIELD_IN_CDB: SenseCode = SenseCode(0x24, 0x00);
-    /// LOGICAL UNIT NOT SUPPORTED
     pub const LOGICAL_UNIT_NOT_SUPPORTED: SenseCode = SenseCode(0x25, 0x00);
-    /// INVALID FIELD IN PARAMETER LIST
     pub const INVALID_FIELD_IN_PARAMETER_LIST: SenseCode = SenseCode(0x26, 0x00);
     /// SPACE ALLOCATION FAILED WRITE PROTECT
     pub const SPACE_ALLOCATION_FAILED: SenseCode = SenseCode(0x27, 0x07);
@@ -65,27 +58,24 @@ impl SenseCode {
     pub const DEVICE_RESET: SenseCode = SenseCode(0x29, 0x03);
     /// CAPACITY DATA HAS CHANGED
     pub const CAPACITY_CHANGED: SenseCode = SenseCode(0x2a, 0x09);
-    /// SAVING PARAMETERS NOT SUPPORTED
     pub const SAVING_NOT_SUPPORTED: SenseCode = SenseCode(0x39, 0x00);
-    /// INTERNAL TARGET FAILURE
     pub const INTERNAL_TARGET_FAILURE: SenseCode = SenseCode(0x44, 0x00);
-    /// PROTOCOL SERVICE CRC ERROR
     pub const PROTOCOL_SERVICE_CRC_ERROR: SenseCode = SenseCode(0x47, 0x05);
 }
 
-/// Which field of the CDB or of the parameter list is at fault (SPC-4 4.5.2.4.2).
+/// The location of an invalid field in the CDB or parameter list (SPC-4 4.5.2.4.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FieldPointer {
-    /// In the CDB, else in the parameter list.
+    /// True if the field is in the CDB, false if it is in the parameter list.
     pub in_cdb: bool,
-    /// The byte, counted from 0.
+    /// The byte offset of the field.
     pub byte: u16,
     /// The most significant bit of the field, when it is not the whole byte.
     pub bit: Option<u8>,
 }
 
 impl FieldPointer {
-    /// The three sense-key specific bytes.
+    /// Encodes the three sense-key specific bytes.
     fn encode(self) -> [u8; 3] {
         let mut first = 0x80;
         if self.in_cdb {
@@ -99,14 +89,12 @@ impl FieldPointer {
     }
 }
 
-/// Why a command did not end in GOOD.
+/// The reason why a command did not complete with GOOD status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sense {
-    /// The class.
     pub key: SenseKey,
-    /// The exact reason.
     pub code: SenseCode,
-    /// A number that goes with it, such as the first differing byte.
+    /// The INFORMATION field, such as the offset of the first differing byte.
     pub information: Option<u64>,
     /// The field at fault.
     pub field: Option<FieldPointer>,
@@ -120,39 +108,39 @@ impl Sense {
     /// Nothing to report.
     pub const NONE: Sense = Sense::new(SenseKey::NoSense, SenseCode::NONE);
 
-    /// A failure with no more to say than its code.
+    /// Creates sense data without information or field pointer.
     pub const fn new(key: SenseKey, code: SenseCode) -> Self {
         Self { key, code, information: None, field: None }
     }
-    /// ILLEGAL REQUEST of that code.
+    /// Returns ILLEGAL REQUEST with `code`.
     pub const fn illegal(code: SenseCode) -> Self {
         Self::new(SenseKey::IllegalRequest, code)
     }
-    /// The CDB's byte `byte` holds what is not supported; `bit` is the field's highest bit, when it is not the
-    /// whole byte.
+    /// Returns INVALID FIELD IN CDB, pointing at `byte`. For a field smaller than a byte, `bit` is its
+    /// highest bit.
     pub const fn cdb_field(byte: u16, bit: Option<u8>) -> Self {
         let mut sense = Self::illegal(SenseCode::INVALID_FIELD_IN_CDB);
         sense.field = Some(FieldPointer { in_cdb: true, byte, bit });
         sense
     }
-    /// The parameter list's byte `byte` holds what is not supported.
+    /// Returns INVALID FIELD IN PARAMETER LIST, pointing at `byte`.
     pub const fn parameter_field(byte: u16) -> Self {
         let mut sense = Self::illegal(SenseCode::INVALID_FIELD_IN_PARAMETER_LIST);
         sense.field = Some(FieldPointer { in_cdb: false, byte, bit: None });
         sense
     }
-    /// The initiator moves another amount of data than its CDB asks for.
+    /// Returns the sense for a transfer length that does not match the CDB.
     pub const fn wrong_length() -> Self {
         Self::illegal(SenseCode::INVALID_FIELD_IN_INFORMATION_UNIT)
     }
-    /// The same, with a number.
+    /// Sets the INFORMATION field.
     pub const fn with_information(mut self, information: u64) -> Self {
         self.information = Some(information);
         self
     }
 
     //= SPC-4 4.5.3
-    /// In fixed format. A number that does not fit is left out.
+    /// Encodes the sense in fixed format. An INFORMATION value wider than 32 bits is omitted.
     pub fn fixed(&self) -> Vec<u8> {
         let mut bytes = vec![0; FIXED_BYTES];
         bytes[0] = 0x70;
@@ -171,7 +159,7 @@ impl Sense {
     }
 
     //= SPC-4 4.5.2
-    /// In descriptor format.
+    /// Encodes the sense in descriptor format.
     pub fn descriptor(&self) -> Vec<u8> {
         let mut bytes = vec![0x72, self.key as u8, self.code.0, self.code.1, 0, 0, 0, 0];
         if let Some(information) = self.information {

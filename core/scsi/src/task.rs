@@ -1,7 +1,7 @@
-//! A command between its steps. One that waits for the initiator's data and one that waits for the volume are
-//! different types, so that neither can be handed what the other waits for.
+//! The state of a command between steps. Waiting for the initiator's data and waiting for the volume are
+//! separate types, so neither can receive the wrong input.
 //!
-//! A task has at most one request at the volume at a time.
+//! A task has at most one volume request in flight.
 
 use crate::{
     Response, Sense, SenseCode, SenseKey, Step,
@@ -18,26 +18,22 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{BlockError, BlockReply, BlockResult};
 
-/// A command that waits for the initiator's data.
+/// A command that is waiting for data from the initiator.
 #[derive(Debug)]
 pub enum DataTask {
     /// WRITE, WRITE AND VERIFY
     Write(Write),
     /// VERIFY with data to compare
     Verify(Verify),
-    /// WRITE SAME
     WriteSame(WriteSame),
-    /// UNMAP
     Unmap(UnmapList),
-    /// COMPARE AND WRITE
     CompareAndWrite(CompareAndWrite),
-    /// MODE SELECT
     ModeSelect(ModeSelect),
 }
 
 impl DataTask {
-    /// Judges how many bytes the initiator offers. Of most commands it may offer more than the CDB asks for, which is left
-    /// unread, or less.
+    /// Validates the transfer length that the initiator announced. For most commands it may differ from the
+    /// length in the CDB, and excess data is ignored.
     pub fn check_transfer_length(&self, bytes: u32) -> Result<(), Sense> {
         match self {
             DataTask::WriteSame(_) if bytes != LOGICAL_BLOCK_BYTES => Err(Sense::wrong_length()),
@@ -45,8 +41,8 @@ impl DataTask {
             _ => Ok(()),
         }
     }
-    /// The data arrived; pieces that follow each other. Its length was given with [`Step::NeedData`]; an
-    /// initiator that sends less fails.
+    /// Continues the command with the initiator's data, given as consecutive chunks. Less data than
+    /// [`Step::NeedData`] requested is an error, except for a write of whole blocks.
     pub fn data(self, data: Vec<Bytes>) -> Step {
         let step = match self {
             DataTask::Write(task) => task.data(data),
@@ -60,27 +56,25 @@ impl DataTask {
     }
 }
 
-/// A command that waits for the volume.
+/// A command that is waiting for the volume.
 #[derive(Debug)]
 pub enum RunningTask {
-    /// READ of that many bytes
+    /// READ, with the expected length in bytes.
     Read(u64),
-    /// Anything that is over when its one request is done
+    /// Any command that is complete once its pending volume request succeeds.
     Last,
-    /// WRITE AND VERIFY: what follows the write
+    /// The write of WRITE AND VERIFY, with the verification that follows it.
     ThenVerify(Verify),
-    /// VERIFY
     Verify(Verify),
-    /// WRITE SAME of another pattern than zeros
+    /// WRITE SAME with a non-zero pattern.
     Fill(Fill),
-    /// UNMAP
     Unmap(Unmap),
     /// GET LBA STATUS
     LbaStatus(LbaStatus),
 }
 
 impl RunningTask {
-    /// The request is answered.
+    /// Continues the command with the result of its volume request.
     pub fn completed(self, result: BlockResult) -> Step {
         let reply = match result {
             Ok(reply) => reply,
@@ -96,19 +90,19 @@ impl RunningTask {
             (RunningTask::Fill(task), BlockReply::Done) => Ok(task.next()),
             (RunningTask::Unmap(task), BlockReply::Done) => Ok(task.next()),
             (RunningTask::LbaStatus(task), BlockReply::Status(runs)) => Ok(task.status(&runs)),
-            // The volume answered something else than was asked: a fault of ours, told rather than hidden.
+            // The reply does not match the request. Report this internal error instead of hiding it.
             _ => Err(Sense::new(SenseKey::HardwareError, SenseCode::INTERNAL_TARGET_FAILURE)),
         };
         step.unwrap_or_else(Step::check)
     }
 }
 
-/// How long the pieces are together.
+/// Returns the total length of `pieces` in bytes.
 pub(crate) fn total(pieces: &[Bytes]) -> u64 {
     pieces.iter().map(|piece| piece.len() as u64).sum()
 }
 
-/// What a failed request means in SCSI's words.
+/// Maps a volume error to sense data.
 pub fn sense_of(error: BlockError) -> Sense {
     match error {
         //= SBC-4 5.3

@@ -1,4 +1,4 @@
-//! UNMAP: ranges that hold no data any more. They read as zeros afterwards (LBPRZ).
+//! UNMAP: deallocates ranges of blocks, which then read as zeros (LBPRZ).
 //!
 //! Source: SBC-4 5.34.
 
@@ -15,16 +15,15 @@ use holdfast_types::{BlockRequest, Export};
 const HEADER_BYTES: usize = 8;
 const DESCRIPTOR_BYTES: usize = 16;
 
-/// An UNMAP that waits for its list of ranges.
+/// An UNMAP that is waiting for its parameter list.
 #[derive(Debug)]
 pub struct UnmapList {
     bytes: usize,
     export: Export,
 }
 
-/// UNMAP
 pub(crate) fn unmap(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
-    // ANCHOR
+    // Reject the ANCHOR bit, which is not supported.
     cdb.reject_if_set(1, 0x01)?;
     let bytes = cdb.u16(7);
     if bytes == 0 {
@@ -48,9 +47,9 @@ impl UnmapList {
     }
 }
 
-/// The ranges of a parameter list, all checked before any takes effect.
+/// Parses the ranges of a parameter list. All are validated before any is unmapped.
 fn parse(list: &[u8], unit: &LogicalUnit<'_>) -> Result<VecDeque<Extent>, Sense> {
-    // The CDB's length was checked to cover the header.
+    // The indexing cannot panic: `unmap` has checked that the list is long enough for the header.
     let named = usize::from(u16::from_be_bytes([list[2], list[3]]));
     let descriptors = named / DESCRIPTOR_BYTES;
     if HEADER_BYTES + descriptors * DESCRIPTOR_BYTES > list.len() {
@@ -70,7 +69,7 @@ fn parse(list: &[u8], unit: &LogicalUnit<'_>) -> Result<VecDeque<Extent>, Sense>
             return Err(Sense::parameter_field((HEADER_BYTES + index * DESCRIPTOR_BYTES + 8) as u16));
         }
         match ranges.back_mut() {
-            // Each range takes a write at the volume, and sectors one by one would take one for each.
+            // Merge adjacent ranges, because each range costs one write to the volume.
             Some(last) if last.lba + last.blocks == lba => last.blocks += blocks,
             _ if blocks > 0 => ranges.push_back(extent),
             _ => {}
@@ -79,14 +78,14 @@ fn parse(list: &[u8], unit: &LogicalUnit<'_>) -> Result<VecDeque<Extent>, Sense>
     Ok(ranges)
 }
 
-/// Ranges that are being given back, one after the other.
+/// An UNMAP in progress, which deallocates its ranges one at a time.
 #[derive(Debug)]
 pub struct Unmap {
     ranges: VecDeque<Extent>,
 }
 
 impl Unmap {
-    /// The next range, or the end.
+    /// Submits the next range, or completes the command.
     pub(crate) fn next(mut self) -> Step {
         match self.ranges.pop_front() {
             None => Step::good(),

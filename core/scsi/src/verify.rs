@@ -1,5 +1,5 @@
-//! VERIFY: reads blocks and, when asked, compares them with data of the initiator's. Goes through a long
-//! range in steps, so that its memory does not grow with the range.
+//! VERIFY: reads blocks and optionally compares them with data from the initiator. Long ranges are processed
+//! in steps to bound memory use.
 //!
 //! Source: SBC-4 5.35 to 5.37.
 
@@ -14,14 +14,14 @@ use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 use holdfast_types::BlockRequest;
 
-/// What the blocks are compared with.
+/// The expected content of the verified blocks.
 #[derive(Debug)]
 pub(crate) enum Expected {
-    /// Nothing: they are to be readable.
+    /// Any content. The blocks only have to be readable.
     Anything,
-    /// This, which follows itself through all the blocks.
+    /// The content of the whole range, as consecutive chunks.
     Data(Vec<Bytes>),
-    /// Each with this block.
+    /// A block that every block in the range must equal.
     Repeated(Bytes),
 }
 
@@ -34,7 +34,7 @@ pub struct Verify {
     expected: Expected,
 }
 
-/// VERIFY (10), (12), (16)
+/// Handles VERIFY (10), (12) and (16).
 pub(crate) fn verify(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     cdb.reject_if_set(1, 0xe0)?;
     match (cdb.byte(1) >> 1) & 0b11 {
@@ -78,7 +78,7 @@ impl Verify {
         Ok(self.next())
     }
 
-    /// The next stretch to read, or the end.
+    /// Submits the next read, or completes the command.
     pub(crate) fn next(self) -> Step {
         let (now, _) = self.rest.split(STEP_BLOCKS);
         if now.blocks == 0 {
@@ -88,7 +88,7 @@ impl Verify {
         Step::Submit { request, task: RunningTask::Verify(self) }
     }
 
-    /// A stretch was read.
+    /// Verifies the result of a read and continues with the next.
     pub(crate) fn read(mut self, data: &[Bytes]) -> StepResult {
         let (now, rest) = self.rest.split(STEP_BLOCKS);
         if total(data) != now.bytes() {
@@ -103,7 +103,7 @@ impl Verify {
         Ok(self.next())
     }
 
-    /// Compares a stretch, and drops what of the expected data is compared.
+    /// Returns the offset of the first mismatch in `data`. Consumes the expected data that it compares.
     fn first_difference(&mut self, data: &[Bytes]) -> Option<u64> {
         match &mut self.expected {
             Expected::Anything => None,
@@ -115,7 +115,8 @@ impl Verify {
                     let mut have = &have[..];
                     while !have.is_empty() {
                         while want.is_empty() {
-                            // The lengths were checked when the data arrived: pieces do not run out early.
+                            // The lengths were checked when the data arrived, so `pieces` cannot run out
+                            // early.
                             want = pieces.next()?;
                         }
                         let len = have.len().min(want.len());

@@ -1,5 +1,5 @@
-//! The vital product data pages: who the unit is (80h, 83h), what is best to send to it (B0h), what it is made
-//! of (B1h), and how thin it is (B2h).
+//! The vital product data (VPD) pages: identification (80h, 83h), block limits (B0h), device characteristics
+//! (B1h) and thin provisioning (B2h).
 //!
 //! Source: SPC-4 7.8, SBC-4 6.6.
 
@@ -28,7 +28,7 @@ const PAGES: [u8; 6] = [
     LOGICAL_BLOCK_PROVISIONING,
 ];
 
-/// The page of that code.
+/// Builds the VPD page `code`.
 pub(crate) fn page(code: u8, cx: &Context<'_>) -> Result<Vec<u8>, Sense> {
     let body = match code {
         SUPPORTED => PAGES.to_vec(),
@@ -49,7 +49,7 @@ fn serial(unit: &LogicalUnit<'_>) -> String {
     format!("{:016x}", unit.export.unique_id)
 }
 
-/// What a designator names (SPC-4 7.8.6.1).
+/// The entity that a designator identifies (SPC-4 7.8.6.1).
 #[derive(Clone, Copy)]
 enum Association {
     Unit = 0,
@@ -63,7 +63,8 @@ const UTF8: u8 = 3;
 const PROTOCOL_ISCSI: u8 = 0x5;
 
 fn designator(code_set: u8, association: Association, kind: u8, body: &[u8]) -> Vec<u8> {
-    // PIV and the protocol go with what belongs to a port or device of that protocol.
+    // Set the protocol identifier and its valid bit (PIV) only for port and device designators. They do not
+    // apply to a logical unit.
     let (protocol, valid) = match association {
         Association::Unit => (0, 0),
         Association::Port | Association::Device => (PROTOCOL_ISCSI << 4, 0x80),
@@ -73,10 +74,11 @@ fn designator(code_set: u8, association: Association, kind: u8, body: &[u8]) -> 
     bytes
 }
 
-/// A SCSI name string: ended by a null, padded to whole words.
+/// Encodes a SCSI name string, null-terminated and padded to a multiple of four bytes.
 fn name_string(name: &str) -> Vec<u8> {
     let mut bytes = name.as_bytes().to_vec();
-    // The longest iSCSI name has 223 bytes; a designator's length has one byte.
+    // Truncate the name so that the designator length fits in one byte. Valid iSCSI names are not affected,
+    // because they have at most 223 bytes.
     bytes.truncate(248);
     bytes.push(0);
     bytes.resize(bytes.len().next_multiple_of(4), 0);
@@ -87,7 +89,7 @@ fn name_string(name: &str) -> Vec<u8> {
 fn identification(unit: &LogicalUnit<'_>) -> Vec<u8> {
     let mut vendor = VENDOR.to_vec();
     vendor.extend(serial(unit).into_bytes());
-    // NAA 3h: locally assigned. No registered company id is claimed.
+    // Build the unit's NAA identifier in format 3h (locally assigned), which needs no registered company ID.
     let naa = (0x3 << 60) | (unit.export.unique_id & (u64::MAX >> 4));
     let [port_high, port_low] = unit.port.to_be_bytes();
     let port_name = format!("{},t,0x{:04x}", unit.target_name, unit.port);
@@ -104,7 +106,7 @@ fn identification(unit: &LogicalUnit<'_>) -> Vec<u8> {
 //= SBC-4 6.6.4
 fn block_limits() -> Vec<u8> {
     let mut body = vec![0; 0x3c];
-    body[0] = 0x01; // WSNZ
+    body[0] = 0x01; // WSNZ: WRITE SAME needs a non-zero block count
     body[1] = MAX_COMPARE_AND_WRITE_BLOCKS;
     body[2..4].copy_from_slice(&PHYSICAL_BLOCK_LENGTH.to_be_bytes());
     body[4..8].copy_from_slice(&MAX_TRANSFER_BLOCKS.to_be_bytes());
@@ -112,7 +114,7 @@ fn block_limits() -> Vec<u8> {
     body[16..20].copy_from_slice(&MAX_UNMAP_BLOCKS.to_be_bytes());
     body[20..24].copy_from_slice(&MAX_UNMAP_DESCRIPTORS.to_be_bytes());
     body[24..28].copy_from_slice(&u32::from(PHYSICAL_BLOCK_LENGTH).to_be_bytes());
-    body[28] = 0x80; // UGAVALID, alignment 0
+    body[28] = 0x80; // UGAVALID: the unmap alignment field, 0, is valid
     body[32..40].copy_from_slice(&u64::from(MAX_WRITE_SAME_BLOCKS).to_be_bytes());
     body
 }
@@ -126,6 +128,7 @@ fn block_characteristics() -> Vec<u8> {
 
 //= SBC-4 6.6.6
 fn provisioning() -> Vec<u8> {
-    // LBPU, LBPWS, LBPWS10, LBPRZ; thin.
+    // Report thin provisioning (0x02). UNMAP and both WRITE SAME commands can unmap blocks (LBPU, LBPWS,
+    // LBPWS10), which then read as zeros (LBPRZ).
     vec![0, 0x80 | 0x40 | 0x20 | 0x04, 0x02, 0]
 }

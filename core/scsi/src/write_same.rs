@@ -1,6 +1,7 @@
-//! WRITE SAME: one block, repeated. Zeros, with or without UNMAP, become a request to zero the range, since
-//! what is absent reads as zeros. Another pattern is written in steps, so that its memory does not grow with
-//! the range.
+//! WRITE SAME: fills a range with one repeated block.
+//!
+//! A zero block becomes a request to zero the range, with or without UNMAP, because unallocated blocks read
+//! as zeros. Other patterns are written in steps to bound memory use.
 //!
 //! Source: SBC-4 5.52, 5.53.
 
@@ -16,18 +17,18 @@ use bytes::Bytes;
 use holdfast_types::BlockRequest;
 
 const OPCODE_16: u8 = 0x93;
-/// How many bytes of the repeated pattern are held in memory, shared by every piece of a step.
+/// Size of the pattern buffer, which all chunks of a write share.
 const PATTERN_BYTES: usize = 64 << 10;
 
-/// A WRITE SAME that waits for its block.
+/// A WRITE SAME that is waiting for its data block.
 #[derive(Debug)]
 pub struct WriteSame {
     extent: Extent,
 }
 
-/// WRITE SAME (10), (16)
+/// Handles WRITE SAME (10) and (16).
 pub(crate) fn write_same(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
-    // WRPROTECT, ANCHOR and the obsolete PBDATA and LBDATA.
+    // Reject the unsupported fields WRPROTECT and ANCHOR, and the obsolete PBDATA and LBDATA.
     cdb.reject_if_set(1, 0xe0 | 0x10 | 0x06)?;
     let sixteen = cdb.opcode() == OPCODE_16;
     if !sixteen {
@@ -35,7 +36,8 @@ pub(crate) fn write_same(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     }
     let extent = read_write::extent(cdb, cx)?;
     //= SBC-4 6.6.4
-    // WSNZ is set: zero blocks do not mean "to the end".
+    // Reject a block count of zero. This target sets WSNZ in its block limits page, so zero does not mean "to
+    // the end of the unit".
     if extent.blocks == 0 || extent.blocks > u64::from(MAX_WRITE_SAME_BLOCKS) {
         return Err(Sense::cdb_field(if sixteen { 10 } else { 7 }, None));
     }
@@ -73,7 +75,7 @@ pub struct Fill {
 }
 
 impl Fill {
-    /// The next stretch to write, or the end.
+    /// Submits the next write, or completes the command.
     pub(crate) fn next(mut self) -> Step {
         let (now, rest) = self.rest.split(STEP_BLOCKS);
         if now.blocks == 0 {

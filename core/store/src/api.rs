@@ -1,4 +1,4 @@
-//! What a store is given and what it says: its configuration, its outputs, its errors. Nothing here decides.
+//! The store's configuration, outputs and errors. This module contains no logic.
 
 use crate::layout::FormatError;
 use alloc::vec::Vec;
@@ -9,45 +9,47 @@ use holdfast_types::{
 };
 use thiserror::Error;
 
-/// Who a disk is. An address or a path is never an identity.
+/// The identity of a disk. An address or a path never identifies a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskIdentity {
-    /// The cluster it belongs to.
     pub cluster: ClusterId,
-    /// The host that formatted it.
+    /// The node that formatted the disk.
     pub node: NodeId,
-    /// The disk.
     pub disk: DiskId,
-    /// The generation of its content.
+    /// The generation of the disk's content.
     pub incarnation: DiskIncarnation,
-    /// Drawn at random at each start: an old image of the disk shows an old one.
+    /// A random number chosen each time the disk is opened. An outdated nonce shows that the disk was rolled
+    /// back to an earlier state.
     pub boot_nonce: u64,
 }
 
-/// Sizes and times of a store. The default is right for a disk of any size.
+/// Size limits and timeouts of a store. The defaults suit a disk of any size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// The journal ring's size when formatting; None: a sixteenth of the disk, within bounds.
+    /// Size of the journal ring, used when formatting. `None` selects a sixteenth of the disk, within fixed
+    /// bounds.
     pub journal_bytes: Option<u64>,
-    /// Committed data that may wait to be written in place before that is done with more of the disk's time; half of
-    /// it has it begin.
+    /// Amount of dirty committed data above which writeback gets more of the disk's time. Writeback starts at
+    /// half this amount.
     pub dirty_limit_bytes: usize,
     /// Memory for extent pages that are not being changed.
     pub page_cache_bytes: usize,
-    /// Data of records, committed or not, kept in memory until it is in place; beyond it the journal's copy serves.
+    /// Memory for the data of records, committed or not, that have not been written back. Data beyond this
+    /// limit is read from the journal when needed.
     pub log_memory_bytes: usize,
-    /// Journal kept behind the newest record although its content is in place, so that a copy that was away for
-    /// a moment is brought up by records.
+    /// Amount of journal to retain even after writeback, so that a briefly unreachable copy can catch up from
+    /// the log.
     pub log_retain_bytes: u64,
-    /// Data of a write of so many blocks goes to its extent's shadow at once where it can, and not through the journal.
+    /// Minimum number of blocks for a direct write. Where possible, the data of such a write bypasses the
+    /// journal and goes straight to a newly allocated disk extent (`shadow.rs`).
     pub direct_from_blocks: u32,
-    /// Committed data is written in place when nothing was committed for this long.
+    /// Time without commits after which committed data is written back.
     pub idle_writeback: Duration,
 }
 
-/// Data of records that a disk's store keeps in memory.
+/// Default memory limit for record data, per disk.
 pub const LOG_MEMORY_BYTES: usize = 64 << 20;
-/// Pages of extents that it keeps in memory.
+/// Default size of the extent page cache, per disk.
 pub const PAGE_CACHE_BYTES: usize = 16 << 20;
 
 impl Default for StoreConfig {
@@ -64,72 +66,65 @@ impl Default for StoreConfig {
     }
 }
 
-/// What a store says.
+/// An output of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreOutput {
-    /// An order to the disk.
+    /// An I/O request for the disk.
     Disk(DiskOrder),
-    /// What came of an order.
+    /// The outcome of a store request.
     Done {
-        /// Whose copy.
         segment: SegmentKey,
-        /// The order's.
+        /// The token of the request.
         token: OrderToken,
-        /// What came of it.
         outcome: StoreOutcome,
     },
     /// The disk can be used.
     Opened(OpenReport),
     /// The disk cannot be used.
     OpenFailed(OpenError),
-    /// A copy that was given up is gone, durably: no crash brings it back.
-    Dropped {
-        /// Whose.
-        segment: SegmentKey,
-    },
-    /// Something that an operator should hear of.
+    /// A copy has been dropped durably and cannot reappear after a crash.
+    Dropped { segment: SegmentKey },
+    /// An event to report to the operator.
     Event(StoreEvent),
 }
 
-/// What opening found.
+/// The findings from opening a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenReport {
-    /// Who the disk is, with the new boot nonce.
+    /// The disk's identity, with the new boot nonce.
     pub identity: DiskIdentity,
-    /// The boot nonce of the run before; of a fresh disk, its own.
+    /// The boot nonce from the previous time the disk was opened. Equals the current nonce for a newly
+    /// formatted disk.
     pub previous_boot_nonce: u64,
-    /// How many journal records were read back.
+    /// Number of records read back from the journal.
     pub records_replayed: u64,
-    /// Whether a batch that was being written when the last run ended was found torn, and cut off. Nothing in it
+    /// True if the last batch was torn by an interrupted write and has been discarded. Nothing in that batch
     /// was acknowledged.
     pub torn_tail_cut: bool,
-    /// The segments with a copy here.
+    /// The segments that have a copy on this disk.
     pub segments: Vec<SegmentKey>,
-    /// The device has grown: how much of it was used before, in bytes.
+    /// The previously used size in bytes, if the device has grown.
     pub grown_from: Option<u64>,
-    /// Blocks of the superblocks, the journal or the pages that could not be read: the first byte of each on the disk. What is
-    /// needed of them is found elsewhere, or their damage is told of as any other.
+    /// Byte offsets of unreadable blocks in the superblocks, the journal or the pages. Any needed content is
+    /// recovered from elsewhere or reported as ordinary damage.
     pub unreadable: Vec<u64>,
 }
 
-/// Whose disk is to be found at a place, and which.
+/// The identity that a disk must have in order to be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskExpected {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The node.
     pub node: NodeId,
-    /// The disk.
     pub disk: DiskId,
 }
 
-/// Why a disk cannot be used. Each says what to do.
+/// The reason why a disk cannot be used. Each message tells the operator what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum OpenError {
-    /// Neither superblock is one of ours.
+    /// The disk has no valid Holdfast superblock.
     #[error("{}", if *.damaged { "both superblocks are damaged: replace the disk, or format it anew and let its copies be rebuilt" } else { "the disk is blank: format it with `holdfast disk add`" })]
     NotHoldfast {
-        /// Something else than zeros is there.
+        /// True if the superblocks contain anything other than zeros.
         damaged: bool,
     },
     /// The disk belongs to another cluster.
@@ -137,9 +132,8 @@ pub enum OpenError {
         "the disk belongs to cluster {found}, not to {expected}: return it there, or wipe it before adding it here"
     )]
     OtherCluster {
-        /// This cluster.
         expected: ClusterId,
-        /// The disk's.
+        /// The cluster recorded on the disk.
         found: ClusterId,
     },
     /// The disk belongs to another node.
@@ -147,50 +141,44 @@ pub enum OpenError {
         "the disk belongs to node {found}, not to node {expected}: return it there, or wipe it before adding it here"
     )]
     OtherNode {
-        /// This node.
         expected: NodeId,
-        /// The disk's.
+        /// The node recorded on the disk.
         found: NodeId,
     },
-    /// The disk is another one of this node's.
+    /// The device holds a different disk of this node.
     #[error(
         "this is disk {found}, not {expected}: devices changed their names; use stable paths (/dev/disk/by-id)"
     )]
-    OtherDisk {
-        /// The one that was to be here.
-        expected: DiskId,
-        /// The one that is.
-        found: DiskId,
-    },
-    /// The device is shorter than it was.
+    OtherDisk { expected: DiskId, found: DiskId },
+    /// The device has shrunk.
     #[error(
         "the device has {found} bytes, its superblock says {expected}: restore its size, or wipe it and let its copies be rebuilt"
     )]
     Truncated {
-        /// As formatted.
+        /// The size recorded in the superblock, in bytes.
         expected: u64,
-        /// As it is.
+        /// The actual size of the device, in bytes.
         found: u64,
     },
     /// The disk was formatted by another version.
     #[error("format version {found} is unknown to this version (it knows {known}): upgrade this node")]
     UnknownVersion {
-        /// The disk's.
+        /// The format version on the disk.
         found: u16,
-        /// The newest that is known.
+        /// The newest format version that this build supports.
         known: u16,
     },
-    /// A journal batch is bad and later ones are good, so that this is no torn tail.
+    /// A journal batch is invalid but later batches are valid, so the cause is not a torn write.
     #[error(
         "journal batch {sequence} at byte {offset} is damaged and later ones exist: wipe the disk and let its copies be rebuilt"
     )]
     JournalCorrupt {
-        /// The damaged batch's number.
+        /// The sequence number of the damaged batch.
         sequence: u64,
-        /// Where it should be on the disk.
+        /// The expected byte offset of the batch on the disk.
         offset: u64,
     },
-    /// The disk failed an order while it was opened.
+    /// An I/O request failed while opening the disk.
     #[error(
         "{0} while opening: check the cabling and the kernel log, then restart the node or replace the disk"
     )]
@@ -200,7 +188,7 @@ pub enum OpenError {
     Format(FormatError),
 }
 
-/// What the store was doing when the disk failed.
+/// The operation that the store was performing when the disk failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskActivity {
     /// Writing the journal.
@@ -211,66 +199,54 @@ pub enum DiskActivity {
     Data,
     /// Writing extent pages.
     Metadata,
-    /// Flushing.
     Flush,
-    /// Reading metadata or journal that cannot be done without.
+    /// Reading essential metadata or journal data.
     ReadBack,
 }
 
-/// Something that an operator should hear of.
+/// An event to report to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreEvent {
-    /// The disk owes an answer and has given none for [`crate::SILENT_AFTER`]. It may come back.
+    /// The disk has outstanding requests and has completed none for [`crate::SILENT_AFTER`]. It may recover.
     DiskSilent {
-        /// Since when.
+        /// The time when the disk stopped responding.
         since: Time,
     },
-    /// It answers again.
+    /// A silent disk is responding again.
     DiskAnswers {
-        /// How long it was silent.
+        /// The duration of the silence.
         after: Duration,
     },
-    /// The disk answers, and took too long to on average ([`crate::SLOW_FROM`]) in half of the last seconds.
+    /// The disk responds, but its mean latency reached [`crate::SLOW_FROM`] in half of the recent one-second
+    /// periods.
     DiskSlow {
-        /// For a batch of the journal, in the last of them.
+        /// Mean latency of a journal batch in the latest period.
         journal: Duration,
-        /// For a read.
+        /// Mean service time of a read in the latest period.
         reads: Duration,
     },
-    /// It was not slow for a while.
+    /// A slow disk has had normal latency for long enough to count as healthy again.
     DiskKeepsUp {
-        /// For how long it was said to be.
+        /// The time for which the disk was reported as slow.
         after: Duration,
     },
-    /// The disk is failed for good, for all its segments.
+    /// The disk has failed permanently, for all its segments.
     DiskFailed {
-        /// What was being done.
         activity: DiskActivity,
-        /// How the device failed it; None: what it returned did not pass its checksum.
+        /// The device error. `None` means that the returned data failed its checksum.
         fault: Option<DiskFault>,
     },
-    /// A record was given whose data does not pass the checksum that came with it. It was refused.
-    DamagedRecord {
-        /// Whose record.
-        segment: SegmentKey,
-        /// Which.
-        lsn: Lsn,
-    },
-    /// What a record wrote was not in place yet and does not pass its checksum in the journal. It is put in place as it is,
-    /// where a read finds it damaged.
-    DamagedContent {
-        /// Whose block.
-        segment: SegmentKey,
-        /// Which.
-        block: BlockIndex,
-    },
-    /// An extent's page is damaged or unreadable: its copy is incomplete from now on, and an owner elsewhere mends it.
+    /// A record was refused because its data did not match its checksums.
+    DamagedRecord { segment: SegmentKey, lsn: Lsn },
+    /// A block in the journal failed its checksum during writeback. The block is written in place unchanged,
+    /// so a later read detects the damage.
+    DamagedContent { segment: SegmentKey, block: BlockIndex },
+    /// An extent's page is damaged or unreadable. The copy is incomplete until an owner on another node
+    /// repairs it.
     PageDamaged {
         /// The page's number on the disk.
         page: u32,
-        /// Whose page.
         segment: SegmentKey,
-        /// Of which extent.
         extent: ExtentIndex,
     },
 }
@@ -334,40 +310,40 @@ impl fmt::Display for StoreEvent {
     }
 }
 
-/// How full a store is.
+/// Space usage, health and journal statistics of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Extents on the disk.
     pub extents_total: u64,
     /// Extents that no segment holds.
     pub extents_free: u64,
-    /// Extents that new data may still take; zero: the disk is full, and only what is there can be changed.
+    /// Extents available for new data. Zero means that the disk is full and only existing data can be
+    /// changed.
     pub extents_for_new_data: u64,
-    /// Pages that are in use.
     pub pages_used: u64,
     /// The journal ring's size in bytes.
     pub journal_bytes: u64,
-    /// How much of it is in use.
+    /// Bytes in use in the journal ring.
     pub journal_used: u64,
-    /// Committed data in memory that is not in place yet.
+    /// Committed data in memory that has not been written back.
     pub dirty_bytes: u64,
     /// Memory of cached pages.
     pub cached_bytes: u64,
-    /// It owes answers and gives none.
+    /// True if the disk has stopped completing its outstanding requests.
     pub is_silent: bool,
-    /// It answers, and takes too long to.
+    /// True if the disk responds, but with excessive latency.
     pub is_slow: bool,
-    /// What the journal wrote since the disk was opened.
+    /// Journal statistics since the disk was opened.
     pub journal: JournalTimes,
 }
 
-/// What a journal wrote, and how long the disk took.
+/// Write counts and latency of a journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalTimes {
-    /// Batches, each one write that the disk had to make durable.
+    /// Number of batches written. Each batch is one durable write.
     pub batches: u64,
-    /// Records in them.
+    /// Number of records in all batches.
     pub records: u64,
-    /// From a batch's order until it was durable, summed over batches.
+    /// Time from submitting a batch until it was durable, summed over all batches.
     pub flush: Duration,
 }

@@ -1,7 +1,7 @@
-//! Group commit. What must become durable waits in two queues: orders in the order given, and the store's own
-//! entries, which go first because they free room. One batch is in flight at a time; the next takes all that
-//! gathered meanwhile. A write of one block thus costs two blocks in the journal when it is alone: one for the
-//! header, one for the data.
+//! Group commit. Journal entries wait in two queues: entries of requests, in submission order, and the
+//! store's internal entries. Internal entries go first because they free space. Only one batch is in flight
+//! at a time, and the next batch takes all entries queued in the meantime. An isolated one-block write
+//! therefore costs two journal blocks: one for the header and one for the data.
 
 use crate::api::{JournalTimes, StoreOutput};
 use crate::disk::{Disk, Purpose};
@@ -20,18 +20,20 @@ use holdfast_types::{
     SegmentKey, StoreOutcome, Time,
 };
 
-/// A ring holds at least so many of its longest batches.
+/// Minimum number of maximum-size batches that fit in a ring.
 const MIN_BATCHES: u64 = 14;
-/// Batches of room that orders leave for the store's own entries, and copies for states and marks.
+/// Ring space, in maximum-size batches, that requests must leave free for the store's internal entries.
+/// Likewise, records that are copied forward in the ring must leave `LEFT_BY_COPIES` batches free for
+/// `Urgent` entries.
 const LEFT_BY_ORDERS: u64 = 3;
 const LEFT_BY_COPIES: u64 = 1;
 const _: () = assert!(MIN_JOURNAL_BYTES / MIN_BATCHES > MAX_RECORD_BYTES as u64 + 4 * BLOCK);
 const _: () = assert!(MIN_BATCHES > MIN_BATCHES / WASTE_SHARE + 2 * (LEFT_BY_ORDERS + 1) + 2);
 
-/// Something of an order's that must become durable.
+/// A journal entry that a request needs to make durable.
 #[derive(Debug)]
 pub(crate) enum QueuedEntry {
-    /// A record, with where its data is to go, if not to its batch.
+    /// A record. `direct` is the disk offset for its data if the data bypasses the journal.
     Record {
         record: Record,
         direct: Option<u64>,
@@ -56,16 +58,17 @@ impl Queued {
     }
 }
 
-/// Something of the store's own. What it says is decided when its batch is made.
+/// An internal journal entry. The content is determined when the batch is built.
 #[derive(Clone, Debug)]
 pub(crate) enum Urgent {
-    /// A segment's state, with what it releases.
+    /// A segment's state. `hold` is an ID from [`Journal::hold`], which is released once the entry is
+    /// durable.
     State { key: SegmentKey, life: u64, hold: Option<u64> },
     /// A segment's commit position.
     Mark { key: SegmentKey, life: u64 },
 }
 
-/// A record that would pin the ring and is to be written again.
+/// A record to copy forward in the journal, so that it does not pin the tail of the ring.
 #[derive(Debug)]
 pub(crate) struct RecordCopy {
     pub key: SegmentKey,
@@ -73,7 +76,7 @@ pub(crate) struct RecordCopy {
     pub record: Record,
 }
 
-/// What follows when a batch is durable.
+/// An action to perform when a batch becomes durable.
 #[derive(Debug)]
 pub(crate) enum Completion {
     Order {
@@ -81,14 +84,15 @@ pub(crate) enum Completion {
         token: OrderToken,
         outcome: StoreOutcome,
     },
-    /// Records that were cut off do not come back: those that have data elsewhere.
+    /// Completion of a log truncation. `gone` lists the removed records whose data is outside the journal.
+    /// They can no longer reappear after a crash, so their blocks may be reused.
     Cut {
         key: SegmentKey,
         life: u64,
         gone: Vec<LogPosition>,
         hold: Option<u64>,
     },
-    /// Nor do those up to `trim`.
+    /// Completion of a state entry. Records up to `trim` can no longer reappear after a crash.
     State {
         key: SegmentKey,
         life: u64,
@@ -126,54 +130,56 @@ struct InFlight {
     records: Vec<InFlightRecord>,
     completions: Vec<Completion>,
     ordered: Time,
-    /// Orders to the disk that it waits for, and whether a flush comes then.
+    /// Number of outstanding disk requests for the batch. If `flush` is set, a flush follows them.
     outstanding: usize,
     flush: bool,
-    /// How long it is in the journal.
+    /// Length of the batch in the journal.
     bytes: u64,
 }
 
-/// What waits for the journal, and what keeps its tail.
+/// The journal's queued entries, its batch in flight, and the holds that keep old batches from being
+/// overwritten.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     pub urgent: VecDeque<Urgent>,
     pub copies: VecDeque<RecordCopy>,
     pub normal: VecDeque<Queued>,
     in_flight: Option<InFlight>,
-    /// Batches that must stay until something later is durable.
+    /// Sequence numbers of batches that must be retained until a later entry is durable, by hold ID.
     pub holds: BTreeMap<u64, u64>,
     next_hold: u64,
-    /// An entry waits for room.
+    /// True if an entry is waiting for space in the ring.
     pub blocked: bool,
-    /// How much was written when the tail was last looked after.
+    /// The value of `Ring::total` at the last attempt to reclaim journal space.
     pub reclaimed_at: u64,
-    /// Something happened that may let the tail move.
+    /// True if an attempt to reclaim journal space is due, because old batches may no longer be needed.
     pub reclaim_due: bool,
     pub times: JournalTimes,
 }
 
 impl Journal {
-    /// The tail stays at or before `sequence` until released.
+    /// Keeps batch `sequence` and all later batches from being reclaimed. Returns the hold ID to pass to
+    /// `release`.
     pub(crate) fn hold(&mut self, sequence: u64) -> u64 {
         self.next_hold += 1;
         self.holds.insert(self.next_hold, sequence);
         self.next_hold
     }
-    /// What it was held for is durable.
+    /// Releases a hold on the tail, once the entry that required it is durable.
     fn release(&mut self, hold: Option<u64>) {
         hold.map(|h| self.holds.remove(&h));
     }
-    /// The batch that is not durable yet.
+    /// Returns the sequence number of the batch in flight.
     pub(crate) fn writing(&self) -> Option<u64> {
         self.in_flight.as_ref().map(|b| b.place.sequence)
     }
-    /// The copies whose end waits to become durable.
+    /// Returns the copies whose drop is not durable yet.
     pub(crate) fn dropping(&self) -> impl Iterator<Item = SegmentKey> {
         let in_flight = self.in_flight.iter().flat_map(|b| &b.completions);
         let queued = self.normal.iter().filter_map(|q| q.done.as_ref()).chain(in_flight);
         queued.filter_map(|c| if let Completion::Dropped { key, .. } = c { Some(*key) } else { None })
     }
-    /// The orders that have no outcome yet.
+    /// Returns the requests that have not completed yet.
     pub(crate) fn waiting_orders(&self) -> Vec<(SegmentKey, OrderToken)> {
         let in_flight = self.in_flight.iter().flat_map(|b| &b.completions);
         let queued = self.normal.iter().filter_map(|q| q.done.as_ref());
@@ -191,12 +197,13 @@ impl Journal {
     }
 }
 
-/// A batch in the making.
+/// A batch under construction.
 #[derive(Default)]
 struct Builder {
     entries: Vec<u8>,
     data: Vec<Bytes>,
-    /// Data that goes elsewhere, where contiguous as one piece, and how much.
+    /// Data that bypasses the journal, as (disk offset, buffers). Contiguous writes are merged.
+    /// `direct_bytes` is the total size.
     direct: Vec<(u64, Vec<Bytes>)>,
     direct_bytes: u64,
     data_blocks: u32,
@@ -211,7 +218,7 @@ impl Builder {
         (header as u64 + u64::from(self.data_blocks)) * BLOCK_BYTES as u64
     }
 
-    /// Adds an entry if the batch stays within `limit` bytes. Whether it was added.
+    /// Adds an entry if the batch stays within `limit` bytes. Returns true if the entry was added.
     fn push(&mut self, key: SegmentKey, entry: &Entry, limit: u64) -> bool {
         let before = self.entries.len();
         encode_entry(&mut self.entries, key, entry);
@@ -234,12 +241,12 @@ impl Builder {
         true
     }
 
-    /// Whether this much more data can go elsewhere with this batch.
+    /// Returns true if this batch can take another `bytes` bytes of data that bypasses the journal.
     fn has_space_for_direct(&self, bytes: usize) -> bool {
         self.direct_bytes == 0 || self.direct_bytes + bytes as u64 <= MAX_BATCH_BYTES
     }
 
-    /// Has data written to byte `at` of the disk.
+    /// Adds a direct write of `data` at disk offset `at`.
     fn write_directly(&mut self, at: u64, data: Bytes) {
         self.direct_bytes += data.len() as u64;
         let end =
@@ -252,37 +259,42 @@ impl Builder {
 }
 
 impl Disk {
-    /// The longest batch that this ring takes.
+    /// Returns the maximum batch size for this ring, in bytes.
     pub(crate) fn max_batch(&self) -> u64 {
         MAX_BATCH_BYTES.min(self.ring.capacity() / MIN_BATCHES)
     }
 
-    /// How much of the ring uncommitted records may take. Whatever lies in the ring, what is free is in at most
-    /// two parts; the larger one must then hold a batch beside what orders leave.
+    /// Returns the number of ring bytes that uncommitted records may occupy.
+    ///
+    /// The limit leaves contiguous room for one batch plus the reserve for internal entries. This room is
+    /// counted twice, because the free space may be split in two where the ring wraps.
     pub(crate) fn uncommitted_limit(&self) -> u64 {
         let capacity = self.ring.capacity();
         capacity - capacity / WASTE_SHARE - 2 * (LEFT_BY_ORDERS + 1) * self.max_batch()
     }
 
-    /// Writes the next batch, if none is in flight and something waits.
+    /// Writes the next batch if entries are queued and no batch is in flight.
     pub(crate) fn write_batch(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         if self.journal.in_flight.is_some() {
             return;
         }
         let room = self.ring.contiguous_free();
         let limit = self.max_batch().min(room);
-        // What the store writes to free room must find room itself, and what frees most goes first.
+        // Fill the batch by priority: internal entries, then records copied forward, then requests. The first
+        // two kinds free ring space but need space themselves, so each lower priority must leave some room.
         let left_by = |batches: u64| limit.min(room.saturating_sub(batches * self.max_batch()));
         let (copy_limit, order_limit) = (left_by(LEFT_BY_COPIES), left_by(LEFT_BY_ORDERS));
         let mut builder = Builder::default();
         self.take_urgent(&mut builder, limit);
         self.take_copies(&mut builder, copy_limit);
-        // What holds the tail until it is durable must come through, or there would never be more room.
+        // If space is short and a queued entry pins the ring's tail, let requests use part of the reserved
+        // room. The tail cannot advance until that entry is durable, so space would otherwise never be freed.
         let is_short = order_limit < self.max_batch();
         let is_pressed = is_short && self.journal.normal.iter().any(Queued::holds_the_tail);
         self.take_orders(&mut builder, if is_pressed { copy_limit } else { order_limit });
         let waiting = self.journal.urgent.len() + self.journal.copies.len() + self.journal.normal.len();
-        // What only waits for the next batch lacks no room.
+        // The journal counts as blocked only if ring space is short. Otherwise, the remaining entries just go
+        // into the next batch.
         self.journal.blocked = waiting > 0 && is_short;
         if builder.count == 0 {
             return;
@@ -315,7 +327,8 @@ impl Disk {
         let mut data = Vec::with_capacity(builder.data.len() + 1);
         data.push(header);
         data.append(&mut builder.data);
-        // Alone it is made durable as it is written; with data elsewhere, one flush is for all.
+        // If all data is inside the batch, use a single durable write. Otherwise, use ordinary writes for the
+        // batch and the data outside it; `batch_step` then flushes them together.
         let durable = builder.direct.is_empty();
         for (offset, data) in builder.direct {
             self.submit_io(DiskOrderKind::Write { offset, data, durable: false }, Purpose::Batch, out);
@@ -323,7 +336,7 @@ impl Disk {
         self.submit_io(DiskOrderKind::Write { offset: place.offset, data, durable }, Purpose::Batch, out);
     }
 
-    /// An order of the batch in flight is done.
+    /// Handles the completion of one disk request of the batch in flight.
     pub(crate) fn batch_step(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let Some(batch) = &mut self.journal.in_flight else { return };
         batch.outstanding -= 1;
@@ -362,7 +375,8 @@ impl Disk {
         }
     }
 
-    /// A copy of a record that has left the log meanwhile, or was committed, is not needed.
+    /// Adds records that are being copied forward. Skips records that no longer need copying because they
+    /// were committed or have left the log.
     fn take_copies(&mut self, builder: &mut Builder, limit: u64) {
         while let Some(RecordCopy { key, life, record }) = self.journal.copies.pop_front() {
             let position = record.position;
@@ -374,7 +388,8 @@ impl Disk {
             };
             let direct = match current.direct {
                 direct if position.lsn > s.commit => direct,
-                // In place, and in the way.
+                // Move the data of this written-back record into the journal (`direct` becomes `None`), so
+                // that the record stops pinning blocks in its extent.
                 Some(_) if position.lsn <= s.settled && !needs_data_read(&record) => None,
                 _ => {
                     self.retry_blocked_extents(key);
@@ -431,7 +446,7 @@ impl Disk {
         }
     }
 
-    /// The batch in flight is durable.
+    /// Completes the batch in flight, which has become durable.
     fn batch_done(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let Some(batch) = self.journal.in_flight.take() else { return };
         let times = &mut self.journal.times;
@@ -443,7 +458,8 @@ impl Disk {
         if !batch.records.is_empty() {
             self.throttle.batch_done(now, batch.bytes);
         }
-        // The newest go: what is oldest is soon in place.
+        // If the logs exceed their memory limit, evict the excess from this batch's records. Older data stays
+        // in memory, because writeback will need it sooner.
         let excess = self.log_memory.saturating_sub(self.config.log_memory_bytes as u64);
         let (mut freed, mut home, mut copied) = (0, BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for r in batch.records {
@@ -457,7 +473,8 @@ impl Disk {
             copied.extend(r.copy.then_some(r.key));
             let comes_home = entry.direct.is_some() && r.direct.is_none();
             if r.copy && committed && !comes_home {
-                // Committed meanwhile: its content may be read from where it was first.
+                // Keep the record's old location. The record was committed while it was being copied forward,
+                // so reads may already refer to that location.
                 continue;
             }
             entry.place = Some(RecordLocation { batch: batch.place, data });

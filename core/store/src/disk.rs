@@ -1,8 +1,8 @@
-//! An open disk: its segments, and what is under way on it. Here orders come in; the journal ([`crate::batch`]),
-//! reading ([`crate::read`]) and writing in place ([`crate::writeback`]) are beside it.
+//! An open disk with its segments and its in-flight operations. Requests enter here. Other modules implement
+//! the journal ([`crate::batch`]), reads ([`crate::read`]) and writeback ([`crate::writeback`]).
 //!
-//! An order changes the log in memory at once and queues what must become durable; its outcome follows when it
-//! is. Thus orders for one segment take effect in the order given.
+//! A request changes the in-memory log immediately and queues its journal entries. The request completes when
+//! these entries are durable. Requests for one segment therefore take effect in submission order.
 
 use crate::api::{DiskActivity, StoreConfig, StoreEvent, StoreOutput, Usage};
 use crate::batch::{Completion, Journal, Queued, QueuedEntry};
@@ -24,27 +24,41 @@ use holdfast_types::{
     OrderToken, SegmentKey, StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
 
-/// What an order to the disk was for.
+/// The purpose of a disk I/O request.
 #[derive(Debug)]
 pub(crate) enum Purpose {
     /// The journal batch in flight.
     Batch,
-    /// A superblock.
-    Superblock { allows: WriteLimits, ordered: Time },
-    /// A page that jobs wait for.
-    Page { key: SegmentKey, life: u64, extent: u32, sequence: u64 },
-    /// Blocks for a job.
-    Blocks { job: u64, read: u64 },
-    /// Something of the round in progress, and what it counts there.
-    Round { order: crate::writeback::RoundOrder, cost: usize },
+    Superblock {
+        allows: WriteLimits,
+        ordered: Time,
+    },
+    /// A read of an extent page that jobs wait for.
+    Page {
+        key: SegmentKey,
+        life: u64,
+        extent: u32,
+        sequence: u64,
+    },
+    /// A read of data blocks for a job.
+    Blocks {
+        job: u64,
+        read: u64,
+    },
+    /// A request of the current writeback round. `cost` counts against the round's in-flight limit.
+    Round {
+        order: crate::writeback::RoundOrder,
+        cost: usize,
+    },
 }
 
-/// What a superblock allows, if the other one does too: either may be lost, and the disk is opened with what is left.
+/// The write limits that a superblock records. They apply only once both superblocks agree, because the disk
+/// must open with either superblock alone.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteLimits {
-    /// Batches before this one may be written over.
+    /// Batches before this one may be overwritten.
     hint: BatchPosition,
-    /// Pages below this may be written.
+    /// Pages below this number may be written.
     page_limit: u32,
 }
 
@@ -58,11 +72,11 @@ impl WriteLimits {
 #[derive(Debug)]
 pub(crate) struct Disk {
     pub config: StoreConfig,
-    /// As it was written last, or is being written.
+    /// The superblock that was written last or is being written.
     pub superblock: Superblock,
-    /// What the newer durable superblock allows, and the older one may not yet.
+    /// The limits in the newer durable superblock. The older superblock may still be stricter.
     pub newer_limits: WriteLimits,
-    /// Pages below this may be written: both durable superblocks say so.
+    /// Pages below this number may be written according to both durable superblocks.
     pub page_limit: u32,
     pub superblock_in_flight: bool,
     pub superblock_wanted: bool,
@@ -72,20 +86,22 @@ pub(crate) struct Disk {
     pub next_life: u64,
     pub extents: Slots,
     pub pages: Slots,
-    /// Extents kept free for writes in the log, and for writes that are to come.
+    /// Number of free extents set aside for writes in the log and for future writes.
     pub promised: u64,
-    /// When the first of what is kept for writes to come is given back.
+    /// The earliest expiry time of any reservation for future writes.
     pub next_reservation_expiry: Time,
     pub page_sequence: u64,
     /// Pages with a sequence up to this one are durable.
     pub pages_durable: u64,
-    /// Copies, each with its life, of which it is not on the disk yet that they are incomplete since a page was lost, and the
-    /// first batch that can say so. No round begins before: a later run would no more find what shows it.
+    /// Copies that became incomplete by losing an extent page, until the journal records this durably. Each
+    /// item is (segment, life ID, first batch that can record it). No writeback round starts until this list
+    /// is empty, because a round could overwrite the damaged page, which is the only evidence of the loss.
     pub unrecorded_losses: Vec<(SegmentKey, u64, u64)>,
-    /// Pages that were lost when the disk was opened: they are in no use, and the next round erases what is left of them.
+    /// Extent pages that were found damaged when the disk was opened. They are unused, and the next writeback
+    /// round erases them.
     pub lost_pages: Vec<u32>,
     pub cache: PageCache,
-    /// What is under way, each with whether it is a read.
+    /// In-flight disk requests. The flag is true for reads.
     pub purposes: BTreeMap<DiskToken, (Purpose, bool)>,
     pub silence: SilenceDetector,
     pub pace: LatencyMonitor,
@@ -96,36 +112,38 @@ pub(crate) struct Disk {
     pub page_waiters: BTreeMap<(SegmentKey, u32), Vec<u64>>,
     /// Jobs that wait for an extent to be written back.
     pub extent_waiters: BTreeMap<(SegmentKey, u32), Vec<u64>>,
-    /// Those of them whose extent was left out of a round, until the next one that takes everything.
+    /// Jobs that wait for an extent which a writeback round skipped. They are retried in the next round that
+    /// considers all dirty extents.
     pub postponed: BTreeMap<(SegmentKey, u32), Vec<u64>>,
     pub round: Option<Round>,
     pub throttle: Throttle,
-    /// Places that nothing needs any more, each with the copy whose records may point to it.
+    /// Disk extents to free once no log record points to them, as (segment, life, location).
     pub retired_locations: Vec<(SegmentKey, u64, u32)>,
-    /// Something was refused that such a place has room for.
+    /// True if a request was refused for lack of space, and freeing `retired_locations` may help.
     pub space_wanted: bool,
-    /// Of a checkpoint: the copies, each with its life and how far it is to be in place, that are not yet.
+    /// Copies that have not reached the current checkpoint, as (segment, life, LSN to write back to).
     pub checkpoint: Vec<(SegmentKey, u64, Lsn)>,
-    /// Write back: the timer fired.
+    /// True if a full writeback round should start, for example because the idle timer fired.
     pub writeback_due: bool,
     pub last_commit: Time,
-    /// Segments with something to write back.
+    /// Segments with data to write back.
     pub dirty: BTreeSet<SegmentKey>,
-    /// The last extent that a round took.
+    /// The last extent selected for a writeback round.
     pub last_selected: Option<(SegmentKey, u32)>,
-    /// Bytes of data in memory that logs hold.
+    /// Bytes of record data that the logs hold in memory.
     pub log_memory: u64,
     /// Journal bytes of records that are not committed.
     pub uncommitted: u64,
-    /// Copies that had an append refused in this burst of inputs, and why.
+    /// Copies that had an append refused since the last `Store::pump`, with the reason. Their further appends
+    /// are refused too, until the next `pump`.
     pub refusing: BTreeMap<SegmentKey, StoreRefusal>,
-    /// Blocks of the journal that could not be read when their content was to be put in place.
+    /// Number of journal blocks that writeback could not read.
     pub unreadable: u32,
     pub failed: bool,
 }
 
 impl Disk {
-    /// An order to the disk; what it is for comes back with it.
+    /// Submits a disk request and remembers `purpose` for its completion.
     pub(crate) fn submit_io(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
         let token = DiskToken(self.next_token);
         self.next_token += 1;
@@ -135,12 +153,13 @@ impl Disk {
         out.push(StoreOutput::Disk(DiskOrder { token, kind }));
     }
 
-    /// The segment, in the life in which something was begun for it.
+    /// Returns the segment's copy if its life ID is `life`. Returns `None` if that copy was dropped, even if
+    /// it has been created again.
     pub(crate) fn live_segment(&mut self, key: SegmentKey, life: u64) -> Option<&mut Segment> {
         self.segments.get_mut(&key).filter(|s| s.life == life)
     }
 
-    /// Takes an order for a segment's copy.
+    /// Executes a request for a segment's copy.
     pub(crate) fn order(
         &mut self,
         now: Time,
@@ -204,7 +223,8 @@ impl Disk {
         }
     }
 
-    /// A copy's first durable order is preceded by its state.
+    /// Queues the copy's first state entry if necessary. The state must precede all other journal entries of
+    /// the copy.
     pub(crate) fn ensure_state_entry(&mut self, key: SegmentKey) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         if s.state_batch.is_none() && !s.state_queued {
@@ -219,7 +239,7 @@ impl Disk {
         self.journal.normal.push_back(Queued { key, life, entry, done });
     }
 
-    /// Takes what came of an order to the disk.
+    /// Handles the completion of a disk I/O request.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) {
         let Some((purpose, is_read)) = self.purposes.remove(&done.token) else { return };
         if self.failed {
@@ -238,7 +258,8 @@ impl Disk {
                 Ok(_) => {
                     self.pace.wrote(now, now.since(ordered), out);
                     self.superblock_in_flight = false;
-                    // What was the newer one is the older one now, and allows no more than this one.
+                    // Apply the limits from the previous superblock write, not from this one. The disk must
+                    // open with either superblock, so the limits of the older one count.
                     let both = core::mem::replace(&mut self.newer_limits, allows);
                     self.ring.advance_hint(both.hint);
                     self.page_limit = both.page_limit;
@@ -255,7 +276,7 @@ impl Disk {
         }
     }
 
-    /// The disk is failed for good: everything that waits is refused.
+    /// Marks the disk as permanently failed and refuses all pending requests.
     pub(crate) fn fail(
         &mut self,
         activity: DiskActivity,
@@ -283,7 +304,7 @@ impl Disk {
         self.postponed.clear();
     }
 
-    /// Starts what gathered: a batch, a superblock, a round of writing back.
+    /// Starts pending work: a journal batch, a superblock write and a writeback round.
     pub(crate) fn pump(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         if self.failed {
             return;
@@ -313,7 +334,7 @@ impl Disk {
         self.submit_io(kind, Purpose::Superblock { allows, ordered: now }, out);
     }
 
-    /// Bytes that wait in memory to be written in place.
+    /// Returns the number of bytes in memory that await writeback.
     pub(crate) fn dirty_bytes(&self) -> u64 {
         self.dirty.iter().filter_map(|k| self.segments.get(k)).map(|s| s.overlay.bytes).sum()
     }
@@ -334,24 +355,26 @@ impl Disk {
         }
     }
 
-    /// When it has been idle for long enough to write back what it has not.
+    /// Returns the time at which the disk has been idle long enough to write back its dirty data.
     pub(crate) fn idle_until(&self) -> Option<Time> {
         let idle = !self.failed && self.round.is_none() && !self.writeback_due && !self.dirty.is_empty();
         idle.then(|| self.last_commit + self.config.idle_writeback)
     }
 
-    /// When to write something so that a device which was slow is seen to keep up, although nobody asks for anything.
+    /// Returns the time of the next probe write. Probes detect that a slow device has recovered, even while
+    /// it is idle.
     pub(crate) fn probe_at(&self) -> Option<Time> {
         self.pace.probe_at().filter(|_| !self.failed && self.purposes.is_empty())
     }
 
-    /// Begins a checkpoint of what is committed now: who goes on writing does not make it longer.
+    /// Starts a checkpoint at the current commit positions. Later writes do not extend the checkpoint.
     pub(crate) fn begin_checkpoint(&mut self) {
         let dirty = self.dirty.iter().filter_map(|key| Some((*key, self.segments.get(key)?)));
         self.checkpoint = dirty.map(|(key, s)| (key, s.life, s.commit.min(s.durable))).collect();
     }
 
-    /// Forgets what of the checkpoint is in place by now, and what cannot be: it has no room, or its copy is gone.
+    /// Removes copies from the checkpoint that have reached their target, were dropped, or lack the space to
+    /// reach it.
     pub(crate) fn advance_checkpoint(&mut self) {
         let (segments, postponed) = (&self.segments, &self.postponed);
         self.checkpoint.retain(|(key, life, target)| {
@@ -361,7 +384,7 @@ impl Disk {
     }
 }
 
-/// Says that an order is not carried out.
+/// Reports that a request is refused.
 pub(crate) fn refuse(
     segment: SegmentKey,
     token: OrderToken,
@@ -371,7 +394,7 @@ pub(crate) fn refuse(
     out.push(StoreOutput::Done { segment, token, outcome: StoreOutcome::Refused(refusal) });
 }
 
-/// Blocks of an image whose data does not pass the checksum that came with it.
+/// Returns the image blocks whose data does not match their checksum.
 pub(crate) fn bad_image_blocks(blocks: &[ImageBlock]) -> Vec<BlockIndex> {
     let is_bad =
         |b: &&ImageBlock| b.data.as_ref().is_some_and(|d| d.len() != BLOCK_BYTES || crc32c(d) != b.crc);

@@ -1,5 +1,6 @@
-//! Blocks that come from another copy: images of a resync, and good copies of damaged blocks. They go through
-//! the overlay like committed records, and are answered when their extents were written back.
+//! Installation of blocks from another copy: blocks sent during a resync (images) and replacements for
+//! damaged blocks. Like committed records, the blocks wait in the in-memory overlay for writeback. A request
+//! completes when its extents have been written back.
 
 use crate::api::StoreOutput;
 use crate::disk::{Disk, bad_image_blocks, refuse};
@@ -11,7 +12,7 @@ use holdfast_types::{
 };
 
 impl Disk {
-    /// The extents with anything newer than `since`.
+    /// Returns the extents that changed after `since`.
     pub(crate) fn changed(&self, key: SegmentKey, since: Lsn) -> Vec<ExtentIndex> {
         let Some(s) = self.segments.get(&key) else { return Vec::new() };
         let of_pages = s.extents.iter().filter(|(_, e)| e.newest > since).map(|(i, _)| *i);
@@ -23,7 +24,8 @@ impl Disk {
         changed.into_iter().map(ExtentIndex).collect()
     }
 
-    /// Takes an image's blocks; they are in place when their extents were written back.
+    /// Installs blocks that another copy sent during a resync. The request completes when their extents have
+    /// been written back.
     pub(crate) fn install(
         &mut self,
         key: SegmentKey,
@@ -50,7 +52,8 @@ impl Disk {
             let refusal = self.refuse_for_space();
             return refuse(key, token, refusal, out);
         }
-        // The pages carry the copy's life: its state must be in the journal before they count.
+        // Make sure that the journal records this copy. Recovery ignores the pages of a copy that has no
+        // state entry.
         self.ensure_state_entry(key);
         let Some(s) = self.segments.get_mut(&key) else { return };
         for b in blocks {
@@ -74,7 +77,8 @@ impl Disk {
         self.job_step(id, out);
     }
 
-    /// Puts a good copy over a damaged block, in place or in the journal, if the block's state is still the copy's.
+    /// Queues the replacement block of heal job `id` for writeback. Does nothing unless the damaged block, in
+    /// its extent or in the journal, still has the same LSN as the replacement.
     pub(crate) fn place_heal(&mut self, id: u64, extent: ExtentIndex) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let JobKind::Heal { block, placed } = &mut job.kind else { return };

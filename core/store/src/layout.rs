@@ -1,6 +1,6 @@
-//! Where things lie on a disk: superblocks, journal ring, extent pages, extents, in that order. The ranges are
-//! computed once, when the disk is formatted, and kept in the superblock. A device that was found larger than that
-//! gets further pages and extents behind what it has, as a piece: nothing that is there moves.
+//! The disk layout: superblocks, journal ring, extent pages and extents, in that order. The ranges are
+//! computed when the disk is formatted and are stored in the superblock. When a device grows, a region with
+//! more pages and extents is appended. Existing data never moves.
 
 use crate::api::StoreConfig;
 use alloc::{vec, vec::Vec};
@@ -8,47 +8,48 @@ use core::ops::Range;
 use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES};
 use thiserror::Error;
 
-/// One block, as a byte offset's unit.
+/// The block size as a `u64`, for byte offset arithmetic.
 pub(crate) const BLOCK: u64 = BLOCK_BYTES as u64;
 const EXTENT: u64 = EXTENT_BYTES as u64;
-/// Bytes before the journal: two superblocks, and room for what a later version may want there.
+/// Bytes before the journal: two superblocks and space reserved for later versions.
 pub const HEADER_BYTES: u64 = 64 << 10;
-/// The smallest journal ring: it has to hold several of the longest records.
+/// Minimum size of the journal ring, which must hold several maximum-size records.
 pub const MIN_JOURNAL_BYTES: u64 = 16 << 20;
-/// The smallest ring that is chosen by itself.
+/// Lower bound of the default ring size.
 const DEFAULT_JOURNAL_MIN: u64 = 64 << 20;
-/// The largest ring that is chosen by itself.
+/// Upper bound of the default ring size.
 const DEFAULT_JOURNAL_MAX: u64 = 4 << 30;
-/// Of the pages, what is written once before a file becomes a disk.
+/// Maximum number of bytes of extent pages that [`Layout::prewrite`] includes.
 const MAX_PREWRITTEN_PAGE_BYTES: u64 = 1 << 30;
-/// Each page has two slots.
+/// Disk space for one extent page, which has two slots of one block each.
 pub(crate) const PAGE_BYTES: u64 = 2 * BLOCK;
-/// Pages beyond one for each extent on the disk, for tombstones of extents that hold no space.
+/// Extra pages beyond one per disk extent. They hold the tombstones of extents that occupy no space.
 const SPARE_PAGES_MIN: u64 = 64;
 
-/// A device that is larger by less is left as it is.
+/// Minimum increase in device size that extends the layout. Smaller increases are ignored.
 pub const GROWTH_MIN_BYTES: u64 = 64 << 20;
-/// So often a device can grow.
+/// Maximum number of times that a disk can grow.
 pub const GROWTHS_MAX: usize = 32;
 
-/// Pages, then the extents that they are for: what a larger device added.
+/// A range of pages followed by their extents, added when the device grew.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Region {
-    /// Extent pages, numbered on from those before.
+    /// Byte range of the extent pages. Page numbers continue from the previous region.
     pub metadata: Range<u64>,
-    /// Extents, numbered on from those before.
+    /// Byte range of the extents. Extent numbers continue from the previous region.
     pub extents: Range<u64>,
 }
 
 impl Region {
-    /// So many extents from `begin` on. There is a page for each, an eighth more, and `spare`.
+    /// Lays out a region of `extents` extents at offset `begin`. The region has one page per extent, one
+    /// extra page per eight extents, and `spare` further pages.
     fn with_extents(begin: u64, extents: u64, spare: u64) -> Region {
         let pages_end = begin + (extents + extents / 8 + spare) * PAGE_BYTES;
         let first = pages_end.next_multiple_of(EXTENT);
         Region { metadata: begin..pages_end, extents: first..first + extents * EXTENT }
     }
 
-    /// As many as fit before `end`, where one does.
+    /// Lays out the largest region that fits between `begin` and `end`. At least one extent must fit.
     fn filling(begin: u64, end: u64, spare: u64) -> Region {
         let mut extents = ((end - begin) / (EXTENT + PAGE_BYTES)).max(1);
         while Region::with_extents(begin, extents, spare).extents.end > end {
@@ -58,46 +59,45 @@ impl Region {
     }
 }
 
-/// Where things lie, in bytes.
+/// The byte ranges of the parts of a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// How much of the device is used at all.
+    /// The used size of the device, in bytes.
     pub size: u64,
     /// The journal ring.
     pub journal: Range<u64>,
     /// Extent pages, two slots each.
     pub metadata: Range<u64>,
-    /// The extents.
     pub extents: Range<u64>,
-    /// What was added since, at most [`GROWTHS_MAX`].
+    /// Regions added since formatting, at most [`GROWTHS_MAX`].
     pub grown: Vec<Region>,
 }
 
-/// Why a disk cannot be formatted.
+/// The reason why a disk cannot be formatted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FormatError {
-    /// There is no room for a journal and some extents.
+    /// The device is too small for a journal and at least one extent.
     #[error("{size} bytes are too few: at least {needed} are needed")]
     TooSmall {
-        /// What there is.
+        /// The device size in bytes.
         size: u64,
-        /// What is needed.
+        /// The minimum device size in bytes.
         needed: u64,
     },
-    /// The ring asked for is too small.
+    /// The requested journal size is too small.
     #[error("a journal of {asked} bytes is too small: at least {needed} are needed")]
     JournalTooSmall {
-        /// What was asked for.
+        /// The requested journal size in bytes.
         asked: u64,
-        /// What is needed.
+        /// The minimum journal size in bytes.
         needed: u64,
     },
-    /// There are more extents than an extent's number can tell.
+    /// The device has more extents than an extent number can address.
     #[error("{size} bytes are too many: at most {most} can be used")]
     TooLarge {
-        /// What there is.
+        /// The device size in bytes.
         size: u64,
-        /// What can be used.
+        /// The maximum device size in bytes.
         most: u64,
     },
 }
@@ -109,15 +109,14 @@ impl Layout {
     fn extent_parts(&self) -> impl Iterator<Item = &Range<u64>> {
         core::iter::once(&self.extents).chain(self.grown.iter().map(|p| &p.extents))
     }
-    /// How many pages there are.
+    /// Returns the total number of pages.
     pub fn pages(&self) -> u32 {
         self.metadata_parts().map(|part| (part.end - part.start) / PAGE_BYTES).sum::<u64>() as u32
     }
-    /// How many extents there are.
     pub fn extent_count(&self) -> u32 {
         self.extent_parts().map(|part| (part.end - part.start) / EXTENT).sum::<u64>() as u32
     }
-    /// Takes the rest of a device that has grown to `size`. Whether anything was added.
+    /// Extends the layout to a device that has grown to `size`. Returns true if a region was added.
     pub fn grow(&mut self, size: u64) -> bool {
         let size = size.min(MAX_DEVICE_BYTES) / BLOCK * BLOCK;
         if size < self.size + GROWTH_MIN_BYTES || self.grown.len() == GROWTHS_MAX {
@@ -128,13 +127,14 @@ impl Layout {
         self.size = size;
         true
     }
-    /// What a shell writes once, with anything, before a file becomes a disk: a write to it later then changes no metadata
-    /// of the file system's. Pages are many on a large disk, and written in rounds that nobody waits for.
+    /// Returns the ranges that the shell fills with arbitrary data before a file is used as a disk. Later
+    /// writes to these ranges then change no file system metadata. The page range is capped, because a large
+    /// disk has many pages and they are written in the background.
     pub fn prewrite(&self) -> Vec<Range<u64>> {
         let all = 0..self.metadata.end.min(self.metadata.start + MAX_PREWRITTEN_PAGE_BYTES);
         vec![all]
     }
-    /// Whether the parts follow each other inside the size.
+    /// Returns true if the parts are aligned, in order and within `size`.
     pub(crate) fn is_sound(&self) -> bool {
         let bounds =
             [HEADER_BYTES, self.journal.start, self.journal.end, self.metadata.start, self.metadata.end];
@@ -161,15 +161,15 @@ impl Layout {
                 && (extents.end - extents.start).is_multiple_of(EXTENT)
         })
     }
-    /// Where slot `slot` of page `page` lies.
+    /// Returns the disk offset of one slot of a page.
     pub(crate) fn page_offset(&self, page: u32, slot: bool) -> u64 {
         self.page_run(page).0 + if slot { BLOCK } else { 0 }
     }
-    /// Where a page lies, and how many pages from it on follow each other without a gap.
+    /// Returns the disk offset of a page and the number of contiguous pages that start there.
     pub(crate) fn page_run(&self, page: u32) -> (u64, u64) {
         locate(self.metadata_parts(), PAGE_BYTES, page).unwrap_or((self.size, 0))
     }
-    /// Which extent starts at byte `offset`.
+    /// Returns the disk extent that starts at byte `offset`.
     pub(crate) fn location_at(&self, offset: u64) -> Option<u32> {
         let mut before = 0;
         for part in self.extent_parts() {
@@ -180,14 +180,15 @@ impl Layout {
         }
         None
     }
-    /// Where extent `location` starts.
+    /// Returns the byte offset of disk extent `location`.
     pub(crate) fn extent_offset(&self, location: u32) -> u64 {
         locate(self.extent_parts(), EXTENT, location).map_or(self.size, |(offset, _)| offset)
     }
 }
 
-/// Where a thing of `bytes` lies, by its number throughout the parts, and how many there are from it to its part's end.
-/// One that is in no part lies behind the device's end for its callers, where the disk refuses every order.
+/// Locates item `number` among items of size `bytes` that are numbered across all `parts`. Returns its offset
+/// and the number of items from there to the end of its part. Callers map `None` to the end of the device,
+/// where every I/O request fails.
 fn locate<'a>(parts: impl Iterator<Item = &'a Range<u64>>, bytes: u64, number: u32) -> Option<(u64, u64)> {
     let mut number = u64::from(number);
     for part in parts {
@@ -200,10 +201,10 @@ fn locate<'a>(parts: impl Iterator<Item = &'a Range<u64>>, bytes: u64, number: u
     None
 }
 
-/// The largest device that is used throughout.
+/// Maximum usable device size.
 const MAX_DEVICE_BYTES: u64 = 1 << 51;
 
-/// Divides a device of `size` bytes.
+/// Computes the layout for a device of `size` bytes.
 pub fn layout(size: u64, config: &StoreConfig) -> Result<Layout, FormatError> {
     if size > MAX_DEVICE_BYTES {
         return Err(FormatError::TooLarge { size, most: MAX_DEVICE_BYTES });
@@ -252,7 +253,7 @@ mod tests {
             assert!(l.pages() - pages >= l.extent_count() - extents, "a page for each extent");
             let last = l.extent_offset(l.extent_count() - 1) + EXTENT;
             assert!(last <= size && size - last < 2 * EXTENT, "space is wasted");
-            // What was there lies where it lay, and what is new lies behind it.
+            // Existing pages and extents keep their offsets, and the new ones follow them.
             assert_eq!(
                 l.extent_offset(before.extent_count() - 1),
                 before.extent_offset(before.extent_count() - 1)

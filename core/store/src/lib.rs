@@ -1,14 +1,20 @@
-//! One disk's store, as a state machine over block orders. It keeps the copies of all segments that are placed on
-//! the disk: their logs in a shared journal ring, their applied content in extents, a checksum and an LSN for
-//! each block in extent pages.
+//! The store of one disk, as a state machine that emits block I/O requests. It holds the copies of all
+//! segments that are placed on the disk. Their logs share a journal ring, and their applied content is stored
+//! in extents. Extent pages hold a checksum and an LSN for each block.
 //!
-//! It promises: what was answered `Appended`, `Sealed`, `Installed`, `Reset` or `Completed` is there after a
-//! power cut; only committed records are written in place; every block that it hands out passed its checksum;
-//! a failed write or flush fails the disk for good. It does not decide what to replicate or repair.
+//! Guarantees:
+//! - A request that completed with `Appended`, `Sealed`, `Installed`, `Reset` or `Completed` survives a power
+//!   cut.
+//! - Only committed records are written in place.
+//! - Every block that the store returns has passed its checksum.
+//! - A failed write or flush fails the disk permanently.
 //!
-//! What a lone write of one 4 KiB block costs: 8 KiB in one durable write to the journal (a header block and the
-//! data); later 4 KiB in place and its share of one 4 KiB page, of two flushes and of one 4 KiB journal batch
-//! that notes the commit position, all shared by what is written back in the same round. Bulk is written once (`shadow.rs`).
+//! The store does not decide what to replicate or repair.
+//!
+//! An isolated 4 KiB write costs one durable journal write of 8 KiB (a header block and the data). Writeback
+//! later writes 4 KiB in place. Writeback also costs one 4 KiB page, two flushes and one 4 KiB journal batch
+//! with the commit position. Writes in the same writeback round share these costs. Bulk data is written only
+//! once (`shadow.rs`).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -58,7 +64,7 @@ use holdfast_types::{DiskDone, OrderToken, ReplicaState, SegmentKey, StoreOrder,
 use pace::LatencyMonitor;
 use recovery::{Progress, Recovery};
 
-/// One disk's store.
+/// The store of one disk.
 #[derive(Debug)]
 pub struct Store {
     phase: Phase,
@@ -72,8 +78,8 @@ enum Phase {
 }
 
 impl Store {
-    /// Formats a device of `size` bytes and opens it. The identity's boot nonce must be drawn at random: it also
-    /// names this formatting.
+    /// Formats a device of `size` bytes and opens it. The boot nonce in `identity` must be random, because it
+    /// also serves as the format nonce.
     pub fn format(
         _now: Time,
         size: u64,
@@ -117,7 +123,8 @@ impl Store {
         }
     }
 
-    /// Takes an order for a segment's copy. A disk that is not open refuses it as failed.
+    /// Executes a request for a segment's copy. If the disk is not open, the request is refused with
+    /// `Failed`.
     pub fn order(
         &mut self,
         now: Time,
@@ -133,7 +140,7 @@ impl Store {
         }
     }
 
-    /// Takes what came of an order to the disk.
+    /// Handles the completion of a disk I/O request.
     pub fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) {
         let progress = match &mut self.phase {
             Phase::Open(disk) => return disk.disk_done(now, done, out),
@@ -154,8 +161,8 @@ impl Store {
         }
     }
 
-    /// Called once after each burst of inputs, when every outcome has reached who gave the order: starts the next
-    /// journal batch from all that waits.
+    /// Starts the next journal batch from the queued entries. Call this once after each burst of inputs, when
+    /// every outcome has been delivered to its requester.
     pub fn pump(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         match &mut self.phase {
             Phase::Open(disk) => {
@@ -167,7 +174,7 @@ impl Store {
         }
     }
 
-    /// The time that [`Store::next_timer`] named has come.
+    /// Handles the expiry of the deadline returned by [`Store::next_timer`].
     pub fn timer(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let disk = match &mut self.phase {
             Phase::Open(disk) => disk,
@@ -185,7 +192,7 @@ impl Store {
         }
     }
 
-    /// When to call [`Store::timer`]; None when there is nothing to do.
+    /// Returns the time at which to call [`Store::timer`], or `None` if no timer is needed.
     pub fn next_timer(&self) -> Option<Time> {
         let disk = match &self.phase {
             Phase::Open(disk) => disk,
@@ -198,15 +205,16 @@ impl Store {
             .min()
     }
 
-    /// Makes an empty copy of a segment, if there is none; durable with its first durable order.
+    /// Creates an empty copy of a segment unless one exists. The copy becomes durable together with its first
+    /// durable request.
     pub fn create_replica(&mut self, _now: Time, key: SegmentKey) {
         if let Some(disk) = self.disk_mut() {
             disk.create(key);
         }
     }
 
-    /// Gives up a copy: durable soon, and its space is free then; [`StoreOutput::Dropped`] says so. Orders under way
-    /// for it may come back as refused. Safe to repeat.
+    /// Drops a copy. [`StoreOutput::Dropped`] follows once the drop is durable and the space is free.
+    /// In-flight requests for the copy may be refused. The call is idempotent.
     pub fn drop_replica(&mut self, now: Time, key: SegmentKey, out: &mut Vec<StoreOutput>) {
         if let Some(disk) = self.disk_mut() {
             disk.drop_segment(key, out);
@@ -214,22 +222,22 @@ impl Store {
         }
     }
 
-    /// A copy as it stands.
+    /// Returns the current state of a copy.
     pub fn replica_state(&self, key: SegmentKey) -> Option<ReplicaState> {
         Some(self.disk()?.segments.get(&key)?.replica_state())
     }
 
-    /// The segments with a copy here.
+    /// Returns the segments that have a copy on this disk.
     pub fn segments(&self) -> Vec<SegmentKey> {
         self.disk().map(|d| d.segments.keys().copied().collect()).unwrap_or_default()
     }
 
-    /// Whether orders are carried out.
+    /// Returns true if the disk is open and has not failed.
     pub fn is_open(&self) -> bool {
         self.disk().is_some_and(|d| !d.failed)
     }
 
-    /// Who the disk is, once that is known.
+    /// Returns the disk's identity, or `None` if it is not known.
     pub fn identity(&self) -> Option<DiskIdentity> {
         match &self.phase {
             Phase::Open(disk) => Some(disk.superblock.identity),
@@ -238,7 +246,7 @@ impl Store {
         }
     }
 
-    /// How full the disk is.
+    /// Returns the disk's space usage, health and journal statistics.
     pub fn usage(&self) -> Usage {
         match &self.phase {
             Phase::Open(disk) => disk.usage(),
@@ -247,13 +255,14 @@ impl Store {
         }
     }
 
-    /// How many extents of the disk the segment's copy has.
+    /// Returns the number of disk extents allocated to the segment's copy.
     pub fn extents_of(&self, segment: SegmentKey) -> u64 {
         let copy = self.disk().and_then(|d| d.segments.get(&segment));
         copy.map_or(0, |s| s.extents.values().filter(|e| e.location.is_some()).count() as u64)
     }
 
-    /// Writes back what is committed now, for a clean stop: [`Store::is_checkpointed`] says when that is done.
+    /// Starts writing back all currently committed data, for a clean shutdown. [`Store::is_checkpointed`]
+    /// reports completion.
     pub fn checkpoint(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         if let Some(disk) = self.disk_mut() {
             disk.begin_checkpoint();
@@ -261,7 +270,7 @@ impl Store {
         }
     }
 
-    /// Whether all that was committed when [`Store::checkpoint`] was called is in place.
+    /// Returns true if all data committed before the call to [`Store::checkpoint`] has been written back.
     pub fn is_checkpointed(&self) -> bool {
         self.disk().is_none_or(|d| d.failed || d.checkpoint.is_empty())
     }

@@ -1,5 +1,5 @@
-//! Orders that change a segment's log: promises, records, cuts, commits, and a copy's beginning and end. What an
-//! extent will need is kept free from the moment a record is in the log, so that a commit never lacks space.
+//! Requests that change a segment's log: seal, append, truncate and commit, and creating or dropping a copy.
+//! Space for an extent is reserved as soon as a record enters the log, so a commit never runs out of space.
 
 use crate::api::{StoreEvent, StoreOutput};
 use crate::batch::{Completion, QueuedEntry};
@@ -31,8 +31,9 @@ impl Disk {
         sealed: Epoch,
         out: &mut Vec<StoreOutput>,
     ) -> Result<(), StoreRefusal> {
-        // Once one is refused, those that were given before the giver heard of it are refused with it: they follow
-        // records that are not there, and could follow others by chance.
+        // Refuse this append if an earlier one was just refused (`self.refusing`). The caller submitted it
+        // before seeing that refusal, so its predecessors are missing. The `follows` check is not enough,
+        // because the LSNs could line up by chance.
         let Some(s) = self.segments.get(&key) else { return Err(StoreRefusal::Unknown) };
         let end = cut_after.map_or(s.last().lsn, |after| after.min(s.last().lsn));
         let follows = (end.0 + 1..).zip(&records).all(|(lsn, r)| r.position.lsn.0 == lsn);
@@ -76,7 +77,8 @@ impl Disk {
         Ok(())
     }
 
-    /// `fresh`: how many extents its append is promised, whether counted yet or not.
+    /// Adds a record to the log and queues it for the journal. `fresh` is the number of new disk extents that
+    /// the whole append needs, whether or not `self.promised` counts them yet.
     fn log_record(&mut self, key: SegmentKey, life: u64, record: Record, fresh: u64) {
         assert!(record.data_bytes() <= MAX_RECORD_BYTES, "a longer request is split by the gateway");
         assert!(record.range().is_none_or(|r| r.in_segment()), "a record lies in its segment");
@@ -117,7 +119,7 @@ impl Disk {
         self.forget_entries(key, &gone, Lsn(0), Lsn(0));
     }
 
-    /// Takes entries that left the log out of every count.
+    /// Updates the memory, journal and space accounting for entries that were removed from the log.
     pub(crate) fn forget_entries(&mut self, key: SegmentKey, gone: &[LogEntry], commit: Lsn, settled: Lsn) {
         for entry in gone {
             self.log_memory -= entry.record.data_bytes() as u64;
@@ -148,7 +150,7 @@ impl Disk {
         }
     }
 
-    /// Moves the settled position to where everything is in place.
+    /// Advances `settled` to the LSN up to which all records have been written back.
     pub(crate) fn settle(&mut self, key: SegmentKey) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let oldest = s.overlay.oldest().map_or(u64::MAX, |l| l.0 - 1);
@@ -182,8 +184,8 @@ impl Disk {
         s.trim = base;
         (s.commit, s.durable, s.settled, s.marked) = (base.lsn, base.lsn, base.lsn, base.lsn);
         s.repeats = DedupState::default();
-        // Committed content that is not in place would be lost with its records by a crash; it is newer than
-        // `incomplete_since`, so that it comes back with the images.
+        // Discard committed data that is not written back, since a crash would lose it together with its
+        // records. The data is newer than `incomplete_since`, so the resync images restore it.
         let extents: Vec<u32> = s.overlay.extents.keys().copied().collect();
         for extent in extents {
             s.overlay.remove(holdfast_types::ExtentIndex(extent), Lsn(u64::MAX), |_, b| !b.image);
@@ -216,7 +218,7 @@ impl Disk {
         self.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
     }
 
-    /// Makes an empty copy.
+    /// Creates an empty copy unless one exists.
     pub(crate) fn create(&mut self, key: SegmentKey) {
         let life = self.next_life;
         if let alloc::collections::btree_map::Entry::Vacant(place) = self.segments.entry(key) {
@@ -225,7 +227,7 @@ impl Disk {
         }
     }
 
-    /// Gives up a copy. Its space is free once that is durable, and it is said then.
+    /// Drops a copy. Once the drop is durable, the space is freed and `Dropped` is reported.
     pub(crate) fn drop_segment(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
         let Some(s) = self.segments.get_mut(&key) else {
             if !self.failed && !self.journal.dropping().any(|k| k == key) {
@@ -244,13 +246,15 @@ impl Disk {
         shadows.extend(self.retired_locations.extract_if(.., |of| is_of(&of)).map(|of| of.2));
         self.forget_entries(key, &gone, commit, settled);
         let Some(mut s) = self.segments.remove(&key) else { return };
-        // Images that wait to be installed hold promises of their own.
+        // Release the disk space that is still promised to this copy, for reservations and for resync blocks
+        // that await writeback.
         let claimed: BTreeSet<u32> = s.pending.keys().chain(s.reservations.keys()).copied().collect();
         for extent in claimed.into_iter().filter(|e| !s.has_location(*e)) {
             self.promise_ended(key, s.life, extent);
         }
         self.dirty.remove(&key);
-        // Who waits for its extents is to hear of it.
+        // If postponed jobs wait for the dropped copy's extents, request a writeback round so that these jobs
+        // complete.
         self.writeback_due |= self.postponed.keys().any(|(k, _)| *k == key);
         if let Some(round) = &mut self.round {
             round.forget_segment(key);
@@ -274,12 +278,13 @@ impl Disk {
     }
 }
 
-/// Those of records that have their data elsewhere.
+/// Returns the positions of the records whose data is outside the journal.
 fn direct_positions(records: &[LogEntry]) -> Vec<LogPosition> {
     records.iter().filter(|e| e.direct.is_some()).map(|e| e.record.position).collect()
 }
 
-/// The most that a record takes in the journal: a batch of its own.
+/// Returns the journal bytes that a record needs in the worst case, when it is alone in its batch: its data
+/// plus a header block.
 pub(crate) fn journal_cost(record: &Record) -> u64 {
     let data = match &record.body {
         RecordBody::Write(w) => w.range.bytes(),
@@ -288,8 +293,8 @@ pub(crate) fn journal_cost(record: &Record) -> u64 {
     (data + BLOCK_BYTES) as u64
 }
 
-/// A record with data that does not pass the checksum that came with it. In the journal it would look like a
-/// torn batch when the disk is opened.
+/// Returns the LSN of the first record whose data fails its checksums. If journalled, the record would look
+/// like a torn batch when the disk is next opened.
 fn damaged_record(records: &[Record]) -> Option<Lsn> {
     let is_damaged = |record: &&Record| {
         let RecordBody::Write(w) = &record.body else { return false };

@@ -1,10 +1,14 @@
-//! Extent pages that were durable and are damaged. With a page it is lost which blocks its extent holds and where they are; no
-//! read may take that for an extent of zeros, or an older page for the newest. Its copy is *incomplete* from then on, as one
-//! that has been away (replication.md §1, "resync"): the store reads no more of it for an owner, S goes on without it, and an
-//! owner elsewhere compares all of it and sends what it lacks. It costs a copy of one segment, and not the disk.
+//! Handling of extent pages that were damaged after they became durable. Without the page, the store does not
+//! know which blocks the extent holds or where they are. A read must not return zeros for the extent or use
+//! an older version of the page.
 //!
-//! That the copy is incomplete is durable before any page is written: a page written in place of the damaged one leaves nothing
-//! by which a later run would find out.
+//! The copy therefore becomes *incomplete*, like a copy that fell too far behind
+//! (replication.md §1, "resync"). The store refuses owner reads of the copy, and the in-sync set S continues
+//! without it. An owner on another node compares the whole copy and sends the missing data. The damage
+//! affects one copy, not the whole disk.
+//!
+//! The incomplete state is made durable before any page is written. Overwriting the damaged page would
+//! otherwise leave no evidence of the loss after a restart.
 
 use crate::api::{StoreEvent, StoreOutput};
 use crate::batch::Urgent;
@@ -15,8 +19,11 @@ use alloc::{boxed::Box, vec::Vec};
 use holdfast_types::{ExtentIndex, Lsn, SegmentKey};
 
 impl Disk {
-    /// A page was found damaged while the disk is opened. Of no living copy it is waste; so is one of nothing but tombstones
-    /// that the segment's floor stands for, which was being erased.
+    /// Marks a copy as incomplete because one of its pages was found damaged while opening the disk. The
+    /// damage is ignored in these cases:
+    /// - The page belongs to no live copy.
+    /// - A newer page exists for the same extent.
+    /// - The page was being erased: it holds only tombstones, and none is newer than the segment's `floor`.
     pub(crate) fn page_lost_at_open(
         &mut self,
         page: u32,
@@ -38,8 +45,8 @@ impl Disk {
         out.push(StoreOutput::Event(StoreEvent::PageDamaged { page, segment: key, extent }));
     }
 
-    /// A page was found damaged, or could not be read. The empty one that takes its place, with the extent of the disk that it
-    /// had: the next round writes it. None: the copy was given up meanwhile.
+    /// Handles a damaged or unreadable page. Returns an empty replacement page with the same disk extent,
+    /// which the next writeback round writes. Returns `None` if the copy has been dropped.
     pub(crate) fn page_lost(
         &mut self,
         key: SegmentKey,

@@ -1,48 +1,47 @@
-//! Committed content that is not in place yet, by extent and block. The state of a block is what the highest
-//! LSN gave it, here or in the extent's page; thus content may be added in any order.
+//! The overlay: committed data that has not been written back, indexed by extent and block. The highest LSN,
+//! in the overlay or in the extent's page, determines a block's state. Data may therefore be added in any
+//! order.
 
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, Lsn};
 
-/// Where content that is not in place lies.
+/// The location of a block's data before writeback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// Nowhere: the block is absent.
+    /// The block is absent and has no data.
     Absent,
-    /// In memory.
     Memory(Bytes),
-    /// In the journal, at this byte of the disk.
+    /// The data is in the journal, at this disk offset.
     Journal(u64),
 }
 
-/// A block's state.
+/// The state of a block in the overlay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OverlayBlock {
-    /// The record that gave it.
+    /// LSN of the record that produced this state.
     pub lsn: Lsn,
     /// The content's checksum.
     pub crc: u32,
-    /// The content.
     pub content: Content,
-    /// Written even where the page says that the same record is in place already: what is there is damaged.
+    /// True if the block on disk is damaged and must be written even if the page already has the same LSN.
     pub heal: bool,
-    /// It came by an image or a heal and is in no log.
+    /// True if the block came from another copy, in a resync or a repair, and is not in this copy's log.
     pub image: bool,
-    /// Where the disk has it already, in its extent's shadow.
+    /// Disk offset at which the block is already stored, if its write bypassed the journal (`shadow.rs`).
     pub direct: Option<u64>,
 }
 
-/// One extent's part.
+/// The overlay of one extent.
 #[derive(Debug, Default)]
 pub(crate) struct ExtentOverlay {
-    /// All blocks are absent since this record, but for those in `blocks`.
+    /// LSN of a record that zeroed the whole extent. All blocks not in `blocks` are then absent.
     pub zeroed_at: Option<Lsn>,
-    /// Blocks by their place in the extent.
+    /// Blocks by their index in the extent.
     pub blocks: BTreeMap<u32, OverlayBlock>,
 }
 
-/// A segment's part.
+/// The overlay of one segment.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     pub extents: BTreeMap<u32, ExtentOverlay>,
@@ -62,7 +61,7 @@ impl Overlay {
         self.extents.get(&extent.0)
     }
 
-    /// Adds a block's state, unless a newer one is here. Whether it was added.
+    /// Adds a block's state unless the overlay has a newer one. Returns true if the state was added.
     pub(crate) fn insert(&mut self, extent: ExtentIndex, index: u32, block: OverlayBlock) -> bool {
         let part = self.extents.entry(extent.0).or_default();
         let newest =
@@ -71,8 +70,9 @@ impl Overlay {
             return false;
         }
         if let Some(same) = part.blocks.get_mut(&index).filter(|b| b.lsn == block.lsn) {
-            // The same record's content, come twice: it counts as the log's where it is in the log. What came is known to be
-            // good, what is in the journal may be what it is to replace.
+            // Merge the two states: they have the same LSN, so they come from the same record. `image` stays
+            // true only if neither came from the log. Prefer incoming data in memory, which has been
+            // verified, to data in the journal, which may be damaged.
             same.heal |= block.heal;
             same.image &= block.image;
             same.direct = same.direct.filter(|_| !block.heal);
@@ -89,7 +89,8 @@ impl Overlay {
         true
     }
 
-    /// What record `lsn` gave a block is no more kept in memory: the journal has it at byte `at` of the disk.
+    /// Evicts the data that record `lsn` wrote to `block` from memory. The journal holds the data at disk
+    /// offset `at`.
     pub(crate) fn evict_data(&mut self, block: BlockIndex, lsn: Lsn, at: u64) {
         let part = self.extents.get_mut(&block.extent().0);
         let Some(found) = part.and_then(|p| p.blocks.get_mut(&block.in_extent())).filter(|b| b.lsn == lsn)
@@ -100,7 +101,7 @@ impl Overlay {
         found.content = Content::Journal(at);
     }
 
-    /// All blocks of an extent are absent since `lsn`, but for those that are newer.
+    /// Marks all blocks of an extent as absent at `lsn`, except for newer blocks.
     pub(crate) fn clear_extent(&mut self, extent: ExtentIndex, lsn: Lsn) {
         let part = self.extents.entry(extent.0).or_default();
         part.zeroed_at = Some(part.zeroed_at.map_or(lsn, |w| w.max(lsn)));
@@ -112,7 +113,8 @@ impl Overlay {
         });
     }
 
-    /// Removes what `gone` says, given each block's place in the extent and state.
+    /// Removes the blocks for which `gone` returns true. `gone` receives the block's index in the extent and
+    /// its state. Also clears the extent's `zeroed_at` if it is at most `whole_up_to`.
     pub(crate) fn remove(
         &mut self,
         extent: ExtentIndex,
@@ -132,7 +134,7 @@ impl Overlay {
         }
     }
 
-    /// The oldest LSN of anything that came from the log.
+    /// Returns the lowest LSN among the changes that came from the log.
     pub(crate) fn oldest(&self) -> Option<Lsn> {
         self.extents
             .values()
@@ -145,8 +147,8 @@ impl Overlay {
 }
 
 impl ExtentOverlay {
-    /// The state of block `index`, as far as it is decided here: LSN and, when it is not absent as a whole,
-    /// the block.
+    /// Returns the LSN and state of block `index`, or `None` if the overlay does not change the block. The
+    /// state is `None` if the block was zeroed with the whole extent.
     pub(crate) fn block(&self, index: u32) -> Option<(Lsn, Option<&OverlayBlock>)> {
         match (self.blocks.get(&index), self.zeroed_at) {
             (Some(b), _) => Some((b.lsn, Some(b))),
@@ -154,11 +156,11 @@ impl ExtentOverlay {
             (None, None) => None,
         }
     }
-    /// Whether blocks that may be in place are absent from now on.
+    /// Returns true if the overlay discards blocks that may be stored in the extent.
     pub(crate) fn discards_data(&self) -> bool {
         self.zeroed_at.is_some() || self.blocks.values().any(|b| matches!(b.content, Content::Absent))
     }
-    /// The newest LSN of anything here.
+    /// Returns the highest LSN in this extent's overlay.
     pub(crate) fn newest(&self) -> Lsn {
         self.blocks.values().map(|b| b.lsn).chain(self.zeroed_at).max().unwrap_or_default()
     }

@@ -1,36 +1,41 @@
-//! Whether the device keeps up. One that answers, but takes long for everything, fails nothing and is never silent; who waits for
-//! it waits with each request. So the time that it takes is averaged over periods of a second, and of one that was slow in
-//! half of the last ten is said that it is slow, and later that it keeps up again; others are to own what it holds meanwhile.
+//! Detection of slow devices. A slow device returns no errors and is never silent, but it delays every
+//! request. Latency is therefore averaged over one-second periods. A device that was slow in half of the last
+//! ten periods is reported as slow, and later as recovered. Other nodes should own its segments in the
+//! meantime.
 //!
-//! Two times are looked at, each by what many requests at once do not make longer. Of the journal: from the order of a batch until
-//! it is durable, since one batch is in flight at a time. Of reads: from one answer to the next while some are owed, which is
-//! what a device takes for one, however many wait.
+//! Two times are measured, both independent of the queue depth:
+//! - Journal: the time from submitting a batch until it is durable. Only one batch is in flight at a time.
+//! - Reads: the time between completions while reads are outstanding, which is the device's service time per
+//!   read.
 
 use crate::api::{StoreEvent, StoreOutput};
 use alloc::vec::Vec;
 use holdfast_types::{Duration, Time};
 
-/// A device is slow in a period in which it takes so long on average. An idle hard disk writes and flushes in a fifth of it.
+/// Mean latency at or above which a period counts as slow. An idle hard disk writes and flushes in a fifth of
+/// this time.
 pub const SLOW_FROM: Duration = Duration::from_millis(100);
 const PERIOD: Duration = Duration::from_secs(1);
-/// Of the last [`LOOKED_AT`] periods, so many must be slow.
+/// Number of slow periods among the last [`WINDOW_PERIODS`] that mark a device as slow.
 const SLOW_PERIODS: u32 = 5;
 const WINDOW_PERIODS: u32 = 10;
-/// So many in a row must not be before it keeps up; twice as many each time that it was soon slow again.
+/// Number of consecutive normal periods before a slow device counts as recovered. The number doubles each
+/// time the device relapses quickly.
 pub const CLEAN_PERIODS: u32 = 30;
 const MAX_CLEAN_PERIODS: u32 = 3600;
-/// Soon: within so many periods.
+/// Number of periods after a recovery in which becoming slow again counts as a relapse.
 const RELAPSE_PERIODS: u32 = 600;
 
-/// How a device does. Only periods in which it answered something count.
+/// The latency history of a device. Only periods with at least one completion count.
 #[derive(Debug)]
 pub(crate) struct LatencyMonitor {
     period_end: Time,
     journal: Mean,
     reads: Mean,
-    /// A bit for each of the last periods, the newest lowest: whether it was slow.
+    /// Bitmap of the recent periods, with the newest in the lowest bit. A set bit marks a slow period.
     recent: u32,
-    /// Periods since the last slow one.
+    /// Number of consecutive normal periods while the device is marked as slow. Otherwise, the number of
+    /// periods since it recovered, which is used to detect a relapse.
     clean: u32,
     clean_needed: u32,
     slow_since: Option<Time>,
@@ -69,19 +74,21 @@ impl LatencyMonitor {
         }
     }
 
-    /// A batch of the journal, or a superblock, is durable.
+    /// Records the latency of a durable journal batch or superblock write.
     pub(crate) fn wrote(&mut self, now: Time, took: Duration, out: &mut Vec<StoreOutput>) {
         self.journal.note(took);
         self.end_period_if_due(now, out);
     }
 
-    /// A read came back. `waited`: how long nothing had while some were owed.
+    /// Records a completed read. `waited` is the time for which reads were outstanding without any
+    /// completion.
     pub(crate) fn read(&mut self, now: Time, waited: Duration, out: &mut Vec<StoreOutput>) {
         self.reads.note(waited);
         self.end_period_if_due(now, out);
     }
 
-    /// Ends the period if it is over.
+    /// Ends the current measurement period if its time is up, and reports whether the device has become slow
+    /// or has recovered.
     fn end_period_if_due(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         if now < self.period_end {
             return;
@@ -90,7 +97,8 @@ impl LatencyMonitor {
         let (journal, reads) = (self.journal.take(), self.reads.take());
         let takes = journal.max(reads);
         let is_slow = takes >= SLOW_FROM;
-        // What takes seconds is slow in each of them; once, as after a stop of the process, is not often.
+        // A latency of several seconds counts as several slow periods. The cap keeps one stall, such as a
+        // suspended process, from marking the device as slow.
         let periods = (takes.0 / PERIOD.0).clamp(1, u64::from(SLOW_PERIODS) - 2);
         for _ in 0..periods {
             self.recent = (self.recent << 1 | u32::from(is_slow)) & ((1 << WINDOW_PERIODS) - 1);
@@ -116,7 +124,8 @@ impl LatencyMonitor {
         self.slow_since.is_some()
     }
 
-    /// When to have it write something, if nothing else does before: a device that is slow and idle would stay so.
+    /// Returns the time for a probe write, if no other I/O happens first. Without probes, an idle device
+    /// would stay marked as slow.
     pub(crate) fn probe_at(&self) -> Option<Time> {
         self.is_slow().then_some(self.period_end + SLOW_FROM)
     }
@@ -130,7 +139,7 @@ mod tests {
     const SLOW: u64 = 500;
     const FAST: u64 = 1;
 
-    /// A device that is asked for a write each time that the one before is done; and what was said of it, with when.
+    /// A simulated device with back-to-back requests, and the timestamped events reported for it.
     struct Rig {
         pace: LatencyMonitor,
         now: Time,

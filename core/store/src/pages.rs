@@ -1,5 +1,4 @@
-//! The bounded cache of extent pages. It holds what is durable; a page that is being changed belongs to the
-//! writeback until it is.
+//! A bounded LRU cache of durable extent pages. Writeback owns a modified page until the page is durable.
 
 use crate::format::page::Page;
 use alloc::{boxed::Box, collections::BTreeMap};
@@ -9,7 +8,7 @@ use holdfast_types::BLOCK_BYTES;
 #[derive(Debug)]
 pub(crate) struct PageCache {
     pages: BTreeMap<u32, (u64, Box<Page>)>,
-    /// Pages by when they were last used.
+    /// Page numbers ordered by last use.
     by_use: BTreeMap<u64, u32>,
     clock: u64,
     capacity: usize,
@@ -25,7 +24,7 @@ impl PageCache {
         }
     }
 
-    /// A page, if it is here.
+    /// Returns a cached page and marks it as recently used.
     pub(crate) fn get(&mut self, number: u32) -> Option<&Page> {
         let (used, page) = self.pages.get_mut(&number)?;
         self.by_use.remove(used);
@@ -35,7 +34,7 @@ impl PageCache {
         Some(page)
     }
 
-    /// Adds or replaces a page; the one that was not used for longest makes room.
+    /// Adds or replaces a page. Evicts the least recently used page if the cache is full.
     pub(crate) fn put(&mut self, number: u32, page: Box<Page>) {
         self.remove(number);
         while self.pages.len() >= self.capacity {

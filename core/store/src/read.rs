@@ -1,7 +1,9 @@
-//! Reading. A job resolves each block's state once its extent's page is here: absent, in memory, or somewhere on
-//! the disk with a checksum. What does not pass its checksum is resolved again: when its state has changed
-//! meanwhile, the new one is read; when not, the block is bad. Thus a read that races with writing in place
-//! reports nothing false.
+//! The read path. Each request becomes a job, which loads the extent's page and then *resolves* each block:
+//! it looks up whether the block is absent, in memory or on disk.
+//!
+//! A block that fails its checksum is resolved again, because writeback may have changed it during the read.
+//! If its LSN or location has changed, the job reads it again; otherwise the block is bad. A read that races
+//! with writeback therefore never reports false damage.
 
 use crate::api::StoreOutput;
 use crate::batch::RecordCopy;
@@ -18,7 +20,7 @@ use holdfast_types::{
     Lsn, OrderToken, Record, SegmentKey, StoreOutcome, StoreRefusal,
 };
 
-/// What a job is for.
+/// The operation that a job performs.
 #[derive(Debug)]
 pub(crate) enum JobKind {
     Read {
@@ -57,13 +59,13 @@ impl JobKind {
     pub(crate) fn status(range: BlockRange) -> Self {
         JobKind::Status { range, present: BTreeMap::new() }
     }
-    /// Whether an owner wants to know what the copy holds: an incomplete one does not know.
+    /// Returns true for an owner's read or status query, which an incomplete copy cannot serve.
     fn is_owner_read(&self) -> bool {
         matches!(self, JobKind::Read { .. } | JobKind::Status { .. })
     }
 }
 
-/// Something under way that ends in an outcome.
+/// A store operation in progress, such as a read, that may have to wait for disk reads or writeback.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub key: SegmentKey,
@@ -71,13 +73,13 @@ pub(crate) struct Job {
     pub token: Option<OrderToken>,
     pub kind: JobKind,
     pub slots: Vec<Slot>,
-    /// Disk orders and pages and extents that it waits for.
+    /// Number of disk reads, page loads and extent writebacks that the job is waiting for.
     pub waiting: u32,
-    /// Which slots, or which record, a disk order reads for.
+    /// The slot indices, or the record index, that each outstanding disk read serves.
     pub reads: BTreeMap<u64, Vec<usize>>,
     pub next_read: u64,
-    /// The committed position when the blocks were listed: each shows that state or a later one. It stays when some are
-    /// looked at again, as the others are not.
+    /// The commit position when `slots` was filled. Each block reflects this position or a later one.
+    /// Retrying some blocks does not advance the position, because the other blocks are not read again.
     pub at: Lsn,
 }
 
@@ -106,7 +108,7 @@ impl Disk {
         Some(id)
     }
 
-    /// Begins a job that resolves blocks.
+    /// Starts a read, status, image, digest or heal job.
     pub(crate) fn start_job(
         &mut self,
         key: SegmentKey,
@@ -155,7 +157,7 @@ impl Disk {
         self.job_step(id, out);
     }
 
-    /// One thing that a job waited for is there.
+    /// Counts one dependency of a job as complete, and finishes the job after the last one.
     pub(crate) fn job_step(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.waiting -= 1;
@@ -164,7 +166,7 @@ impl Disk {
         }
     }
 
-    /// The extent that a job waited for was written back.
+    /// Resumes a job after the extent that it waited for has been written back.
     pub(crate) fn extent_written(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         if let JobKind::Digest { extent, forced } = &mut job.kind {
@@ -175,7 +177,8 @@ impl Disk {
         self.job_step(id, out);
     }
 
-    /// Resolves what a job has pending in an extent, or has it wait for the extent's page.
+    /// Looks up where a job's pending blocks in `extent` are stored, and starts reading them. If the extent's
+    /// page is not cached, makes the job wait for the page first.
     fn resolve(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let Some(segment) = self.segments.get(&job.key).filter(|s| s.life == job.life) else { return };
@@ -222,7 +225,8 @@ impl Disk {
         self.submit_reads(id, extent, out);
     }
 
-    /// Orders reads for the slots that were resolved to places on the disk; adjacent blocks go together.
+    /// Submits disk reads for a job's blocks in `extent` that are stored on disk. Adjacent blocks share one
+    /// read.
     fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
@@ -266,7 +270,7 @@ impl Disk {
         self.submit_io(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
     }
 
-    /// A page was read for the jobs that wait for it.
+    /// Handles a completed page read and resumes the jobs that wait for the page.
     pub(crate) fn page_read(
         &mut self,
         key: SegmentKey,
@@ -300,7 +304,7 @@ impl Disk {
         }
     }
 
-    /// Nothing is known of an extent: its page cannot be read.
+    /// Marks a job's blocks in an extent as bad, because the extent's page cannot be read.
     fn extent_unreadable(&mut self, id: u64, extent: ExtentIndex) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         if matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. } | JobKind::Status { .. }) {
@@ -312,7 +316,7 @@ impl Disk {
         }
     }
 
-    /// Blocks were read for a job.
+    /// Handles a completed block read of a job.
     pub(crate) fn blocks_read(
         &mut self,
         id: u64,
@@ -372,7 +376,8 @@ impl Disk {
                 StoreOutcome::Installed
             }
             JobKind::Digest { .. } => StoreOutcome::Digest { at: job.at, blocks: digests(&job.slots) },
-            // The page was found to be damaged: of no block is it known what it was, not even whether it ever was written.
+            // Refuse the owner's read instead of listing bad blocks. The copy has lost an extent page, so it
+            // does not even know whether these blocks were ever written.
             _ if of_owner && lost_part && job.slots.iter().any(is_bad) => {
                 StoreOutcome::Refused(StoreRefusal::Incomplete)
             }

@@ -1,4 +1,4 @@
-//! Reading records back: for a copy that is behind, and for the store itself, to copy them forward.
+//! Reading log records back, either for a lagging copy or to copy them forward in the journal.
 
 use crate::api::StoreOutput;
 use crate::disk::{Disk, Purpose};
@@ -8,11 +8,12 @@ use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{DiskFault, DiskOrderKind, Lsn, OrderToken, Record, RecordBody, SegmentKey};
 
-/// So many at a time: those without data cost next to nothing here, but a message holds only so many.
+/// Maximum number of records per log read. A message holds a limited number of records. The byte limit does
+/// not ensure this, because records without data do not count against it.
 const MAX_RECORDS_PER_READ: usize = 1024;
 
 impl Disk {
-    /// Collects records after `after`.
+    /// Starts reading the log records after LSN `after`, up to about `max_bytes` of data.
     pub(crate) fn read_log(
         &mut self,
         key: SegmentKey,
@@ -27,7 +28,9 @@ impl Disk {
         self.job_step(id, out);
     }
 
-    /// Has records read, to copy them forward: uncommitted ones that are only in the journal, or such as are in the way.
+    /// Starts reading records in order to rewrite them at the head of the journal. These are uncommitted
+    /// records whose data is no longer in memory, or records that pin blocks outside the journal
+    /// (`shadow.rs`).
     pub(crate) fn start_copy(
         &mut self,
         key: SegmentKey,
@@ -71,7 +74,8 @@ impl Disk {
         }
     }
 
-    /// Orders the data of one of a job's records, or ends the job's list before it when it is gone.
+    /// Submits the data read for one of a job's records. If the record has left the log, truncates the job's
+    /// list before it.
     pub(crate) fn submit_record_read(&mut self, id: u64, index: usize, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &mut job.kind else { return };
@@ -99,13 +103,14 @@ impl Disk {
         if is_intact(w, &data) {
             w.data = data;
         } else {
-            // Damaged, or trimmed and overwritten meanwhile: either way it is not in the log any more.
+            // End the list before this record. Its data is damaged, or was trimmed and overwritten, so the
+            // log can no longer supply it.
             records.truncate(index);
         }
     }
 }
 
-/// Whether a write's data must be read from the disk.
+/// Returns true if a write's data must be read from the disk.
 pub(crate) fn needs_data_read(record: &Record) -> bool {
     matches!(&record.body, RecordBody::Write(w) if w.data.is_empty() && w.range.count > 0)
 }

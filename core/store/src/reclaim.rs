@@ -1,5 +1,6 @@
-//! What moves the journal's tail. When the ring is fuller than wanted, records that are in place are trimmed, segments' states are
-//! written anew, and when that is not enough, uncommitted records are copied forward.
+//! Reclaiming journal space by advancing the ring's tail. When the ring exceeds its target size, written-back
+//! records are trimmed and segment states are rewritten. If that is not enough, old uncommitted records are
+//! *copied forward*: written again at the head of the ring.
 
 use crate::api::StoreOutput;
 use crate::batch::{RecordCopy, Urgent};
@@ -10,19 +11,22 @@ use crate::segment::LogEntry;
 use alloc::vec::Vec;
 use holdfast_types::{Lsn, SegmentKey};
 
-/// One in so many bytes of the ring may be neither free nor uncommitted records when these are copied no more.
+/// Divisor for the tolerated waste: ring space that is neither free nor used by uncommitted records. Copying
+/// forward stops once waste is at most `1 / WASTE_SHARE` of the ring.
 pub(crate) const WASTE_SHARE: u64 = 8;
 
 impl Disk {
-    /// How much of the ring is kept in use when nothing presses.
+    /// Returns the number of ring bytes to retain when there is no space pressure.
     pub(crate) fn ring_target(&self) -> u64 {
-        // Not less than what makes writing the states again rare.
+        // Retain at least an eighth of the ring. Reclaiming old batches requires rewriting the segment states
+        // in them, which should be rare.
         self.config.log_retain_bytes.clamp(self.ring.capacity() / 8, self.ring.capacity() / 2)
     }
 
-    /// Lets the tail move where the ring is too full, and has the superblocks follow.
+    /// Advances the tail if the ring is too full, and schedules the matching superblock update.
     pub(crate) fn reclaim_journal(&mut self, out: &mut Vec<StoreOutput>) {
-        // When an order waits for room, what is kept for convenience has to go.
+        // If a request is waiting for ring space, lower the target. This gives up records that are retained
+        // only so that lagging copies can catch up.
         let blocked = self.journal.blocked;
         let target = if blocked { self.ring.capacity() / 8 } else { self.ring_target() };
         let written = self.ring.total() - self.journal.reclaimed_at;
@@ -33,14 +37,17 @@ impl Disk {
         self.journal.reclaim_due = false;
         self.journal.reclaimed_at = self.ring.total();
         if self.ring.used_with_direct() > target {
-            // Data that lies elsewhere counts: a copy that is behind finds as much in the log, and opening the disk takes no longer.
+            // Keep the newest batches, up to three quarters of the target. Also count data that bypassed the
+            // journal, so that bypassing changes neither the length of the retained log nor the time to open
+            // the disk.
             let keep_from = self.ring.within_with_direct(target / 4 * 3);
             let keys: Vec<SegmentKey> = self.segments.keys().copied().collect();
             for key in &keys {
                 self.release_old_batches(*key, keep_from);
             }
             self.advance_tail();
-            // Copying helps only as long as something else than uncommitted records takes room.
+            // If space is still short, rewrite the oldest uncommitted records at the head so that the tail
+            // can advance. This can free only `waste`, so skip it if there is little waste.
             let pressed = blocked || self.ring.used() > self.ring.capacity() / 4 * 3;
             let waste = self.ring.used().saturating_sub(self.uncommitted);
             if pressed && waste > self.ring.capacity() / WASTE_SHARE && self.journal.copies.is_empty() {
@@ -59,12 +66,13 @@ impl Disk {
         let of_segments = self.segments.values().flat_map(|s| [s.state_batch, s.oldest_batch()]);
         let holds = self.journal.holds.values().copied().map(Some);
         let oldest = of_segments.chain(holds).flatten().min().unwrap_or(u64::MAX);
-        // The superblock may come to name the tail: it has to be a batch that is durable.
+        // Keep the tail before the batch in flight. The tail may be written to the superblock, so it must be
+        // a durable batch.
         let durable = self.journal.writing().map_or(u64::MAX, |sequence| sequence - 1);
         self.ring.advance_tail(oldest.min(durable));
     }
 
-    /// Has a segment need nothing before batch `keep_from`, as far as that goes.
+    /// Removes a segment's dependencies on batches before `keep_from`, as far as possible.
     fn release_old_batches(&mut self, key: SegmentKey, keep_from: u64) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let is_old = |e: &&LogEntry| e.place.is_some_and(|p| p.batch.sequence < keep_from);
@@ -77,7 +85,8 @@ impl Disk {
         if s.state_batch.is_none() || s.state_queued {
             return;
         }
-        // What was copied forward goes with what follows it.
+        // Trim up to the last written-back record that is in an old batch. This also trims earlier records
+        // that were copied forward into newer batches.
         let settled = s.log.iter().rev().skip_while(|e| e.record.position.lsn > s.settled);
         let trim = settled.filter(is_old).map(|e| e.record.position.lsn).next();
         if trim.is_some() || s.state_batch.is_some_and(|b| b < keep_from) {
@@ -85,7 +94,8 @@ impl Disk {
         }
     }
 
-    /// Has a segment's state written, without the records up to `trim` in its log. What it needed before stays until then.
+    /// Trims a segment's log up to `trim` and queues a new state entry. The old batches are retained until
+    /// that entry is durable.
     pub(crate) fn rewrite_state(&mut self, key: SegmentKey, trim: Option<Lsn>) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let oldest = [s.oldest_batch(), s.state_batch].into_iter().flatten().min();
@@ -96,7 +106,8 @@ impl Disk {
         self.journal.urgent.push_back(Urgent::State { key, life, hold });
     }
 
-    /// Writes uncommitted records again that lie before batch `before` (replication.md H14).
+    /// Copies a segment's uncommitted records from batches before `before` to the head of the journal, so
+    /// that the tail can advance (replication.md H14).
     fn copy_forward(&mut self, key: SegmentKey, before: u64, out: &mut Vec<StoreOutput>) {
         let Some(s) = self.segments.get(&key) else { return };
         let life = s.life;
@@ -118,7 +129,7 @@ impl Disk {
         self.jobs.values().any(|j| j.key == key && matches!(j.kind, JobKind::Copy { .. }))
     }
 
-    /// Whether records of a segment are about to be copied forward.
+    /// Returns true if records of the segment are about to be copied forward.
     pub(crate) fn is_copying(&self, key: SegmentKey) -> bool {
         self.is_reading_copies(key) || self.journal.copies.iter().any(|c| c.key == key)
     }

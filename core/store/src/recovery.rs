@@ -1,19 +1,23 @@
-//! Opening a disk. From the batch that the superblock names on, batches are followed by their numbers; the first
-//! one that is not whole ends the log. As only one batch is ever in flight, a batch with a higher number after that
-//! one is proof that it was whole once, and is damaged now. Where the damage is in data of records that are known to
-//! be committed, the log goes on behind it: their blocks are damaged, and other copies have them. Any other damage makes
-//! the copies of the disk worthless. Then the pages are read, and what the log says is put on top.
+//! Opening a disk. Recovery follows the batches by sequence number, starting at the batch that the superblock
+//! names. The first batch that is not intact ends the log. Only one batch is ever in flight, so a later batch
+//! proves that the broken batch was damaged after it became durable. If the damage affects only data of
+//! records known to be committed, the log continues after that batch. Their blocks count as damaged, and
+//! other copies have them. Any other damage invalidates all copies on the disk. Recovery then reads the pages
+//! and applies the log on top.
 //!
-//! A page that does not pass its checksum was either being written when the last run ended, and the log has what it
-//! was to say, or was durable and is damaged now, and nothing else knows where its blocks are (`twins.rs`). A torn page is
-//! mended; one that is damaged makes its copy incomplete, which the owner mends like any other copy that lacks something.
+//! A page that fails its checksum is either torn or damaged (`twins.rs`). A torn page is repaired, because
+//! the log has the changes of the interrupted write. A damaged page was durable, and nothing else records
+//! where its blocks are. Its copy becomes incomplete, and the owner resyncs it like any other incomplete
+//! copy.
 //!
-//! A block that cannot be read is a damaged one (`apart.rs`).
+//! An unreadable block is treated as damaged (`unreadable.rs`).
 //!
-//! Before the disk counts as open, an empty batch overwrites what a torn one left, and both superblocks, one after the
-//! other, take the new boot nonce: if one kept the last run's and the other were lost, the disk would seem an old copy.
-//! Limit: damage to the very last batch cannot be told from a torn write; the replicas notice that records are missing
-//! (replication.md H20).
+//! Before the disk counts as open, an empty batch overwrites any torn batch. Then both superblocks are
+//! written in turn with the new boot nonce. If one kept the previous nonce and the other were lost, the disk
+//! would look like an old image.
+//!
+//! Limitation: damage to the very last batch is indistinguishable from a torn write. The replicas notice that
+//! records are missing (replication.md H20).
 
 use crate::api::{DiskExpected, DiskIdentity, OpenError, OpenReport, StoreConfig, StoreOutput};
 use crate::disk::Disk;
@@ -31,53 +35,57 @@ use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Time};
 
-/// How much is read at once.
+/// Number of bytes per read.
 const CHUNK: u64 = 1 << 20;
-/// How far behind the log's end a later batch is looked for: several times the longest batch.
+/// Number of bytes after the apparent end of the log to scan for a later batch, which proves that the journal
+/// is damaged. The window is several times the maximum batch size.
 const PROOF_WINDOW: u64 = 32 << 20;
-/// Slots of pages that are mended with what the other slot has, at most: a round of writing back tears no more.
+/// Maximum number of page slots that recovery repairs by copying the page's other slot. An interrupted
+/// writeback round cannot tear more slots than this.
 const MAX_SLOT_COPIES: usize = 2 * ROUND_EXTENTS;
 
-/// What is being done.
+/// The current stage of recovery.
 #[derive(Debug)]
 enum Stage {
     Superblocks,
-    /// Following the journal. `from_start`: the expected batch was not where the last one ended, and is looked
-    /// for at the ring's start.
+    /// Following the journal. `from_start` means that the expected batch did not follow the previous one, so
+    /// recovery checks the start of the ring.
     Walk {
         from_start: bool,
     },
-    /// Checking data of the last batch that lies outside it; the next piece.
+    /// Verifying the data that the last batch stored outside the journal. `next` is the index of the write
+    /// being checked.
     Verify {
         next: usize,
     },
-    /// Looking for a later batch, from byte `at` of the window on.
+    /// Scanning past the apparent end of the log for a later batch, which proves damage. `at` is the number
+    /// of bytes scanned so far.
     Prove {
         at: u64,
     },
-    /// Reading pages from this one on.
+    /// Reading pages, starting at page `next`.
     Pages {
         next: u32,
     },
-    /// Mending slots of pages.
+    /// Repairing page slots.
     Repair,
-    /// Writing the empty batch.
+    /// Writing an empty batch at the end of the log, to overwrite any torn batch.
     Batch,
-    /// Writing superblocks; how many are left after this one.
+    /// Writing a superblock. `left` more superblock writes follow.
     Superblock {
         left: u32,
     },
     Over,
 }
 
-/// What came of a step.
+/// The result of a recovery step.
 pub(crate) enum Progress {
     Pending,
     Failed(OpenError),
     Open(alloc::boxed::Box<Disk>, OpenReport),
 }
 
-/// The state of following the journal before a batch.
+/// The state of the journal scan before a batch was accepted.
 #[derive(Debug)]
 struct BeforeBatch {
     expected: BatchPosition,
@@ -93,7 +101,7 @@ pub(crate) struct Recovery {
     boot_nonce: u64,
     config: StoreConfig,
     stage: Stage,
-    /// Of the one order that is under way, and whether that is a read.
+    /// Token of the only disk request in flight. `is_read` is true if that request is a read.
     token: u64,
     is_read: bool,
     reads: RecoveryReads,
@@ -106,22 +114,22 @@ pub(crate) struct Recovery {
     buffer_at: u64,
     buffer: Bytes,
     torn: bool,
-    /// Batches, each with where its data starts.
+    /// The accepted batches, each with the disk offset of its data.
     batches: Vec<(BatchPosition, u64, Batch)>,
-    /// What was known before the last batch.
+    /// The scan state before the last batch, restored if that batch turns out to be torn.
     before_last: Option<BeforeBatch>,
-    /// The batch that ends the log, if it is only its data that is not whole.
+    /// The batch that ends the log, if its header is valid and only its data is not intact.
     bad_data_batch: Option<(BatchHeader, Batch)>,
     tail: u64,
     pages: FoundPages,
-    /// Slots of pages that are to be mended: where, and with what.
+    /// Page slots to repair, as (disk offset, new content).
     repairs: Vec<(u64, Bytes)>,
-    /// The device has grown: how much of it was used before.
+    /// The previously used size in bytes, if the device has grown.
     grown_from: Option<u64>,
 }
 
 impl Recovery {
-    /// Begins to open.
+    /// Starts opening a disk.
     pub(crate) fn open(
         size: u64,
         expect: DiskExpected,
@@ -134,7 +142,7 @@ impl Recovery {
         r
     }
 
-    /// Begins to format.
+    /// Starts formatting a disk.
     pub(crate) fn format(
         size: u64,
         identity: DiskIdentity,
@@ -188,7 +196,7 @@ impl Recovery {
         }
     }
 
-    /// Who the disk is, once that is known.
+    /// Returns the disk's identity, or `None` if it is not known yet.
     pub(crate) fn identity(&self) -> Option<DiskIdentity> {
         self.superblock.as_ref().map(|s| s.identity)
     }
@@ -205,7 +213,8 @@ impl Recovery {
         self.order(DiskOrderKind::Read { offset, len: len as usize }, out);
     }
 
-    /// Pages have a limit of their own: what cannot be read of them hides no batch of the journal.
+    /// Returns the reader for the current stage. Pages have a separate limit on unreadable blocks, because an
+    /// unreadable page hides no journal batch.
     fn current_reads(&mut self) -> &mut RecoveryReads {
         match self.stage {
             Stage::Pages { .. } => &mut self.page_reads,
@@ -213,7 +222,7 @@ impl Recovery {
         }
     }
 
-    /// Takes what came of the order.
+    /// Handles the completion of the disk request in flight.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) -> Progress {
         if done.token != DiskToken(self.token) {
             return Progress::Pending;
@@ -267,7 +276,8 @@ impl Recovery {
             return Err(OpenError::Io(DiskFault::Short));
         };
         let both = [Superblock::decode(a), Superblock::decode(b)];
-        // Also when the other one is known: it is older.
+        // Refuse an unknown version even if the other superblock has a known version, because that superblock
+        // is older.
         let newer = both.iter().find_map(|s| match s {
             Err(SuperblockError::Version(v)) => Some(*v),
             _ => None,
@@ -298,7 +308,8 @@ impl Recovery {
         if self.size < superblock.layout.size {
             return Err(OpenError::Truncated { expected: superblock.layout.size, found: self.size });
         }
-        // What is new is used only once both superblocks tell of it: from here to there nothing is placed.
+        // If the device has grown, extend the layout. New space may be used only once both superblocks record
+        // it, and recovery writes both before anything is allocated.
         let used = superblock.layout.size;
         self.grown_from = superblock.layout.grow(self.size).then_some(used);
         self.expected = superblock.tail;
@@ -309,14 +320,15 @@ impl Recovery {
         self.walk(out)
     }
 
-    /// The part of the buffer from byte `offset` of the disk on.
+    /// Returns `len` bytes at disk offset `offset`, if the buffer contains them.
     fn buffered(&self, offset: u64, len: u64) -> Option<Bytes> {
         let at = usize::try_from(offset.checked_sub(self.buffer_at)?).ok()?;
         let end = at.checked_add(len as usize)?;
         (end <= self.buffer.len()).then(|| self.buffer.slice(at..end))
     }
 
-    /// Follows the batches as far as the buffer goes.
+    /// Accepts consecutive journal batches from the read buffer, until the log ends or another disk read is
+    /// needed.
     fn walk(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         loop {
             let Some(superblock) = &self.superblock else { return Ok(()) };
@@ -370,7 +382,8 @@ impl Recovery {
         self.stage = Stage::Walk { from_start: false };
     }
 
-    /// The batch that seemed to end the log was durable: what is not whole of it is damaged.
+    /// Handles a broken batch that is known to have been durable, and is therefore damaged rather than torn.
+    /// Continues after the batch if only its data is damaged; otherwise fails with `JournalCorrupt`.
     fn handle_damaged_batch(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         let Some((header, batch)) = self.bad_data_batch.take() else {
             return Err(self.corrupt(self.expected));
@@ -381,11 +394,14 @@ impl Recovery {
 
     fn log_ends(&mut self, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         if self.batches.is_empty() {
-            // The batch that the superblock names was durable before the superblock was.
+            // Even the first batch is broken. It must be damaged rather than torn, because the superblock
+            // only ever names a durable batch.
             return self.handle_damaged_batch(out);
         }
         self.buffer = Bytes::new();
-        // The next one is written only when this one is durable, with all of its data; and so is the superblock that names it.
+        // Verify the data that the last batch stored outside the journal, unless that data is known to be
+        // durable. It is durable if a torn batch follows, or if this is the only batch and thus named by the
+        // superblock. Neither write starts before the batch and its data are durable.
         if self.torn || self.batches.len() == 1 {
             self.scan_for_later_batch(out)
         } else {
@@ -393,7 +409,8 @@ impl Recovery {
         }
     }
 
-    /// Reads a piece of data that the last batch has elsewhere.
+    /// Reads the data of the last batch's direct write with index `next`, in order to verify it. If no write
+    /// is left, starts scanning for a later batch.
     fn verify(&mut self, next: usize, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         let piece = self.batches.last().and_then(|(.., batch)| batch.direct_writes().nth(next));
         let Some((at, w)) = piece else { return self.scan_for_later_batch(out) };
@@ -403,7 +420,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// A piece was read. One that is not whole was being written, with its batch.
+    /// Checks the data of a direct write. If the data is not intact, the last batch is torn and is discarded.
     fn verified(&mut self, next: usize, data: &Bytes, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         let piece = self.batches.last().and_then(|(.., batch)| batch.direct_writes().nth(next));
         if piece.is_some_and(|(_, w)| is_intact(w, data)) {
@@ -428,7 +445,8 @@ impl Recovery {
         OpenError::JournalCorrupt { sequence: at.sequence, offset: at.offset }
     }
 
-    /// Reads the next part of the window behind the log's end, or goes on to the pages.
+    /// Reads the next chunk of the `PROOF_WINDOW` bytes after the end of the log. When the whole window has
+    /// been scanned, starts reading the extent pages.
     fn read_window(&mut self, at: u64, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         let Some(superblock) = &self.superblock else { return Ok(()) };
         let journal = superblock.layout.journal.clone();
@@ -506,7 +524,7 @@ impl Recovery {
         self.read_pages(number, out)
     }
 
-    /// Mends the next slot, or goes on to the batch.
+    /// Repairs the next page slot. If none is left, moves on to `Stage::Batch`.
     fn repair_next_slot(&mut self, out: &mut Vec<StoreOutput>) {
         let Some((offset, content)) = self.repairs.pop() else { return self.write_batch(out) };
         self.stage = Stage::Repair;
@@ -518,9 +536,11 @@ impl Recovery {
         self.stage = Stage::Batch;
         let (Some(superblock), Some(ring)) = (&self.superblock, &mut self.ring) else { return };
         ring.advance_tail(self.tail);
-        // At worst it goes over the batch that the older superblock names, which is written over next.
+        // Place the empty batch without regard to the older superblock. At worst, this overwrites the batch
+        // at which that superblock starts replay, but that superblock is replaced next.
         let Some(place) = ring.place(BLOCK) else {
-            // A ring without room for a block has none for what a torn batch could have left.
+            // Skip the empty batch. Its purpose is to overwrite a torn batch, and a ring without one free
+            // block cannot contain any.
             return self.write_superblock(1, out);
         };
         let tail = if self.batches.is_empty() { place } else { ring.tail() };
@@ -531,7 +551,8 @@ impl Recovery {
         self.order(kind, out);
     }
 
-    /// Writes the older superblock anew, and then `left` more: the newer one is what counts until this one is durable.
+    /// Overwrites the older superblock; `left` more writes follow. The newer superblock stays current until
+    /// this write is durable.
     fn write_superblock(&mut self, left: u32, out: &mut Vec<StoreOutput>) {
         self.stage = Stage::Superblock { left };
         let (Some(superblock), Some(ring)) = (&mut self.superblock, &self.ring) else { return };

@@ -1,4 +1,4 @@
-//! What the journal's entries and the extent pages add up to: the segments as they were. No I/O.
+//! Reconstruction of the segments from journal entries and extent pages. This module performs no I/O.
 
 use crate::api::{StoreConfig, StoreOutput};
 use crate::batch::Journal;
@@ -17,7 +17,7 @@ use crate::throttle::Throttle;
 use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec::Vec};
 use holdfast_types::{BLOCK_BYTES, ExtentIndex, LogPosition, Lsn, SegmentKey, Time};
 
-/// A page as it was found.
+/// A valid page found while opening the disk.
 #[derive(Debug)]
 pub(crate) struct FoundPage {
     key: SegmentKey,
@@ -47,13 +47,13 @@ impl FoundPage {
     }
 }
 
-/// All pages as they were found.
+/// The result of scanning all pages while opening the disk.
 #[derive(Debug, Default)]
 pub(crate) struct FoundPages {
     pub found: Vec<FoundPage>,
     /// Pages up to this sequence were durable.
     pub durable: u64,
-    /// The highest sequence of any page, sound or not.
+    /// The highest sequence number of any page, valid or not.
     pub newest: u64,
     /// Pages that were durable and are damaged, with their numbers.
     pub lost: Vec<(u32, PageSummary)>,
@@ -66,12 +66,12 @@ struct Replayed {
     commit: Lsn,
 }
 
-/// Entries, one after the other.
+/// The state built by replaying journal entries in order.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
     segments: BTreeMap<SegmentKey, Replayed>,
     life: u64,
-    /// Records seen.
+    /// Number of records replayed.
     pub records: u64,
 }
 
@@ -125,8 +125,8 @@ impl Replay {
         s.repeats = state.repeats;
     }
 
-    /// The segments, each with its log gap-free after its trim position; None when one has a gap or no state,
-    /// which a sound journal never leaves.
+    /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
+    /// has a gap or no state entry, which means that the journal is corrupt.
     pub(crate) fn finish(self) -> Option<Recovered> {
         let mut segments = BTreeMap::new();
         for (key, mut r) in self.segments {
@@ -150,7 +150,7 @@ impl Replay {
     }
 }
 
-/// The segments as the journal tells, their committed records not yet applied.
+/// The segments recovered from the journal, before their committed records are applied.
 #[derive(Debug)]
 pub(crate) struct Recovered {
     segments: BTreeMap<SegmentKey, Segment>,
@@ -158,8 +158,9 @@ pub(crate) struct Recovered {
 }
 
 impl Recovered {
-    /// Whether a record is in the log, lies in this batch and is not known to be committed: this copy may be one of those
-    /// that it was acknowledged for.
+    /// Returns true if recovery cannot tolerate damage to this record's data in `batch`. This is the case if
+    /// the log stores the record there and it is not known to be committed. This copy may be part of the
+    /// quorum that acknowledged the record.
     pub(crate) fn needs(&self, key: SegmentKey, position: LogPosition, batch: BatchPosition) -> bool {
         let Some(s) = self.segments.get(&key) else { return false };
         let lies_there =
@@ -169,7 +170,7 @@ impl Recovered {
 }
 
 impl Disk {
-    /// A disk from what was found on it.
+    /// Builds an open disk from the recovered segments and pages.
     pub(crate) fn opened(
         config: StoreConfig,
         superblock: Superblock,
@@ -183,7 +184,7 @@ impl Disk {
         let life = found.iter().map(|f| f.life).max().unwrap_or(0).max(recovered.life);
         let mut disk = Disk {
             config,
-            // Opening it wrote both superblocks alike.
+            // Recovery wrote the same limits to both superblocks.
             newer_limits: WriteLimits::from_superblock(&superblock),
             page_limit: superblock.page_limit,
             superblock_in_flight: false,
@@ -229,7 +230,7 @@ impl Disk {
         for (page, remains) in lost {
             disk.page_lost_at_open(page, &remains, &mut found, out);
         }
-        // The newest page first: of two that claim the same, the newer one is right.
+        // Adopt the newest pages first, so that the newer page wins if two claim the same extent.
         found.sort_by_key(|f| core::cmp::Reverse(f.entry.sequence));
         for f in found {
             disk.adopt_page(f);
@@ -242,14 +243,15 @@ impl Disk {
         disk
     }
 
-    /// A page of no living copy is waste, and its slot free.
+    /// Attaches a page to its copy. A page that belongs to no live copy is obsolete and stays free.
     fn adopt_page(&mut self, found: FoundPage) {
         let FoundPage { key, life, extent, mut entry } = found;
         let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) else { return };
         if s.extents.contains_key(&extent) || !self.pages.take_this(entry.page) {
             return;
         }
-        // Where the place cannot be right its blocks are bad, and healed one by one.
+        // Drop a location that is invalid or already taken. The extent's blocks then read as bad and are
+        // repaired one by one.
         entry.location = entry.location.filter(|l| self.extents.take_this(*l));
         if entry.present == 0 && entry.location.is_some() {
             s.empty_extents.insert(extent);

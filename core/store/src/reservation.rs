@@ -1,9 +1,9 @@
-//! Room for data: which extents are spoken for. What a record will need is kept free from the moment it is in the
-//! log, so that a commit never lacks space; and room can be kept for records that are to come, so that an owner
-//! orders only what its copies can store.
+//! Space reservation for extents. A record is *promised* the extents it needs as soon as it enters the log,
+//! so a commit never runs out of space. An owner can also reserve space for future records, so that it
+//! creates only records that its copies can store.
 //!
-//! A few extents are a reserve: neither new data nor images are promised them. They are for records that were
-//! ordered while there was room, when what was kept for them is forgotten: by a restart, or by their owner's end.
+//! A few extents form an emergency reserve that is never promised to new data or images. The reserve serves
+//! records whose reservation was lost through a restart or the loss of their owner.
 
 use crate::disk::Disk;
 use crate::log::journal_cost;
@@ -12,15 +12,15 @@ use crate::writeback::Round;
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{Duration, Lsn, Record, RecordBody, SegmentKey, StoreRefusal, Time};
 
-/// Room that is not used for so long is given back. Its owner orders the record within moments of the last copy's
-/// answer, or asks again.
+/// Time after which an unused space reservation is released. An owner normally uses a reservation as soon as
+/// all copies have replied, or else renews it.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The part of a disk that is the reserve, and the most of it.
+/// Divisor for the share of a disk's extents that forms the emergency reserve, up to `MAX_RESERVE_EXTENTS`.
 const RESERVE_DIVISOR: u64 = 64;
 const MAX_RESERVE_EXTENTS: u64 = 16;
 
 impl Disk {
-    /// One more write waits to be put into the extent.
+    /// Counts one more pending write for the extent.
     pub(crate) fn pending_add(&mut self, key: SegmentKey, extent: u32) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         if s.needs_location(extent) {
@@ -30,7 +30,7 @@ impl Disk {
         s.empty_extents.remove(&extent);
     }
 
-    /// A write of the extent is in place, or gone.
+    /// Removes a pending write of the extent after it was written back or discarded.
     pub(crate) fn pending_remove(&mut self, key: SegmentKey, extent: u32) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let Some(count) = s.pending.get_mut(&extent) else { return };
@@ -41,7 +41,8 @@ impl Disk {
         }
     }
 
-    /// A claim on the extent ended: without another one its promise ends with it, and a place without data is freed.
+    /// Handles the end of a claim on the extent, that is, of a pending write or a reservation. After the last
+    /// claim, releases the promised space or schedules an empty disk extent to be freed.
     fn claim_ended(&mut self, key: SegmentKey, extent: u32) {
         let Some(s) = self.segments.get_mut(&key).filter(|s| !s.claims(extent)) else { return };
         match s.extents.get(&extent) {
@@ -59,7 +60,7 @@ impl Disk {
         self.retire_shadow(key, extent);
     }
 
-    /// An extent that has no place will not need one.
+    /// Releases the space promised to an unallocated extent that no longer needs it.
     pub(crate) fn promise_ended(&mut self, key: SegmentKey, life: u64, extent: u32) {
         self.promised -= 1;
         if let Some(round) = &mut self.round {
@@ -67,7 +68,8 @@ impl Disk {
         }
     }
 
-    /// Keeps room for records after `after` that put data into the extent. How many extents are left then.
+    /// Reserves space for records after `after` that write to the extent. Returns the number of extents still
+    /// available for new data.
     pub(crate) fn reserve_space(
         &mut self,
         now: Time,
@@ -94,7 +96,8 @@ impl Disk {
         Ok(self.spare_extents())
     }
 
-    /// A record that room may be kept for is in the log: from here on that speaks for it.
+    /// Removes the extent's reservation when record `lsn` enters the log, if the reservation covers that LSN.
+    /// The record's pending write holds the space from then on.
     pub(crate) fn consume_reservation(&mut self, key: SegmentKey, extent: u32, lsn: Lsn) {
         if let Some(s) = self.segments.get_mut(&key)
             && s.reservations.get(&extent).is_some_and(|k| lsn > k.after)
@@ -104,7 +107,7 @@ impl Disk {
         }
     }
 
-    /// Gives back what was kept and not used in time.
+    /// Releases reservations that were not used in time.
     pub(crate) fn expire_reservations(&mut self, now: Time) {
         if now < self.next_reservation_expiry {
             return;
@@ -122,7 +125,8 @@ impl Disk {
         }
     }
 
-    /// How to refuse what has no room. Extents that become free soon are freed now.
+    /// Returns the refusal for a request that lacks space. If extents can be freed soon, starts freeing them
+    /// and returns `Later`; otherwise returns `Full`.
     pub(crate) fn refuse_for_space(&mut self) -> StoreRefusal {
         if !self.will_free_extents() {
             return StoreRefusal::Full;
@@ -131,15 +135,20 @@ impl Disk {
         StoreRefusal::Later
     }
 
-    /// Whether more is promised than there is. Only a disk that was opened lately is like that: its log tells of
-    /// writes that were in place, discarded and their place given to others. They count as claims until the log is
-    /// written back, which needs no new place for them; until then nobody may build on such a claim.
+    /// Returns true if more extents are promised to pending writes than are free.
+    ///
+    /// This happens only shortly after opening a disk. The replayed log may contain writes whose data was
+    /// later discarded, and whose disk extents were reused. Space is promised to these writes until the log
+    /// is written back, although they need none. Until then, new requests must not assume that promised space
+    /// exists.
     pub(crate) fn has_unbacked_promises(&self) -> bool {
         self.promised > u64::from(self.extents.free()) + self.round.as_ref().map_or(0, Round::allocated)
     }
 
-    /// Whether extents become free soon: data that is discarded and still in place or promised one, a copy whose end is being
-    /// journaled or that a round still writes, or an extent with two places.
+    /// Returns true if extents will become free soon, for example because:
+    /// - Discarded data still occupies an extent or is promised one.
+    /// - A dropped copy waits for its journal entry or for a writeback round to finish.
+    /// - An extent temporarily occupies a second disk extent, its shadow (`shadow.rs`).
     fn will_free_extents(&self) -> bool {
         let holds = |s: &Segment, e: u32| s.has_location(e) || s.pending.contains_key(&e);
         let moves = |s: &Segment| s.shadows.keys().any(|e| s.has_location(*e));
@@ -157,24 +166,24 @@ impl Disk {
             || self.segments.values().any(frees)
     }
 
-    /// Extents that nobody holds and nobody was promised.
+    /// Returns the number of extents that are neither allocated nor promised.
     pub(crate) fn available_extents(&self) -> u64 {
         let taken_for_promises = self.round.as_ref().map_or(0, Round::allocated);
         (u64::from(self.extents.free()) + taken_for_promises).saturating_sub(self.promised)
     }
 
-    /// Extents of those that new data may take.
+    /// Returns the number of available extents that new data may use, which excludes the emergency reserve.
     pub(crate) fn spare_extents(&self) -> u64 {
         self.available_extents().saturating_sub(self.reserve())
     }
 
-    /// Extents of those that only records may take.
+    /// Returns the size of the emergency reserve in extents. Only records may use the reserve.
     pub(crate) fn reserve(&self) -> u64 {
         (u64::from(self.extents.total()) / RESERVE_DIVISOR).min(MAX_RESERVE_EXTENTS)
     }
 
-    /// Whether these records can be taken into the log, and how many extents they are to be promised. Refused as full, it is for
-    /// [`Disk::no_room`] to say how.
+    /// Checks that there is space for `records`, and returns the number of new disk extents that they need.
+    /// On `Full`, the caller must call [`Disk::refuse_for_space`], which may turn the refusal into `Later`.
     pub(crate) fn fits(&self, key: SegmentKey, records: &[Record]) -> Result<u64, StoreRefusal> {
         let Some(s) = self.segments.get(&key) else { return Err(StoreRefusal::Unknown) };
         let placeless: BTreeSet<u32> =
@@ -183,13 +192,14 @@ impl Disk {
             return Err(StoreRefusal::Full);
         }
         let fresh = placeless.into_iter().filter(|e| s.needs_location(*e)).count() as u64;
-        // What a learner gets was ordered without asking it.
+        // Deny the emergency reserve to an incomplete copy (a learner). The reserve is for records whose
+        // space reservation was lost, and the owner makes no reservations on a learner.
         let reserve = if s.incomplete_since.is_some() { self.reserve() } else { 0 };
         if fresh > 0 && fresh > self.available_extents().saturating_sub(reserve) {
             return Err(StoreRefusal::Full);
         }
-        // Uncommitted records may have to be copied forward while the ring is full, so they may never hold most
-        // of it. Records without data go on longer: they are what frees space.
+        // Limit the ring space of uncommitted records, because reclaiming a full ring needs room to copy them
+        // forward. Records without data get a higher limit, because they free space.
         let cost: u64 = records.iter().map(journal_cost).sum();
         let limit = self.uncommitted_limit();
         let is_small = records.iter().all(|r| r.data_bytes() == 0);

@@ -1,18 +1,19 @@
-//! Room in the journal ring: where the next batch goes, and which batches are still needed. It writes nothing.
+//! Space management for the journal ring: where the next batch goes and which batches are still needed. This
+//! module performs no I/O.
 //!
-//! Two ends matter: the tail is the oldest batch that is needed; the hint is the one from which the older superblock
-//! says to read, at or before the tail. Only what lies before the hint may be overwritten.
+//! The *tail* is the oldest batch that is still needed. The *hint* is the batch at which the older superblock
+//! starts replay, at or before the tail. Only batches before the hint may be overwritten.
 
 use crate::layout::BLOCK;
 use alloc::collections::VecDeque;
 use core::ops::Range;
 
-/// A batch's number and where it lies on the disk.
+/// The sequence number and disk offset of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchPosition {
-    /// Counts up by one from batch to batch.
+    /// Sequence number, incremented by one for each batch.
     pub sequence: u64,
-    /// In bytes from the disk's start.
+    /// Byte offset from the start of the disk.
     pub offset: u64,
 }
 
@@ -20,13 +21,13 @@ pub struct BatchPosition {
 struct Span {
     place: BatchPosition,
     len: u64,
-    /// Bytes of the ring that are used up to its end, counted since the ring was made or opened.
+    /// Ring bytes consumed up to the end of this batch, counted since the ring was created or opened.
     end_total: u64,
-    /// What the batches before it tell of that lies elsewhere, counted likewise.
+    /// Bytes that all earlier batches stored outside the ring, counted since the ring was created or opened.
     direct_bytes_before: u64,
 }
 
-/// The ring's state.
+/// The allocation state of the journal ring.
 #[derive(Debug)]
 pub(crate) struct Ring {
     area: Range<u64>,
@@ -38,25 +39,26 @@ pub(crate) struct Ring {
 }
 
 impl Ring {
-    /// An empty ring whose next batch is `next`.
+    /// Creates an empty ring whose next batch is `next`.
     pub(crate) fn new(area: Range<u64>, next: BatchPosition) -> Self {
         debug_assert!(area.contains(&next.offset));
         Self { area, spans: VecDeque::new(), tail: next.sequence, next, total: 0, direct_bytes: 0 }
     }
 
-    /// Bytes of the ring.
+    /// Returns the size of the ring in bytes.
     pub(crate) fn capacity(&self) -> u64 {
         self.area.end - self.area.start
     }
-    /// The next batch's number, and where the last one ended.
+    /// Returns the next sequence number and the offset at which the last batch ended.
     pub(crate) fn next(&self) -> BatchPosition {
         self.next
     }
-    /// The oldest batch that is needed.
+    /// Returns the oldest batch that is still needed.
     pub(crate) fn tail(&self) -> BatchPosition {
         self.span(self.tail).map_or(self.next, |s| s.place)
     }
-    /// Bytes written since the ring was made or opened, padding and data that lies elsewhere included.
+    /// Returns the bytes written since the ring was created or opened, including padding and the data that
+    /// batches stored outside the ring.
     pub(crate) fn total(&self) -> u64 {
         self.total + self.direct_bytes
     }
@@ -69,16 +71,17 @@ impl Ring {
         self.span(sequence).map_or(self.total, |s| s.end_total - s.len)
     }
 
-    /// Bytes from the tail on.
+    /// Returns the number of ring bytes in use, from the tail onwards.
     pub(crate) fn used(&self) -> u64 {
         self.total - self.start_total(self.tail)
     }
-    /// Bytes that batches from the tail on tell of: their own, and those of data that lies elsewhere.
+    /// Returns [`Ring::used`] plus the bytes of data that the same batches stored outside the ring.
     pub(crate) fn used_with_direct(&self) -> u64 {
         let before = self.span(self.tail).map_or(self.direct_bytes, |s| s.direct_bytes_before);
         self.used() + self.direct_bytes - before
     }
-    /// Bytes that the superblocks keep although nobody needs them.
+    /// Returns the size in bytes of the batches before the tail. They are no longer needed, but become free
+    /// only when both superblocks have been updated.
     pub(crate) fn reclaimable(&self) -> u64 {
         match self.spans.front() {
             Some(first) => self.start_total(self.tail) - (first.end_total - first.len),
@@ -86,12 +89,12 @@ impl Ring {
         }
     }
 
-    /// Contiguous room where the last batch ended, and at the ring's start.
+    /// Returns the contiguous free space after the last batch and at the start of the ring.
     fn free_spans(&self) -> (u64, u64) {
         let head = self.next.offset;
         match self.spans.front() {
             None => (self.area.end - head, head - self.area.start),
-            // One block stays free, so that a full ring is not taken for an empty one.
+            // Keep one block free, so that a full ring is not mistaken for an empty one.
             Some(first) if first.place.offset < head => {
                 (self.area.end - head, (first.place.offset - self.area.start).saturating_sub(BLOCK))
             }
@@ -99,13 +102,13 @@ impl Ring {
         }
     }
 
-    /// The longest batch that can be written now.
+    /// Returns the size of the largest batch that currently fits.
     pub(crate) fn contiguous_free(&self) -> u64 {
         let (here, start) = self.free_spans();
         here.max(start)
     }
 
-    /// Where a batch of `len` bytes would go.
+    /// Returns the position for a batch of `len` bytes, or `None` if it does not fit.
     pub(crate) fn place(&self, len: u64) -> Option<BatchPosition> {
         let (here, start) = self.free_spans();
         if len <= here {
@@ -117,12 +120,14 @@ impl Ring {
         }
     }
 
-    /// What is left out at the ring's end when a batch goes to `place`, and the one before it ended at `end`.
+    /// Returns the bytes skipped at the end of the ring if a batch goes to `place` and its predecessor ended
+    /// at `end`.
     fn padding(&self, end: BatchPosition, place: BatchPosition) -> u64 {
         if place.offset == end.offset { 0 } else { self.area.end - end.offset }
     }
 
-    /// Takes the room that [`Ring::place`] named. Also used to tell the ring what was found on the disk.
+    /// Allocates the space that [`Ring::place`] returned. Recovery also uses this to register the batches
+    /// found on the disk.
     pub(crate) fn take(&mut self, place: BatchPosition, len: u64) {
         assert_eq!(place.sequence, self.next.sequence, "batches follow each other");
         let padding = self.padding(self.next, place);
@@ -142,7 +147,7 @@ impl Ring {
         self.next = BatchPosition { sequence: place.sequence + 1, offset };
     }
 
-    /// The last batch tells of so many bytes that lie elsewhere.
+    /// Records that the last batch stored `elsewhere` bytes of data outside the ring.
     pub(crate) fn add_direct_bytes(&mut self, elsewhere: u64) {
         self.direct_bytes += elsewhere;
     }
@@ -160,30 +165,32 @@ impl Ring {
         self.next = next;
     }
 
-    /// The first batch such that it and all later ones hold at most `bytes`.
+    /// Returns the oldest batch that, together with all later batches, occupies at most `bytes` of the ring.
     pub(crate) fn within(&self, bytes: u64) -> u64 {
         self.first(|s| self.total - (s.end_total - s.len) <= bytes)
     }
 
-    /// The first batch such that it and all later ones tell of at most `bytes`.
+    /// Returns the oldest batch that, together with all later batches, amounts to at most `bytes`. Unlike
+    /// [`Ring::within`], also counts the data that the batches stored outside the ring.
     pub(crate) fn within_with_direct(&self, bytes: u64) -> u64 {
         let from = |s: &Span| self.total - (s.end_total - s.len) + self.direct_bytes - s.direct_bytes_before;
         self.first(|s| from(s) <= bytes)
     }
 
-    /// The first batch of which this holds, as it does of all later ones.
+    /// Returns the first batch that satisfies `holds`. The predicate must also be true for all later batches.
     fn first(&self, holds: impl Fn(&Span) -> bool) -> u64 {
         let at = self.spans.partition_point(|s| !holds(s));
         self.spans.get(at).map_or(self.next.sequence, |s| s.place.sequence)
     }
 
-    /// Batches before `sequence` are needed no more. The last one always is: reading starts somewhere.
+    /// Marks the batches before `sequence` as no longer needed. The last batch is always retained, because
+    /// replay needs a starting point.
     pub(crate) fn advance_tail(&mut self, sequence: u64) {
         let last = self.spans.back().map_or(self.next.sequence, |s| s.place.sequence);
         self.tail = self.tail.max(sequence.min(last));
     }
 
-    /// Both superblocks now say to read from `hint` or a later one.
+    /// Frees the batches before `hint`, once both superblocks start replay at `hint` or later.
     pub(crate) fn advance_hint(&mut self, hint: BatchPosition) {
         debug_assert!(hint.sequence <= self.tail);
         while self.spans.front().is_some_and(|s| s.place.sequence < hint.sequence) {
@@ -220,7 +227,8 @@ mod tests {
     #[test]
     fn undo_take_restores_the_previous_state() {
         let mut r = ring();
-        // The third does not fit before the end.
+        // The third batch does not fit before the end of the ring, so the test also covers undoing a
+        // wrap-around.
         for len in [0x6000, 0x9000, 0x3000] {
             let (before, next) = (format!("{r:?}"), r.next());
             put(&mut r, len).expect("there is room");

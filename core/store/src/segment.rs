@@ -1,5 +1,6 @@
-//! A segment's copy in memory: its log after the trim position, what of it is committed, and where its extents
-//! lie. It changes at once with each order; what is durable follows with the journal.
+//! The in-memory state of a segment's copy: its log after the trim position, its commit position and its
+//! extent locations. Each request changes this state immediately, and the journal makes the change durable
+//! later.
 
 use crate::format::journal::SegmentState;
 use crate::overlay::{Content, Overlay, OverlayBlock};
@@ -12,12 +13,11 @@ use holdfast_types::{
     LogPosition, Lsn, Record, RecordBody, ReplicaState, Time, WriteData,
 };
 
-/// Where a record lies in the journal.
+/// The location of a record in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordLocation {
-    /// Its batch.
     pub batch: BatchPosition,
-    /// Its data's first byte on the disk.
+    /// Disk offset of the record's data.
     pub data: u64,
 }
 
@@ -26,37 +26,38 @@ pub(crate) struct RecordLocation {
 pub(crate) struct LogEntry {
     /// The record; a write's data is empty when it is only in the journal.
     pub record: Record,
-    /// None until its batch was ordered.
+    /// The record's journal location, or `None` until its batch has been written.
     pub place: Option<RecordLocation>,
-    /// Where a write's data lies, if not in its batch.
+    /// Disk offset of a write's data, if the data is outside its batch.
     pub direct: Option<u64>,
 }
 
-/// Where an extent lies and what is known of it without its page.
+/// The location and summary of an extent, available without reading its page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ExtentEntry {
-    /// Its page.
+    /// The number of the extent's page.
     pub page: u32,
-    /// Which of the page's slots counts.
+    /// The slot that holds the current version of the page.
     pub slot: bool,
-    /// Which extent of the disk holds it.
+    /// The disk extent that holds the data.
     pub location: Option<u32>,
-    /// The newest LSN of its blocks.
+    /// The highest LSN of any block in the extent.
     pub newest: Lsn,
-    /// How many of its blocks hold data.
+    /// Number of blocks that hold data.
     pub present: u32,
-    /// The page's sequence: a page read back with another one is out of date.
+    /// The page's sequence number. A page that is read back with a different number is stale.
     pub sequence: u64,
-    /// Its page was lost in this run: the one that takes its place is written to both slots, as what the other one has is of no use.
+    /// True if the page was found damaged or unreadable since the disk was opened. Its replacement is written
+    /// to both slots, because the version in the other slot must not be used either.
     pub is_lost: bool,
 }
 
-/// Room that is kept for records to come.
+/// A space reservation for future records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reservation {
-    /// For those after this one.
+    /// The reservation applies to records after this LSN.
     pub after: Lsn,
-    /// Until then.
+    /// The expiry time.
     pub until: Time,
 }
 
@@ -67,9 +68,9 @@ pub(crate) struct Segment {
     pub sealed: Epoch,
     pub trim: LogPosition,
     pub commit: Lsn,
-    /// Records up to here are durable.
+    /// The LSN up to which records are durable in the journal.
     pub durable: Lsn,
-    /// Records up to here are in place.
+    /// Records up to this LSN have been written back.
     pub settled: Lsn,
     /// A commit position known to be durable.
     pub marked: Lsn,
@@ -79,36 +80,38 @@ pub(crate) struct Segment {
     pub log: VecDeque<LogEntry>,
     pub overlay: Overlay,
     pub extents: BTreeMap<u32, ExtentEntry>,
-    /// For each extent, how many writes in the log or by images are not in place.
+    /// Number of writes per extent, from the log or from a resync, that have not been written back.
     pub pending: BTreeMap<u32, u32>,
-    /// Extents for which room is kept, although no write waits for it yet.
+    /// Extents with space reserved for a write that has not arrived yet.
     pub reservations: BTreeMap<u32, Reservation>,
-    /// Where bulk is written to before its extents' pages name the place.
+    /// Disk extents that receive data which bypasses the journal, by extent index. No page references them
+    /// yet.
     pub shadows: BTreeMap<u32, Shadow>,
-    /// What records of the log point to, by place.
+    /// The blocks outside the journal that hold the data of log records, by disk extent. They must not be
+    /// overwritten.
     pub pointers: BTreeMap<u32, Vec<Pointer>>,
-    /// Extents of which a round left blocks, as a record points to what they would be written over.
+    /// Extents in which writeback skipped blocks, because writing them would overwrite data that a record
+    /// points to.
     pub blocked_extents: BTreeSet<u32>,
-    /// Extents that hold space for no block; freed by the next writeback.
+    /// Allocated extents without any present block. The next writeback round frees them.
     pub empty_extents: BTreeSet<u32>,
-    /// The batch of its last durable state entry; None before the first.
+    /// The batch with the copy's latest durable state entry, or `None` if there is none yet.
     pub state_batch: Option<u64>,
-    /// A state entry was queued and is not durable.
+    /// True if a state entry is queued but not durable yet.
     pub state_queued: bool,
 }
 
 impl Segment {
-    /// An empty copy.
+    /// Creates an empty copy.
     pub(crate) fn new(life: u64) -> Self {
         Self { life, ..Self::default() }
     }
 
-    /// The last record's position.
+    /// Returns the position of the last record.
     pub(crate) fn last(&self) -> LogPosition {
         self.log.back().map_or(self.trim, |e| e.record.position)
     }
 
-    /// The entry of record `lsn`.
     pub(crate) fn entry(&self, lsn: Lsn) -> Option<&LogEntry> {
         self.log.get(self.index(lsn)?)
     }
@@ -120,20 +123,21 @@ impl Segment {
         usize::try_from(lsn.0.checked_sub(self.trim.lsn.0 + 1)?).ok()
     }
 
-    /// Whether the extent has its place on the disk.
+    /// Returns true if a disk extent is allocated for `extent`.
     pub(crate) fn has_location(&self, extent: u32) -> bool {
         self.extents.get(&extent).is_some_and(|e| e.location.is_some())
     }
-    /// Whether data for the extent takes a place that nobody has been promised for it.
+    /// Returns true if writing to `extent` needs a disk extent that is neither allocated nor promised yet.
     pub(crate) fn needs_location(&self, extent: u32) -> bool {
         !self.claims(extent) && !self.has_location(extent)
     }
-    /// Whether a place that the extent has, or is to get, must stay its.
+    /// Returns true if a pending write or a reservation needs the space that is allocated or promised to
+    /// `extent`.
     pub(crate) fn claims(&self, extent: u32) -> bool {
         self.pending.contains_key(&extent) || self.reservations.contains_key(&extent)
     }
 
-    /// What a state entry says now.
+    /// Returns the current state, for a state entry in the journal.
     pub(crate) fn state(&self, reset: bool) -> SegmentState {
         SegmentState {
             life: self.life,
@@ -148,7 +152,7 @@ impl Segment {
         }
     }
 
-    /// The copy as replication sees it.
+    /// Returns the copy's state for the replication layer.
     pub(crate) fn replica_state(&self) -> ReplicaState {
         let mut state = ReplicaState {
             sealed: self.sealed,
@@ -174,7 +178,8 @@ impl Segment {
         state
     }
 
-    /// Moves records up to `lsn` into the overlay.
+    /// Advances the commit position to `lsn`. The newly committed changes enter the overlay, where they await
+    /// writeback.
     pub(crate) fn commit_up_to(&mut self, lsn: Lsn) {
         let lsn = lsn.min(self.last().lsn);
         while self.commit < lsn {
@@ -191,14 +196,16 @@ impl Segment {
         }
     }
 
-    /// Leaves the data of a durable record to the journal, `data` being its first byte there. How many bytes that frees.
+    /// Evicts the data of a durable record from memory and returns the number of bytes freed. `data` is the
+    /// disk offset of the record's data.
     pub(crate) fn evict_data(&mut self, lsn: Lsn, data: u64) -> u64 {
         let committed = lsn <= self.commit;
         let Some(entry) = self.entry_mut(lsn) else { return 0 };
         let RecordBody::Write(w) = &mut entry.record.body else { return 0 };
         let (range, freed) = (w.range, core::mem::take(&mut w.data).len() as u64);
         if committed && freed > 0 {
-            // Content that others overwrote, or that is in place, is not in the overlay any more.
+            // The overlay shares the data of a committed record, so evict it there too. Blocks that have
+            // since been overwritten or written back are skipped.
             for (i, block) in range.blocks().enumerate() {
                 self.overlay.evict_data(block, lsn, data + (i * BLOCK_BYTES) as u64);
             }
@@ -221,8 +228,10 @@ impl Segment {
         }
     }
 
-    /// A zero leaves a tombstone where something is or may yet come by an image; where a complete copy has
-    /// nothing, every copy had nothing.
+    /// Adds tombstones to the overlay for a record that zeroes `range`.
+    ///
+    /// A complete copy skips extents in which it has no content, because no other copy had any there either.
+    /// An incomplete copy skips none, because a resync may still deliver older data.
     fn overlay_zero(&mut self, lsn: Lsn, range: BlockRange) {
         for (extent, part) in by_extent(range) {
             let known = self.incomplete_since.is_some()
@@ -243,10 +252,11 @@ impl Segment {
         }
     }
 
-    /// Adds what a record that is trimmed says of repeats.
+    /// Merges the request tag and the fence of a trimmed record into the deduplication state.
     pub(crate) fn absorb(repeats: &mut DedupState, record: &Record) {
         if let Some(tag) = record.request {
-            // A later run's write ends the earlier ones: nothing of them is repeated.
+            // Forget earlier incarnations of this gateway. Once a later incarnation writes, they send no more
+            // retries.
             repeats.gateways.extract_if(tag.gateway.earlier_incarnations(), |_, _| true).for_each(drop);
             let of = repeats.gateways.entry(tag.gateway).or_default();
             of.low = of.low.max(tag.low).max(1);
@@ -255,7 +265,7 @@ impl Segment {
         }
         if let RecordBody::Fence { gateway, session } = &record.body {
             if Generation::from_fence(*gateway).is_some() {
-                // Of the generations of writers the latest says all.
+                // Forget the fences of earlier writer generations, because this fence supersedes them.
                 repeats.gateways.extract_if(gateway.earlier_incarnations(), |_, _| true).for_each(drop);
             }
             let of = repeats.gateways.entry(*gateway).or_default();
@@ -270,7 +280,7 @@ impl Segment {
         }
     }
 
-    /// Removes records up to `lsn`, which are in place, from the log.
+    /// Removes records up to `lsn` from the log. They must have been written back.
     pub(crate) fn trim_to(&mut self, lsn: Lsn) {
         debug_assert!(lsn <= self.settled);
         while self.trim.lsn < lsn {
@@ -280,14 +290,14 @@ impl Segment {
         }
     }
 
-    /// The oldest batch that holds a record of the log: not always the first record's, which may have been copied
-    /// forward before the others.
+    /// Returns the oldest batch that holds a record of the log. This is not always the batch of the first
+    /// record, which may have been copied forward.
     pub(crate) fn oldest_batch(&self) -> Option<u64> {
         self.log.iter().filter_map(|e| e.place).map(|p| p.batch.sequence).min()
     }
 }
 
-/// The parts of a range, extent by extent.
+/// Splits a block range at extent boundaries.
 pub(crate) fn by_extent(range: BlockRange) -> impl Iterator<Item = (ExtentIndex, BlockRange)> {
     let end = range.end().0;
     let mut at = range.start.0;
@@ -303,7 +313,7 @@ pub(crate) fn by_extent(range: BlockRange) -> impl Iterator<Item = (ExtentIndex,
     })
 }
 
-/// The extents that a record's data lies in.
+/// Returns the extents that a record writes data to.
 pub(crate) fn written_extents(record: &Record) -> impl Iterator<Item = ExtentIndex> {
     let range = match &record.body {
         RecordBody::Write(w) => w.range,

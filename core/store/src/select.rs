@@ -1,4 +1,4 @@
-//! Which extents a round of writing back takes, when one starts, and which tombstones give their pages back.
+//! Writeback scheduling: when a round starts, which extents it includes, and which tombstone pages it frees.
 
 use crate::api::StoreOutput;
 use crate::batch::Urgent;
@@ -9,13 +9,13 @@ use crate::writeback::{Round, RoundExtent, Stage};
 use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec::Vec};
 use holdfast_types::{ExtentIndex, SegmentKey, Time};
 
-/// The most blocks of a round.
+/// Maximum number of blocks in a writeback round.
 const ROUND_BLOCKS: usize = 4096;
-/// The most extents of a round: each costs a page.
+/// Maximum number of extents in a writeback round. Each extent costs a page write.
 pub(crate) const ROUND_EXTENTS: usize = 1024;
 
 impl Disk {
-    /// Starts a round if there is a reason and none is in progress.
+    /// Starts a writeback round if one is needed and none is in progress.
     pub(crate) fn start_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let segments = &self.segments;
         self.unrecorded_losses.retain(|(key, life, _)| segments.get(key).is_some_and(|s| s.life == *life));
@@ -33,7 +33,8 @@ impl Disk {
             return;
         }
         if all {
-            // What was left out may be left out again: the timer is not to turn in circles over it.
+            // Restart the idle timer, which runs from `last_commit`. Otherwise it would fire in a loop if
+            // this round has to skip dirty extents.
             self.last_commit = now;
             for (extent, jobs) in core::mem::take(&mut self.postponed) {
                 self.extent_waiters.entry(extent).or_default().extend(jobs);
@@ -48,7 +49,8 @@ impl Disk {
         if extents.is_empty() && self.lost_pages.is_empty() {
             self.last_commit = now;
             self.checkpoint.clear();
-            // Nothing of these extents waits any more, or their segments are gone.
+            // Resume all waiting jobs without a round. Their extents have nothing left to write back, or
+            // their segments were dropped.
             let waiting = core::mem::take(&mut self.extent_waiters);
             waiting.into_values().flatten().for_each(|id| self.extent_written(id, out));
             return;
@@ -78,8 +80,8 @@ impl Disk {
         self.advance_round(out);
     }
 
-    /// What jobs wait for goes first. Then it goes on where the last round ended, or extents that are written all the
-    /// time would keep others from their turn, and these the tail of the journal.
+    /// Selects from all dirty extents for a writeback round. Extents that jobs wait for go first. The rest
+    /// are taken round-robin, so that busy extents cannot starve others whose records pin the journal's tail.
     fn select_all(&mut self) -> Vec<RoundExtent> {
         let segments = &self.segments;
         self.dirty.retain(|k| {
@@ -94,7 +96,9 @@ impl Disk {
         let mut seen = BTreeSet::new();
         let mut extents = Vec::new();
         let mut blocks = 0;
-        // What is still being filled is soon whole; what a record is in the way of is due when it is not.
+        // Unless writeback is due or a checkpoint is running, skip extents that are better written later.
+        // These are extents that direct writes are still filling, and extents in which a log record pins
+        // blocks.
         let patient = !self.writeback_due && self.checkpoint.is_empty();
         let waits = |s: &Segment, extent: &u32| s.is_filling(*extent) || s.blocked_extents.contains(extent);
         let waits = |key: &SegmentKey, extent: &u32| segments.get(key).is_some_and(|s| waits(s, extent));
@@ -119,7 +123,8 @@ impl Disk {
         parts.take(ROUND_EXTENTS).collect()
     }
 
-    /// What of an extent may be written in place: committed, and durable in the journal, or from an image.
+    /// Returns the part of an extent that may be written back: committed data that is durable in the journal,
+    /// and blocks received from other copies.
     fn select(&self, key: SegmentKey, extent: u32) -> Option<RoundExtent> {
         let s = self.segments.get(&key)?;
         let ready = s.commit.min(s.durable);
@@ -163,9 +168,12 @@ impl Disk {
         extents.iter().filter(needs).map(|e| e.key).collect()
     }
 
-    /// When pages run short, tombstones of complete copies give theirs back: an extent without a page counts as
-    /// changed at the segment's floor. Those of incomplete copies keep late images out; they go only when data would
-    /// have no page without it, and what then comes late is found when the copy is compared.
+    /// Removes pages that hold only tombstones when free pages run short, and returns their numbers by
+    /// segment. The segment's `floor` is raised to their newest LSN and stands in for them.
+    ///
+    /// An incomplete copy needs its tombstones to reject outdated resync data. Its pages are therefore
+    /// removed only if new data would otherwise get no page. If the copy then accepts outdated data, the
+    /// comparison at the end of the resync detects it.
     fn fold_tombstones(&mut self) -> BTreeMap<SegmentKey, Vec<u32>> {
         let mut folded: BTreeMap<SegmentKey, Vec<u32>> = BTreeMap::new();
         let spare = self.pages.total() - self.extents.total();

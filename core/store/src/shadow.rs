@@ -1,14 +1,17 @@
-//! Writing bulk once. Data of a long write does not go through the journal where it can go to a place of its own at once:
-//! its extent's *shadow*, an extent of the disk that no page names yet. Its batch has the record without the data, and where it
-//! lies; one flush makes both durable, so that only the data of the last batch can be torn, as in any batch.
-//! A round of writing back then has nothing to write but the page, which names the shadow as the extent's place: of an extent
-//! that had no place, or whose blocks the shadow replaces, all of them. Otherwise the blocks are written in place, as what is
-//! only in the journal is.
+//! Direct writes, which store bulk data only once. Where possible, the data of a large write bypasses the
+//! journal and goes to its extent's *shadow*. A shadow is a disk extent that no page references yet. The
+//! batch holds the record and the offset of the data. A single flush makes both durable, so only the data of
+//! the last batch can be torn, as with journalled data.
 //!
-//! A shadow is filled from its front without a gap, by writes that follow each other. As long as a record of the log, or of one
-//! that a crash may bring back, points to a block, the block is not written again, wherever it has come to lie. What is to go
-//! there is left for a later round, and the record's data is copied to the journal first (`clear_the_way`). A place that is not
-//! needed any more is given back when no record points to it.
+//! Writeback then only has to write the page, which makes the shadow the extent's location. This works if the
+//! extent had no location or if the shadow replaces all its blocks. Otherwise the blocks are written in
+//! place, like journalled data.
+//!
+//! Sequential writes fill a shadow from its start, without gaps. A block is *pinned* while a record points to
+//! it, whether the record is in the log or could reappear after a crash. A pinned block is never overwritten,
+//! even after the shadow has become the extent's location. New data for the block waits for a later round,
+//! and the record's data is first copied to the journal (`unpin_records`). An unused disk extent is freed
+//! once no record points to it.
 
 use crate::api::StoreOutput;
 use crate::disk::Disk;
@@ -22,20 +25,23 @@ use holdfast_types::{
     BLOCK_BYTES, BlockRange, EXTENT_BLOCKS, ExtentIndex, LogPosition, Lsn, Record, RecordBody, SegmentKey,
 };
 
-/// Shadows of a disk at most: as many streams may write at once.
+/// Maximum number of shadow extents per disk. This limits how many sequential write streams can bypass the
+/// journal at once.
 const MAX_SHADOWS: usize = 64;
-/// The part of the disk that must be left for new data when one is taken.
+/// Divisor for the free space that direct writes require. A shadow extent is allocated only while more than
+/// `1 / MIN_FREE_DIVISOR` of the disk is available for new data.
 const MIN_FREE_DIVISOR: u64 = 16;
 
-/// An extent's place to be.
+/// A disk extent that receives data which bypasses the journal. Writeback may later make it the regular
+/// location of that data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shadow {
     pub location: u32,
-    /// Blocks from its front on that were written, or ordered.
+    /// Number of blocks from the start of the shadow that are written or queued for writing.
     pub filled: u32,
 }
 
-/// Blocks of a place on the disk that a record of the log points to.
+/// The blocks of a disk extent that a log record points to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pointer {
     start: u32,
@@ -44,14 +50,16 @@ pub(crate) struct Pointer {
 }
 
 impl Disk {
-    /// Whether another shadow can be begun. What records are promised is not touched.
+    /// Returns true if another shadow can be allocated without using extents promised to records.
     fn can_allocate_shadow(&self, promised: u64) -> bool {
         let taken: usize = self.segments.values().map(|s| s.shadows.len()).sum();
         taken < MAX_SHADOWS
             && self.spare_extents() > promised + u64::from(self.extents.total()) / MIN_FREE_DIVISOR
     }
 
-    /// Where in its extent's shadow a record's data goes, if it is of that kind. Its append is promised `fresh` extents.
+    /// Allocates space outside the journal for a record's data, in the extent's [`Shadow`]. Returns the disk
+    /// offset, or `None` if the data must be journalled. `fresh` is the number of new disk extents that the
+    /// whole append needs.
     pub(crate) fn place_directly(&mut self, key: SegmentKey, record: &Record, fresh: u64) -> Option<u64> {
         let RecordBody::Write(w) = &record.body else { return None };
         let (extent, start) = (w.range.start.extent(), w.range.start.in_extent());
@@ -71,7 +79,8 @@ impl Disk {
         Some(at)
     }
 
-    /// Nothing of an extent waits any more: its shadow is not needed.
+    /// Gives up the [`Shadow`] of an extent that has no more pending writes. Its disk extent is freed once no
+    /// record points to it.
     pub(crate) fn retire_shadow(&mut self, key: SegmentKey, extent: u32) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let Some(shadow) = s.shadows.remove(&extent) else { return };
@@ -79,7 +88,7 @@ impl Disk {
         self.free_retired_locations();
     }
 
-    /// Gives places back that no record points to any more.
+    /// Frees the retired disk extents that no record points to any more.
     pub(crate) fn free_retired_locations(&mut self) {
         let segments = &self.segments;
         let is_free = |(key, life, location): &mut (SegmentKey, u64, u32)| {
@@ -89,7 +98,8 @@ impl Disk {
         free.into_iter().for_each(|location| self.extents.release(location));
     }
 
-    /// Records do not point anywhere any more, and no crash can have them do so.
+    /// Unpins the blocks that hold the data of the records selected by `gone`. The caller ensures that
+    /// journal replay after a crash can no longer refer to these blocks.
     pub(crate) fn forget_pointers(&mut self, key: SegmentKey, life: u64, gone: impl Fn(LogPosition) -> bool) {
         let Some(s) = self.live_segment(key, life).filter(|s| !s.pointers.is_empty()) else { return };
         s.pointers.retain(|_, pointers| {
@@ -100,21 +110,24 @@ impl Disk {
         self.free_retired_locations();
     }
 
-    /// What was in the way of a segment's blocks may be there no more.
+    /// Schedules another writeback attempt for a segment's blocked extents, whose blocks may no longer be
+    /// pinned.
     pub(crate) fn retry_blocked_extents(&mut self, key: SegmentKey) {
         let held = self.segments.get_mut(&key).map(|s| core::mem::take(&mut s.blocked_extents));
         self.writeback_due |= held.is_some_and(|held| !held.is_empty());
     }
 
-    /// Has record `lsn`, which is in place, and some that follow it copied to the journal, so that they point nowhere else.
+    /// Starts copying the data of the written-back record `lsn` and some of its successors into the journal.
+    /// The extent blocks that hold this data may then be overwritten.
     pub(crate) fn unpin_records(&mut self, key: SegmentKey, lsn: Lsn, out: &mut Vec<StoreOutput>) {
         if !self.is_copying(key) {
             self.start_copy(key, Lsn(lsn.0 - 1), self.max_batch() as usize, out);
         }
     }
 
-    /// Nothing of a copy's records from `lsn` on could be read. Data that is damaged is of no use to anybody: if the record is in
-    /// place, it leaves the log.
+    /// Handles a failure to read the data of record `lsn` for copying into the journal. If the record is a
+    /// direct write and has been written back, trims the log up to it. The damaged data is useless, and
+    /// trimming unpins its blocks too.
     pub(crate) fn copy_forward_failed(&mut self, key: SegmentKey, lsn: Lsn) {
         let Some(s) = self.segments.get(&key).filter(|s| lsn <= s.settled) else { return };
         if s.entry(lsn).is_some_and(|e| e.direct.is_some()) {
@@ -122,7 +135,8 @@ impl Disk {
         }
     }
 
-    /// As long as places are short, has those given back that only records keep.
+    /// Starts copying record data from retired disk extents into the journal, so that these extents can be
+    /// freed. Does so only while the disk is out of space.
     pub(crate) fn unpin_retired_locations(&mut self, out: &mut Vec<StoreOutput>) {
         self.space_wanted = self.space_wanted && self.spare_extents() == 0;
         if !self.space_wanted {
@@ -137,8 +151,8 @@ impl Disk {
         records.into_iter().for_each(|(key, lsn)| self.unpin_records(key, lsn, out));
     }
 
-    /// Finds the shadows of a disk that is opened: where records point to and no page does. Of an extent's places the one with
-    /// the newest record is its shadow.
+    /// Recovers the shadows when opening a disk: the disk extents that records reference but no page does. If
+    /// an extent has several, the disk extent with the newest record becomes its shadow.
     pub(crate) fn adopt_shadows(&mut self) {
         let layout = &self.superblock.layout;
         for (key, s) in &mut self.segments {
@@ -166,53 +180,57 @@ impl Disk {
 }
 
 impl Segment {
-    /// The place of an extent's shadow.
+    /// Returns the location of an extent's shadow.
     pub(crate) fn shadow_of(&self, extent: ExtentIndex) -> Option<u32> {
         self.shadows.get(&extent.0).map(|s| s.location)
     }
 
-    /// Whether it is worth waiting for the rest of what goes to an extent's shadow.
+    /// Returns true if writeback should wait because the extent's shadow is not yet full and committed.
     pub(crate) fn is_filling(&self, extent: u32) -> bool {
         self.shadows.get(&extent).is_some_and(|s| s.filled < EXTENT_BLOCKS || !self.is_committed(s.location))
     }
 
-    /// Whether everything that was written there stays: what is not committed may be cut, and else it would be in the way of
-    /// older content until it is committed.
+    /// Returns true if all records that point to `location` are committed and durable. Writeback must not use
+    /// a shadow earlier. An uncommitted record may still be truncated, and its pinned blocks would hold up
+    /// older data until it commits.
     fn is_committed(&self, location: u32) -> bool {
         self.pointed_to_by(location) <= Some(self.commit.min(self.durable))
     }
 
-    /// Notes that a record of this range has its data in a place on the disk.
+    /// Records that the data of `record` for `range` is stored in disk extent `location`.
     fn point_to(&mut self, location: u32, range: BlockRange, record: LogPosition) {
         let pointer = Pointer { start: range.start.in_extent(), count: range.count, record };
         self.pointers.entry(location).or_default().push(pointer);
     }
 
-    /// The last record that points to a place.
+    /// Returns the last record that points to disk extent `location`.
     fn pointed_to_by(&self, location: u32) -> Option<Lsn> {
         self.pointers.get(&location)?.iter().map(|p| p.record.lsn).max()
     }
 
-    /// The last record that points to block `i` of a place.
+    /// Returns the last record that points to block `i` of disk extent `location`.
     fn block_pointed_to_by(&self, location: u32, i: u32) -> Option<Lsn> {
         let holds = |p: &&Pointer| (p.start..p.start + p.count).contains(&i);
         self.pointers.get(&location)?.iter().filter(holds).map(|p| p.record.lsn).max()
     }
 }
 
-/// What a round is to do with an extent.
+/// The plan for one extent in a writeback round.
 #[derive(Default)]
 pub(crate) struct ExtentPlan {
-    /// Where its blocks go. None: where it is to get its place.
+    /// The destination of the blocks, or `None` if a disk extent has yet to be allocated.
     pub target: Option<WritebackTarget>,
-    /// The first record in the way that is in place.
+    /// The oldest written-back record that pins a block which writeback needs to overwrite.
     pub record_to_unpin: Option<Lsn>,
-    /// Another one is not, and what is older than it has to be written first, wherever it lies.
+    /// True if a round over all dirty extents is needed, because a record that is not yet written back pins a
+    /// destination block. The block can be unpinned only after all older data, in any extent, is written
+    /// back.
     pub needs_full_round: bool,
 }
 
 impl RoundExtent {
-    /// Decides where the extent's blocks go, its page being known, and leaves those that something is in the way of.
+    /// Chooses the destination of the extent's blocks and skips blocks whose destination is pinned. The page
+    /// must be loaded.
     pub(crate) fn choose(&mut self, s: &mut Segment, layout: &Layout) -> ExtentPlan {
         let Some(page) = &self.page else { return ExtentPlan::default() };
         let shadow = s.shadow_of(self.extent).filter(|location| s.is_committed(*location));
@@ -238,21 +256,22 @@ impl RoundExtent {
         self.taken.retain(|(i, ..)| !left.contains(i));
         self.has_deferred_blocks = !left.is_empty();
         if let (Some(_), Some(shadow)) = (self.shadow, s.shadows.get_mut(&self.extent.0)) {
-            // It becomes the extent's place: no more is written to it.
+            // The shadow becomes the extent's location, so it accepts no more direct writes.
             shadow.filled = EXTENT_BLOCKS;
         }
-        // Once is enough, until something changes.
+        // Request a round over all dirty extents only when this extent first becomes blocked, not on every
+        // attempt.
         let is_new = self.has_deferred_blocks && s.blocked_extents.insert(self.extent.0);
         choice.needs_full_round &= is_new;
         choice
     }
 }
 
-/// Where an extent's blocks are to be written in place.
+/// The disk extent that writeback writes an extent's blocks to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WritebackTarget {
     pub location: u32,
-    /// Its first byte on the disk.
+    /// Byte offset of the disk extent.
     pub start: u64,
 }
 
@@ -261,19 +280,20 @@ impl WritebackTarget {
         Self { location, start: layout.extent_offset(location) }
     }
 
-    /// Whether it has block `i` already.
+    /// Returns true if a direct write has already stored block `i` in this disk extent.
     pub(crate) fn has(&self, i: u32, block: &OverlayBlock) -> bool {
         block.direct == Some(self.start + u64::from(i) * BLOCK_BYTES as u64)
     }
 
-    /// The record that points to what this block would be written over, unless it says the same.
+    /// Returns the LSN of the record whose data would be destroyed by writing `block` at index `i`. Returns
+    /// `None` if there is none, or if `block` comes from that same record.
     fn pinning_record(&self, s: &Segment, i: u32, block: &OverlayBlock) -> Option<Lsn> {
         let is_written = !matches!(block.content, Content::Absent) && !self.has(i, block);
         s.block_pointed_to_by(self.location, i).filter(|lsn| is_written && *lsn != block.lsn)
     }
 
-    /// Whether an extent that has a place can move here with what there is to write: the shadow has something of it, and no
-    /// block that stays is left behind.
+    /// Returns true if this shadow can replace the extent's current location. The shadow must already hold
+    /// some of `blocks`, and no live block may remain at the old location.
     fn can_replace_location(
         &self,
         s: &Segment,

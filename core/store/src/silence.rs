@@ -1,31 +1,33 @@
-//! Whether the device answers. One that hangs fails nothing: what it was ordered to do just does not come back, for seconds
-//! or for good, and whoever waits for it waits as long. So a disk that owes an answer and gives none for a while is said to
-//! be silent, and that it answers again; others are to serve meanwhile. Reads and writes are looked at apart: of a device
-//! whose flush hangs, reads may come back.
+//! Detection of hung devices. A hung device returns no errors: its requests stall for seconds or forever, and
+//! so do their callers. A disk that completes none of its outstanding requests for a while is reported as
+//! *silent*, and later as responding again. Other nodes should serve its segments in the meantime. Reads and
+//! writes are tracked separately, because reads may still complete while a flush hangs.
 
 use crate::api::{StoreEvent, StoreOutput};
 use alloc::vec::Vec;
 use holdfast_types::{Duration, Time};
 
-/// A device that owes answers and gave none for so long is silent. One that is only slow gives one now and then.
+/// Time without a completion after which a device with outstanding requests counts as silent. A device that
+/// is merely slow still completes requests occasionally.
 pub const SILENT_AFTER: Duration = Duration::from_millis(1500);
 
-/// What a device owes.
+/// A tracker of outstanding requests that detects a hung device.
 #[derive(Debug, Default)]
 pub(crate) struct SilenceDetector {
     reads: Outstanding,
     writes: Outstanding,
-    /// Since when it has been silent, if that was said.
+    /// The start of the silence, if the device has been reported as silent.
     silent_since: Option<Time>,
-    /// When to look. Not moved by every answer: whoever looks finds out whether there was one.
+    /// The time of the next check. Completions do not move this deadline; the check finds out whether any
+    /// occurred.
     check_at: Option<Time>,
 }
 
-/// Answers of one kind that are owed.
+/// The outstanding requests of one kind, reads or writes.
 #[derive(Debug, Default)]
 struct Outstanding {
     orders: usize,
-    /// Any answer starts it anew.
+    /// The start of the current wait. Every completion resets it.
     since: Option<Time>,
 }
 
@@ -34,7 +36,7 @@ impl SilenceDetector {
         self.outstanding_mut(is_read).orders += 1;
     }
 
-    /// How long nothing of that kind had come back while some was owed.
+    /// Records a completion. Returns how long requests of this kind were outstanding without any completion.
     pub(crate) fn completed(&mut self, now: Time, is_read: bool, out: &mut Vec<StoreOutput>) -> Duration {
         let owed = self.outstanding_mut(is_read);
         owed.orders -= 1;
@@ -46,7 +48,7 @@ impl SilenceDetector {
         waited
     }
 
-    /// A burst has ended: from now on is waited for what is owed.
+    /// Starts timing the outstanding requests at the end of a burst of inputs.
     pub(crate) fn burst_ended(&mut self, now: Time) {
         for owed in [&mut self.reads, &mut self.writes] {
             owed.since = (owed.orders > 0).then(|| owed.since.unwrap_or(now));
@@ -103,7 +105,7 @@ mod tests {
         Time(n * 1_000_000)
     }
 
-    /// What is said when the timer is called at its time, until then.
+    /// Fires all timers up to `until` milliseconds and returns the outputs.
     fn run(silence: &mut SilenceDetector, until: u64) -> Vec<StoreOutput> {
         let mut out = Vec::new();
         while let Some(at) = silence.next_timer().filter(|at| *at <= ms(until)) {

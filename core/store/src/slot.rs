@@ -1,5 +1,5 @@
-//! A block on its way to a reader: where its committed state lies, what was read, and the answers that blocks
-//! add up to. No I/O.
+//! Per-block state of a read job: the location of the committed data and the read result. Also assembles the
+//! blocks into replies. This module performs no I/O.
 
 use crate::format::page::Page;
 use crate::layout::BLOCK;
@@ -12,7 +12,7 @@ use holdfast_types::{
     Lsn,
 };
 
-/// What absent blocks read as, shared.
+/// Shared zeros that reads return for absent blocks.
 pub(crate) static ZEROS: [u8; 16 * BLOCK_BYTES] = [0; 16 * BLOCK_BYTES];
 
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct Slot {
     pub lsn: Lsn,
     pub crc: u32,
     pub state: SlotState,
-    /// What was read and did not pass: LSN, place and sum.
+    /// LSN, disk offset and actual checksum of a read that failed verification.
     pub failed: Option<(Lsn, u64, u32)>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum SlotState {
     Reading(u64),
     Absent,
     Data(Bytes),
-    /// Part of what a disk order brought.
+    /// A block within the buffer that a disk read returned.
     Piece {
         read: u64,
         at: usize,
@@ -51,7 +51,7 @@ pub(crate) enum Source {
     Absent,
     Memory(Bytes),
     At(u64),
-    /// The page says that there is data and not where.
+    /// The page marks the block as present, but the extent has no location.
     Lost,
 }
 
@@ -86,7 +86,8 @@ impl Slot {
     }
 
     pub(crate) fn take(&mut self, view: View) {
-        // An absent block keeps the LSN of its extent's floor.
+        // For an absent block, keep the slot's LSN if it is higher. `slots_above` sets it to the segment's
+        // `floor` if the extent has no page.
         self.lsn = view.lsn.max(if matches!(view.source, Source::Absent) { self.lsn } else { Lsn(0) });
         self.crc = view.crc;
         self.state = match view.source {
@@ -101,7 +102,8 @@ impl Slot {
     }
 }
 
-/// A slot for each block whose LSN is above `since`; blocks of an extent without a page count as of `floor`.
+/// Returns a slot for each block whose LSN is above `since`. Blocks of an extent without a page have the LSN
+/// `floor`.
 pub(crate) fn slots_above(
     segment: &Segment,
     page: Option<&Page>,
@@ -114,7 +116,7 @@ pub(crate) fn slots_above(
     blocks.filter(|b| lsn(*b) > since).map(|block| Slot { lsn: lsn(block), ..Slot::new(block) }).collect()
 }
 
-/// The slots' content, with as few pieces as can be without copying.
+/// Returns the content of the slots in as few buffers as possible without copying.
 pub(crate) fn pieces(slots: Vec<Slot>) -> Vec<Bytes> {
     let mut pieces = Vec::new();
     let mut slots = slots.into_iter().peekable();

@@ -1,16 +1,16 @@
-//! Which extents and pages of the disk are free. Derived from the pages when the disk is opened, so that
-//! nothing can leak over a crash.
+//! Allocation bitmaps for the disk's extents and pages. They are rebuilt from the pages when the disk is
+//! opened, so a crash cannot leak space.
 
 use alloc::{vec, vec::Vec};
 
-/// Numbers from 0 on, each free or taken.
+/// A bitmap allocator of slots numbered from 0.
 #[derive(Debug)]
 pub(crate) struct Slots {
-    /// A set bit is taken.
+    /// The bitmap. A set bit marks an allocated slot.
     words: Vec<u64>,
     total: u32,
     free: u32,
-    /// No word before this one has a free slot.
+    /// Index in `words` at which to search for a free slot. All earlier words are full.
     from: usize,
 }
 
@@ -38,7 +38,7 @@ impl Slots {
         self.free -= 1;
         Some(self.from as u32 * 64 + bit)
     }
-    /// Takes this slot. Whether it was free; a slot that is not on the disk is not.
+    /// Allocates `slot`. Returns false if it is already allocated or out of range.
     pub(crate) fn take_this(&mut self, slot: u32) -> bool {
         let (word, bit) = (slot as usize / 64, 1u64 << (slot % 64));
         if slot >= self.total || self.words[word] & bit != 0 {

@@ -1,29 +1,33 @@
-//! A round's share of the disk while clients write. What is written in place is not flushed by itself: the next batch of the
-//! journal, whose flush clients wait for, carries it along. Thousands of blocks between two batches would make them wait for
-//! milliseconds. So each batch lets a round go on by as much as was journaled and a quarter more, which is enough
-//! for the round to end before the next one is due. While nobody writes there is no limit.
+//! Throttling of writeback while clients write. Data written in place is flushed along with the next journal
+//! batch, and clients wait for that flush. Without a limit, writeback could write thousands of blocks between
+//! two batches and delay clients by milliseconds.
+//!
+//! Each batch therefore allows writeback to write 1.25 times the batch's size. This is enough for a writeback
+//! round to finish before the next is due. There is no limit while no client writes.
 
 use crate::disk::Disk;
 use crate::writeback::{Round, Stage};
 use holdfast_types::{Duration, Time};
 
-/// Without a record for so long nobody writes.
+/// Time without a journalled record after which clients count as idle.
 const IDLE_AFTER: Duration = Duration::from_millis(5);
-/// What a round may have saved up, so that what it did not use for a while does not come at once.
+/// Maximum unused allowance that writeback can accumulate. This limits the size of bursts.
 const MAX_ALLOWANCE_BYTES: u64 = 1 << 20;
 
-/// See the module's text.
+/// The state of the writeback throttle.
 #[derive(Debug, Default)]
 pub(crate) enum Throttle {
-    /// Nobody writes.
+    /// No client is writing, so writeback is unlimited.
     #[default]
     Open,
-    /// So many bytes may be written in place until the next batch, or until nobody writes any more.
+    /// Writeback may write `allowed` bytes before the next batch. Without another batch, the limit ends at
+    /// `until`.
     Limited { allowed: u64, until: Time },
 }
 
 impl Throttle {
-    /// A batch with records, of so many bytes, is durable.
+    /// Increases writeback's allowance after a journal batch with records has become durable. `bytes` is the
+    /// size of the batch.
     pub(crate) fn batch_done(&mut self, now: Time, bytes: u64) {
         let saved = if let Throttle::Limited { allowed, .. } = self { *allowed } else { 0 };
         *self = Throttle::Limited {
@@ -32,14 +36,15 @@ impl Throttle {
         };
     }
 
-    /// Opens when the time has come.
+    /// Lifts the limit if it has expired.
     pub(crate) fn open_if_idle(&mut self, now: Time) {
         if matches!(self, Throttle::Limited { until, .. } if *until <= now) {
             *self = Throttle::Open;
         }
     }
 
-    /// Whether so many bytes may be written now. The last of what is allowed may be less than they are.
+    /// Charges `bytes` to the allowance and returns true if the write may proceed. The last admitted write
+    /// may exceed the remaining allowance.
     pub(crate) fn admits(&mut self, bytes: usize) -> bool {
         let Throttle::Limited { allowed, .. } = self else { return true };
         let admits = *allowed > 0;
@@ -49,14 +54,15 @@ impl Throttle {
 }
 
 impl Disk {
-    /// When a round goes on that is held now.
+    /// Returns the time at which a throttled writeback round resumes.
     pub(crate) fn throttled_until(&self) -> Option<Time> {
         let Throttle::Limited { until, .. } = self.throttle else { return None };
         let waits = |round: &Round| round.stage == Stage::WritingData && !round.queued.is_empty();
         self.round.as_ref().filter(|round| !self.failed && waits(round)).map(|_| until)
     }
 
-    /// Somebody waits for what rounds do, or the ring for the room that they make.
+    /// Returns true if a request or a checkpoint is waiting for writeback, or if the ring needs the space
+    /// that writeback frees.
     pub(crate) fn round_is_awaited(&self) -> bool {
         self.ring.used() > self.ring.capacity() / 2
             || self.journal.blocked

@@ -1,25 +1,29 @@
-//! What the two slots of an extent's page tell when a disk is opened. A page is written to both the first time, and from then on
-//! to one after the other: as long as an extent has a page, each of its slots has one of that extent. So a slot that tells
-//! nothing, as it cannot be read or is damaged where it says whose it is, was of the extent that the other one names, and may
-//! have been the newer one: that page is lost. Beside a blank slot it was in no use.
+//! Evaluation of the two slots of an extent page when a disk is opened. The first write of a page fills both
+//! slots, and later writes alternate. Both slots of a page in use therefore belong to the same extent.
 //!
-//! What was being written when the last run ended is told by its sequence, as each batch says which pages were durable. A sound page
-//! counts in any case, since the blocks that it tells of were durable before it was written; one that was torn says nothing that the
-//! log does not have. Both are mended before the disk is used, so that the rule holds again.
+//! A slot is unidentifiable if it is unreadable or its header is damaged. It belonged to the extent that the
+//! other slot names and may have been the newer version, so the page is lost. If the other slot is blank, the
+//! page was unused.
 //!
-//! Disks that were formatted before superblocks of version 4 have pages in one slot only. There, what tells nothing was never written.
+//! Each batch records which pages were durable, so the sequence number reveals an interrupted page write. A
+//! valid page is always accepted, because its blocks were durable before it was written. A torn page contains
+//! nothing that the log lacks. In both cases the slots are repaired before the disk is used, so that they
+//! belong to the same extent again.
+//!
+//! Disks formatted before superblock version 4 may have a page in only one slot. On these disks, a slot with
+//! unidentifiable content counts as never written.
 
 use crate::format::page::{Page, PageSummary};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_types::{ExtentIndex, SECTOR_BYTES, SegmentKey};
 
-/// What a slot says.
+/// The decoded content of a page slot.
 #[derive(Debug)]
 enum SlotContent {
     Page(Box<Page>),
-    /// It does not pass its checksum, but says whose it is.
+    /// The page fails its checksum, but its header is valid.
     Damaged(PageSummary),
-    /// It says that it is nobody's: its first sector, which has the names, is zeros.
+    /// The slot is unused: its first sector, which holds the header, is all zeros.
     Blank,
     Unidentifiable,
 }
@@ -36,7 +40,7 @@ impl SlotContent {
         }
     }
 
-    /// Whose extent it is of, in which life, and its sequence.
+    /// Returns the segment, life and extent that the slot belongs to, and its sequence number.
     fn identity(&self) -> Option<((SegmentKey, u64, ExtentIndex), u64)> {
         match self {
             SlotContent::Page(p) => Some(((p.key, p.life, p.extent), p.sequence)),
@@ -46,29 +50,35 @@ impl SlotContent {
     }
 }
 
-/// What a slot is to be written over with.
+/// The way to repair a page slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlotRepair {
     Erase,
-    /// What the other slot has.
+    /// Overwrite the slot with the content of the other slot.
     Copy,
 }
 
-/// What became of a page.
+/// The result of evaluating both slots of a page.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PageVerdict {
-    /// The page that counts, and its slot.
+    /// The slot and content of the current page version.
     pub found: Option<(bool, Box<Page>)>,
     /// Pages that were durable, or may have been, and are damaged.
     pub lost: Vec<PageSummary>,
     pub repairs: Vec<(bool, SlotRepair)>,
     /// The highest sequence of either slot.
     pub newest: u64,
-    /// A slot cannot be read, and nothing tells whether it was in use, and whose it was.
+    /// True if a slot is unreadable and it is unknown whether any extent was using it, or which.
     pub is_in_doubt: bool,
 }
 
-/// Judges a page by its two slots, each with whether it cannot be read. Pages up to `durable` were durable.
+/// Decides from its two on-disk slots whether an extent page is valid, lost or in need of repair.
+///
+/// - `slots`: the bytes of each slot, and true if reading it failed.
+/// - `nonce`: the disk's nonce, which is needed to decode a slot.
+/// - `durable`: the highest page sequence number that the journal records as flushed. A damaged page above it
+///   is an interrupted write, not lost data.
+/// - `is_twin`: true if this disk's format fills both slots of every page in use.
 pub(crate) fn evaluate_slots(
     slots: [(&[u8], bool); 2],
     nonce: u64,
@@ -89,16 +99,19 @@ pub(crate) fn evaluate_slots(
         let is_in_use = is_twin && matches!(other, SlotContent::Unidentifiable);
         let is_torn = |r: &PageSummary| r.sequence > counts.max(durable);
         match said {
-            // It is older than the page that counts, and was to be written over: it does not matter what it said.
+            // Ignore a damaged slot that is not newer than the valid page in the other slot. It was due to be
+            // overwritten anyway.
             SlotContent::Damaged(r) if r.sequence <= counts => {}
             SlotContent::Damaged(r) if r.sequence <= durable => judged.lost.push(*r),
-            // Of the two that were there one is gone, and it may have been durable.
+            // Report the page as lost. This slot is torn, and the other slot, which may have held the durable
+            // version, is unidentifiable.
             SlotContent::Damaged(r) if is_in_use => judged.lost.push(PageSummary { has_blocks: true, ..*r }),
             SlotContent::Damaged(_) if is_same && matches!(other, SlotContent::Page(_)) => {
                 judged.repairs.push((slot, SlotRepair::Copy));
             }
             SlotContent::Damaged(_) => judged.repairs.push((slot, SlotRepair::Erase)),
-            // What was being written over the page that counts is torn: that is told of above.
+            // This slot is valid and needs nothing. The other slot holds a torn update and is repaired in its
+            // own iteration.
             SlotContent::Page(_) if matches!(other, SlotContent::Damaged(r) if is_torn(r)) => {}
             SlotContent::Page(page) if is_twin && !is_same && page.sequence == counts => {
                 if page.sequence > durable {
@@ -142,7 +155,7 @@ mod tests {
     fn sound(extent: u32, sequence: u64) -> Vec<u8> {
         page(extent, sequence).encode(NONCE)
     }
-    /// Damaged in its body, or where it says whose it is.
+    /// Returns a page with a bit flipped at byte `at`, in the body or in the header.
     fn damaged(extent: u32, sequence: u64, at: usize) -> Vec<u8> {
         let mut block = sound(extent, sequence);
         block[at] ^= 4;
@@ -158,7 +171,8 @@ mod tests {
         alloc::vec![0xff; BLOCK_BYTES]
     }
 
-    /// The extent and sequence that count, those lost, what is mended: the same whichever slot is which.
+    /// The result of `evaluate_slots` as (current page, lost pages, repairs). Each page is given as (extent,
+    /// sequence).
     type Outcome = (Option<(u32, u64)>, Vec<(u32, u64)>, Vec<(bool, SlotRepair)>);
     fn outcome(a: &[u8], b: &[u8]) -> Outcome {
         let [one, other] = [(a, b, false), (b, a, true)].map(|(a, b, turned)| {
@@ -244,7 +258,7 @@ mod tests {
         }
         assert_eq!(outcome(&body(1, 6), &blank()).1, [(1, 6)]);
         assert_eq!(outcome(&body(1, 11), &nothing()).1, [(1, 11)]);
-        // Written to one slot, and the other one is somebody's or nobody's.
+        // A durable page also counts as lost if its other slot is blank or belongs to another extent.
         assert_eq!(outcome(&blank(), &sound(1, 6)).1, [(1, 6)]);
         assert_eq!(outcome(&sound(2, 5), &sound(1, 6)).1, [(1, 6)]);
     }
@@ -260,7 +274,8 @@ mod tests {
         let unused = judged(&blank(), true);
         assert_eq!((unused.is_in_doubt, unused.repairs), (false, Vec::from([(false, SlotRepair::Erase)])));
         assert!(judged(&nothing(), true).is_in_doubt);
-        // In one slot only it may have been the only one that was written, or waste is in the other one.
+        // On older disks (`is_twin` is false), an unreadable slot always leaves the page in doubt. It may be
+        // the only slot written, or the other slot may be obsolete.
         assert!(judged(&blank(), false).is_in_doubt && judged(&sound(1, 5), false).is_in_doubt);
     }
 

@@ -1,10 +1,11 @@
-//! Where a block of the superblocks, the journal or the pages cannot be read. What a power cut tore may be unreadable, as what
-//! the medium lost: neither costs the disk. The range is read anew block by block, and the block that cannot be read is taken for
-//! one that is damaged.
+//! Handling of unreadable blocks in the superblocks, the journal and the extent pages. A torn write or a
+//! media defect can make a block unreadable, and neither should fail the whole disk. The failed range is read
+//! again block by block, and an unreadable block is treated as damaged.
 //!
-//! While a disk is opened that holds for one block of the journal: it hides no more than one batch, as damage does that can
-//! be read. It holds for a few of the pages, and later of the journal: other copies have their content. With more the disk has
-//! failed: it may be that nothing can be read any more, and what is there is better left as it is.
+//! Opening a disk tolerates one unreadable journal block: like a readable but damaged block, it hides at most
+//! one batch. A few unreadable pages are also tolerated, and so are a few journal blocks after opening,
+//! because other copies have their content. Beyond these limits the disk fails. The whole device may be
+//! unreadable, so its content is best left untouched.
 
 use crate::api::StoreOutput;
 use crate::disk::Disk;
@@ -15,15 +16,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{BLOCK_BYTES, DiskFault, DiskOrderKind};
 
-/// Taken for what cannot be read: neither blank nor anything of ours.
+/// Placeholder for an unreadable block. The pattern is neither blank nor a valid on-disk structure.
 static UNREADABLE: [u8; BLOCK_BYTES] = [0xff; BLOCK_BYTES];
 
-/// What Linux says of a block that the medium lost: EIO, ENODATA, EILSEQ.
+/// Linux error codes that indicate a media error: EIO, ENODATA, EILSEQ.
 const MEDIUM_ERRORS: [i32; 3] = [5, 61, 84];
 
-/// Blocks of the journal that a run may find unreadable when their content is to be put in place.
+/// Maximum number of unreadable journal blocks that writeback tolerates while the disk is open.
 const MAX_UNREADABLE_BLOCKS: u32 = 16;
-/// Slots of pages that an opening may find unreadable.
+/// Maximum number of unreadable page slots that are tolerated when opening a disk.
 pub(crate) const MAX_UNREADABLE_PAGES: usize = 16;
 
 fn is_medium_error(fault: DiskFault) -> bool {
@@ -38,7 +39,7 @@ struct BlockwiseRead {
     data: Vec<u8>,
 }
 
-/// Reads of one opening, one after the other.
+/// State of the reads that open a disk. The reads run one at a time.
 #[derive(Debug)]
 pub(crate) struct RecoveryReads {
     max_unreadable: usize,
@@ -48,32 +49,32 @@ pub(crate) struct RecoveryReads {
     unreadable: Vec<(u64, DiskFault)>,
 }
 
-/// What came of a read.
+/// The result of one step in reading a range.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ReadStep {
-    /// All of it is there.
+    /// The data of the whole range.
     Whole(Bytes),
-    /// This is to be read next: first byte and length.
+    /// The offset and length to read next.
     Next(u64, u64),
 }
 
 impl RecoveryReads {
-    /// At most so many blocks may be unreadable.
+    /// Creates a reader that tolerates up to `most` unreadable blocks.
     pub(crate) fn new(most: usize) -> Self {
         Self { max_unreadable: most, offset: 0, len: 0, blockwise: None, unreadable: Vec::new() }
     }
 
-    /// A range is about to be read.
+    /// Records the range that is about to be read.
     pub(crate) fn begin(&mut self, offset: u64, len: u64) {
         (self.offset, self.len) = (offset, len);
     }
 
-    /// The blocks that could not be read: the first byte of each, and why.
+    /// Returns the byte offset and the error of each unreadable block.
     pub(crate) fn unreadable(&self) -> &[(u64, DiskFault)] {
         &self.unreadable
     }
 
-    /// Takes what came of the range, or of a block of it.
+    /// Handles the result of reading the range or one of its blocks.
     pub(crate) fn done(&mut self, result: Result<Bytes, DiskFault>) -> Result<ReadStep, DiskFault> {
         let Some(mut apart) = self.blockwise.take() else {
             return match result {
@@ -108,13 +109,13 @@ impl RecoveryReads {
 }
 
 impl Disk {
-    /// Whether a fault may be one of a few blocks, and not yet of the disk.
+    /// Returns true if `fault` can be treated as damage to a block instead of a failure of the disk.
     pub(crate) fn is_block_fault(&self, fault: DiskFault) -> bool {
         is_medium_error(fault) && self.unreadable < MAX_UNREADABLE_BLOCKS
     }
 
-    /// Some content that is only in the journal could not be read: it is read block by block, and a block that cannot be read is
-    /// a damaged one.
+    /// Retries a failed writeback read of journal data block by block. An unreadable block is treated as
+    /// damaged.
     pub(crate) fn read_blockwise(
         &mut self,
         index: usize,

@@ -1,13 +1,18 @@
-//! Writing committed content in place, in rounds. A round takes a snapshot of what waits, and goes: the commit
-//! position into the journal · pages and journaled content read · blocks written in place · flush · pages
-//! written to their other slot · flush. Only then does the overlay let go of what was written, so that reads
-//! are served from memory meanwhile; what was overwritten meanwhile stays for the next round.
+//! Writeback: writing committed data in place, in rounds. A round takes a snapshot of the dirty data and
+//! then:
+//! 1. writes the commit position to the journal;
+//! 2. reads the pages and any data that is only in the journal;
+//! 3. writes the blocks in place and flushes;
+//! 4. writes each page to its other slot and flushes.
 //!
-//! A round is work in the background: only a few of its orders are with the disk at a time, so that what clients
-//! wait for (the journal, reads) never queues behind thousands of them.
+//! Only then is the data removed from the overlay, which serves reads during the round. Blocks that were
+//! overwritten during the round stay for the next round.
 //!
-//! The commit position goes first so that after a crash in the middle, when a block is new and its page is
-//! not, the journal brings the block back as committed.
+//! A round is background work. Only a few of its requests are in flight at a time, so journal writes and
+//! client reads never queue behind thousands of them.
+//!
+//! The commit position goes first because a crash can leave a new block with an old page. Journal replay then
+//! restores the block as committed.
 
 use crate::api::{DiskActivity, StoreEvent, StoreOutput};
 use crate::disk::{Disk, Purpose};
@@ -24,19 +29,22 @@ use holdfast_types::{
     BLOCK_BYTES, BlockIndex, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, Lsn, SegmentKey,
 };
 
-/// Pages that the superblock admits at once, so that it is written seldom.
+/// Increment for the superblock's `page_limit`, which must be raised before higher-numbered pages are
+/// written. A large step keeps superblock writes rare.
 const PAGE_LIMIT_STEP: u32 = 1024;
 
-/// How much of a round is with the disk at a time, in bytes: little, so that an order of a client that comes behind
-/// it is not held up for long; more when what waits in memory is over its limit, as a writer is then faster.
+/// Maximum bytes of writeback I/O in flight. The limit is small so that client requests are not delayed for
+/// long. `IN_FLIGHT_PRESSED` applies when dirty data exceeds its limit, because writers are then outpacing
+/// writeback.
 const IN_FLIGHT: usize = 1 << 20;
 const IN_FLIGHT_PRESSED: usize = 4 << 20;
-/// What an order counts at least: sixteen small ones are as much work as a megabyte.
+/// Minimum number of bytes that a request counts against the in-flight limit. Sixteen small requests are
+/// treated as the same load as one request of 1 MiB.
 const MIN_REQUEST_COST: usize = 64 << 10;
-/// The longest write of a round.
+/// Maximum number of blocks in one writeback write.
 const WRITE_BLOCKS: usize = 64;
 
-/// An order to the disk that a round waits for.
+/// A disk request that a writeback round waits for.
 #[derive(Debug)]
 pub(crate) enum RoundOrder {
     Page { index: usize },
@@ -55,64 +63,68 @@ pub(crate) enum Stage {
     FlushingPages,
 }
 
-/// An extent's part of a round.
+/// The work for one extent in a writeback round.
 #[derive(Debug)]
 pub(crate) struct RoundExtent {
     pub key: SegmentKey,
     pub life: u64,
     pub extent: ExtentIndex,
-    /// As it was before.
+    /// The extent's entry before the round.
     pub old: Option<ExtentEntry>,
     pub zeroed_at: Option<Lsn>,
     pub blocks: Vec<(u32, OverlayBlock)>,
-    /// What was taken from the overlay, as LSNs by place, to be removed from it.
+    /// The blocks to remove from the overlay after the round, as (index, LSN, `heal` flag).
     pub taken: Vec<(u32, Lsn, bool)>,
     pub page: Option<Box<Page>>,
     pub page_number: Option<u32>,
-    /// The extent's shadow, if it is to be its place.
+    /// The disk extent that received direct writes (`shadow.rs`), if this round makes it the extent's
+    /// location.
     pub shadow: Option<u32>,
     pub new_location: Option<u32>,
-    /// The promise that the new location was taken for has ended meanwhile.
+    /// True if the pending writes and reservations that needed `new_location` have since ended. The location
+    /// then no longer counts in `Round::allocated`.
     pub unpromised: bool,
     pub freed_location: Option<u32>,
-    /// The place that its shadow took over from.
+    /// The extent's previous location, if `shadow` replaced it.
     pub replaced: Option<u32>,
-    /// Blocks were left for a later round.
+    /// True if some blocks were deferred to a later round.
     pub has_deferred_blocks: bool,
 }
 
 impl RoundExtent {
-    /// The slot that its page is written to. None: both, as there is none yet, or was lost.
+    /// Returns the slot to write the page to. `None` means both slots, because the page is new or was lost.
     fn next_slot(&self) -> Option<bool> {
         self.old.filter(|old| !old.is_lost).map(|old| !old.slot)
     }
-    /// Leaves the extent out of this round, before anything was taken for it.
+    /// Excludes the extent from this round. Must be called before anything is allocated for it.
     fn postpone(&mut self) {
         self.page = None;
         self.blocks.clear();
     }
 }
 
-/// A round of writing back.
+/// A writeback round.
 #[derive(Debug)]
 pub(crate) struct Round {
     pub stage: Stage,
     pub extents: Vec<RoundExtent>,
-    /// Orders of this stage that are not with the disk yet.
+    /// Requests of the current stage that have not been submitted yet.
     pub queued: VecDeque<(DiskOrderKind, RoundOrder)>,
-    /// What those that are count together.
+    /// Total cost of the requests in flight.
     pub outstanding: usize,
     pub marks: BTreeSet<SegmentKey>,
-    /// Segments whose new state must be durable before pages are written or erased, with the first batch that can hold it.
+    /// Segments whose new state must be durable before pages are written or erased, with the first batch that
+    /// can hold it.
     pub states: BTreeMap<SegmentKey, u64>,
-    /// Pages of tombstones that went into a floor.
+    /// Pages to erase: damaged pages, and pages with only tombstones that `fold_tombstones` removed.
     pub erased: Vec<u32>,
     /// The jobs that wait for an extent of the round.
     pub waiters: BTreeMap<(SegmentKey, u32), Vec<u64>>,
-    /// Places of copies that were given up since: what the round writes there may still be with the disk, and must not land
-    /// on what somebody else puts there.
+    /// Disk extents of copies that were dropped during the round. They are freed only afterwards, so that
+    /// in-flight writes cannot overwrite the data of their next user.
     pub dropped: Vec<u32>,
-    /// Extents taken for promises that still count.
+    /// Number of disk extents that this round has allocated and that `Disk::promised` still includes. Space
+    /// accounting uses this number to avoid counting them twice.
     pub allocated: u64,
     pub wrote_data: bool,
 }
@@ -121,7 +133,8 @@ impl Round {
     pub(crate) fn allocated(&self) -> u64 {
         self.allocated
     }
-    /// The promise of an extent ended. If a location was taken for it, that stands for no promise any more.
+    /// Updates `allocated` when `Disk::promised` stops counting `extent`, if this round has allocated a
+    /// location for that extent.
     pub(crate) fn promise_ended(&mut self, key: SegmentKey, life: u64, extent: u32) {
         let part = self.extents.iter_mut().find(|e| e.key == key && e.life == life && e.extent.0 == extent);
         let takes_a_promise =
@@ -131,12 +144,12 @@ impl Round {
             self.allocated -= 1;
         }
     }
-    /// Whether some of its writes are to places of that segment's.
+    /// Returns true if the round may have writes to disk extents of this segment.
     pub(crate) fn may_write_to(&self, key: SegmentKey) -> bool {
         let is_written = !matches!(self.stage, Stage::LoadingPages | Stage::LoadingContent);
         is_written && self.extents.iter().any(|e| e.key == key && e.page.is_some())
     }
-    /// A segment is dropped: its commit position is not waited for.
+    /// Stops waiting for a dropped segment's commit position and state to become durable.
     pub(crate) fn forget_segment(&mut self, key: SegmentKey) {
         self.marks.remove(&key);
         self.states.remove(&key);
@@ -163,8 +176,8 @@ impl Disk {
         self.round = Some(round);
     }
 
-    /// Hands the stage's next orders over, when half of what may be under way is done: fewer, larger bursts are
-    /// cheaper.
+    /// Submits queued disk requests of the writeback round. Waits until the I/O in flight has fallen to half
+    /// its limit, because fewer, larger bursts are cheaper.
     fn feed_round(&mut self, out: &mut Vec<StoreOutput>) {
         if self.round.as_ref().is_none_or(|r| r.queued.is_empty()) {
             return;
@@ -189,7 +202,8 @@ impl Disk {
         }
     }
 
-    /// A segment's commit position is durable.
+    /// Advances the writeback round after journal batch `batch` has stored a segment's state entry. The round
+    /// stops waiting for that segment, unless it needs the entry from a later batch.
     pub(crate) fn round_mark_durable(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
         if let Some(round) = &mut self.round {
             round.marks.remove(&key);
@@ -197,7 +211,7 @@ impl Disk {
         self.advance_round(out);
     }
 
-    /// A segment's state is durable.
+    /// Notifies the round that a segment's state is durable.
     pub(crate) fn round_state_durable(&mut self, key: SegmentKey, batch: u64, out: &mut Vec<StoreOutput>) {
         if let Some(round) = &mut self.round
             && round.states.get(&key).is_some_and(|first| *first <= batch)
@@ -207,7 +221,7 @@ impl Disk {
         self.advance_round(out);
     }
 
-    /// An order of the round is done.
+    /// Handles the completion of one disk request of the round.
     pub(crate) fn round_io_done(
         &mut self,
         order: RoundOrder,
@@ -222,7 +236,7 @@ impl Disk {
         };
         let data = match (result, &order) {
             (Ok(data), _) => data,
-            // No page either.
+            // Treat an unreadable page like a damaged one.
             (Err(_), RoundOrder::Page { .. }) => Bytes::new(),
             (Err(fault), RoundOrder::Journal { index, first, count }) if self.is_block_fault(fault) => {
                 return self.read_blockwise(*index, *first, *count, cost, out);
@@ -268,7 +282,7 @@ impl Disk {
         self.advance_round(out);
     }
 
-    /// Goes on with the round as far as nothing is outstanding.
+    /// Advances the round through its stages until it has to wait.
     pub(crate) fn advance_round(&mut self, out: &mut Vec<StoreOutput>) {
         loop {
             self.feed_round(out);
@@ -309,7 +323,8 @@ impl Disk {
         }
     }
 
-    /// Drops what the pages already have, and reads what is only in the journal.
+    /// Removes blocks from the round that are already up to date in their extents. Queues reads for the data
+    /// that is only in the journal.
     fn load_content(&mut self, out: &mut Vec<StoreOutput>) {
         let Some(mut round) = self.round.take() else { return };
         let (mut reads, mut in_the_way) = (Vec::new(), BTreeMap::new());
@@ -363,13 +378,15 @@ impl Disk {
         for e in &mut round.extents {
             let Some(page) = &mut e.page else { continue };
             let has_data = e.blocks.iter().any(|(_, b)| !matches!(b.content, Content::Absent));
-            // None: the copy was given up meanwhile, and its places may be somebody else's by now.
+            // `None` means that the copy was dropped, and its disk extents may have been reused.
             let segment = self.segments.get(&e.key).filter(|s| s.life == e.life);
             let claimed = segment.map(|s| s.claims(e.extent.0));
-            // It stays in memory and in the journal until tombstones have given a page back.
+            // Postpone an extent that needs a page while none is free. Its data stays in memory and in the
+            // journal until a page with only tombstones is freed.
             let no_page = has_data && e.page_number.is_none() && self.pages.free() == 0;
-            // A log that began anew, or ended, since the round began has taken its promises with it, and its shadows: what the
-            // round took from it is wanted no more, and a place for it would be somebody else's.
+            // Also postpone the extent if its log was reset or dropped during the round, which released the
+            // space set aside for it. The data is obsolete, and allocating a disk extent for it would take
+            // space from other writes.
             let unpromised = has_data && page.location.is_none() && claimed != Some(true);
             let shadow_is_gone =
                 e.shadow.is_some() && segment.and_then(|s| s.shadow_of(e.extent)) != e.shadow;
@@ -388,7 +405,9 @@ impl Disk {
                 let location = self.extents.take();
                 debug_assert!(location.is_some() || !is_backed, "there is an extent where one was promised");
                 if location.is_none() {
-                    // After a restart: what was discarded later, and its place given away, waits for the discard.
+                    // No disk extent is free, so postpone this extent until its data is discarded. This
+                    // happens after a restart, if the replayed log holds a write that was later discarded and
+                    // whose disk extent was reused.
                     e.postpone();
                     continue;
                 }
@@ -400,7 +419,8 @@ impl Disk {
                 e.freed_location = page.location.take();
             }
             if e.page_number.is_none() {
-                // Each free extent may need a page yet; only what is beyond is for mere tombstones.
+                // Give a page to an extent with only tombstones only if more pages than disk extents are
+                // free. Each free disk extent may still need a page for data.
                 let spare = has_data || self.pages.free() > self.extents.free();
                 e.page_number = if spare { self.pages.take() } else { None };
             }
@@ -451,7 +471,7 @@ impl Disk {
         self.round = Some(round);
     }
 
-    /// Everything of the round is durable.
+    /// Finishes a round after all its writes are durable.
     fn finish_round(&mut self, out: &mut Vec<StoreOutput>) {
         let Some(round) = self.round.take() else { return };
         self.pages_durable = self.page_sequence;
@@ -481,7 +501,8 @@ impl Disk {
         }
     }
 
-    /// Who waits for an extent that was left out of the round waits on, as long as there is something to write.
+    /// Postpones the jobs that wait for an extent that the round skipped, if the extent still has data to
+    /// write back.
     fn keep_waiting(&mut self, e: &RoundExtent, waiters: &mut BTreeMap<(SegmentKey, u32), Vec<u64>>) {
         let segment = self.segments.get(&e.key).filter(|s| s.life == e.life);
         let is_left_out = (e.page.is_none() || e.has_deferred_blocks)
@@ -495,7 +516,8 @@ impl Disk {
         let slot = e.next_slot().unwrap_or(false);
         let Some(page) = e.page else { return };
         let Some(s) = self.segments.get_mut(&e.key).filter(|s| s.life == e.life) else {
-            // Dropped meanwhile: what it had before is freed with it.
+            // The copy was dropped during the round, so free the page and the disk extent that this round
+            // allocated. The drop itself frees those that existed before.
             if let (None, Some(number)) = (e.old, e.page_number) {
                 self.pages.release(number);
             }
@@ -546,9 +568,11 @@ fn bytes_of(kind: &DiskOrderKind) -> usize {
     }
 }
 
-/// Takes what was only in the journal. Damage is of a block, not of the disk: put in place under the checksum that it
-/// does not pass, it is like any other damaged block. A record that has left the log meanwhile, or its copy the disk, left
-/// its place to others: that is no damage.
+/// Attaches `data`, which was read from the journal, to the blocks `which` of `e`.
+///
+/// A checksum mismatch is reported but does not fail the disk. The block is written in place with its
+/// original checksum, so later reads detect the damage. A mismatch is not reported if the record has left the
+/// log or the copy was dropped, because the space may have been reused.
 fn take_content(
     e: &mut RoundExtent,
     segment: Option<&Segment>,
@@ -578,7 +602,7 @@ fn apply(page: &mut Page, whole: Option<Lsn>, blocks: &[(u32, OverlayBlock)]) {
     }
 }
 
-/// One write for each run of adjacent blocks, up to the longest.
+/// Builds one write for each run of adjacent blocks, up to `WRITE_BLOCKS` blocks each.
 fn in_place_writes(start: u64, blocks: Vec<(u32, OverlayBlock)>, writes: &mut Vec<(u64, Vec<Bytes>)>) {
     let mut next = None;
     for (i, block) in blocks {

@@ -1,4 +1,5 @@
-//! Bulk is written once: data of long writes goes to shadows of their extents, and what holds for the journal holds for it.
+//! Tests for direct writes: the data of large writes bypasses the journal and is written only once
+//! (`shadow.rs`). The guarantees must be the same as for journalled data.
 
 mod common;
 
@@ -8,16 +9,16 @@ use holdfast_store::StoreConfig;
 use holdfast_store::testing::{Cut, Rig};
 use holdfast_types::*;
 
-/// Blocks of a write of the stream.
+/// Number of blocks in each write that `step` returns.
 const STEP: u32 = 32;
 const EXTENT_STEPS: u64 = (EXTENT_BLOCKS / STEP) as u64;
 
-/// One write of the stream through the extents: record `lsn` begins where the one before ended.
+/// Returns record `lsn` of a series of sequential writes. Each write starts where the previous one ended.
 fn step(lsn: u64) -> Record {
     write(1, lsn, (lsn as u32 - 1) * STEP, STEP)
 }
 
-/// The first extent, written by the stream and in place.
+/// Fills the first extent with sequential writes and waits for writeback.
 fn put_extent(rig: &mut Rig) {
     (1..=EXTENT_STEPS).for_each(|lsn| put(rig, step(lsn)));
     rig.idle();
@@ -27,7 +28,7 @@ fn free_extents(rig: &Rig) -> u64 {
     rig.store.usage().extents_free
 }
 
-/// Where the first block of a record lies on the disk, as block numbers.
+/// Returns the disk blocks that hold the data that record `lsn` wrote to `block`.
 fn places(rig: &Rig, block: u32, lsn: u64) -> Vec<u64> {
     places_of(rig, &content(block, 1, lsn))
 }
@@ -110,7 +111,8 @@ fn small_writes_into_a_stream_win_where_they_are_newer() {
     }
 }
 
-/// The data of the last batch may not have made it, and the batch with it; that of an earlier one has.
+/// Corrupt data of a direct write in the last batch must count as a torn write, so the batch is discarded. In
+/// an earlier batch, which was durable, the record must be kept and the block reported as bad.
 #[test]
 fn data_that_is_not_whole_is_torn_in_the_last_batch_and_damaged_in_an_earlier_one() {
     for is_last in [true, false] {
@@ -129,7 +131,7 @@ fn data_that_is_not_whole_is_torn_in_the_last_batch_and_damaged_in_an_earlier_on
         let last = rig.store.replica_state(key(0)).map(|s| s.last.lsn.0);
         assert_eq!(last, Some(if is_last { 1 } else { 3 }));
         if is_last {
-            // What comes in its place is as good as ever.
+            // A replacement for the torn record is stored normally.
             put(&mut rig, write(2, 2, 0, STEP));
             assert_eq!(joined(rig.run(key(0), read(0, STEP))), content(0, STEP, 2));
         } else {
@@ -164,7 +166,7 @@ fn a_disk_that_is_nearly_full_keeps_its_space_for_data() {
     rig.call(|s, now, _| s.create_replica(now, key(0)));
     let total = rig.store.usage().extents_total;
     let spare = rig.store.usage().extents_for_new_data;
-    // One block in each extent, until there is none.
+    // Write one block to each extent until no extent is available.
     for n in 0..spare {
         put(&mut rig, write(1, n + 1, n as u32 * EXTENT_BLOCKS + EXTENT_BLOCKS - 1, 1));
     }
@@ -198,7 +200,7 @@ fn an_extent_with_two_places_keeps_new_data_waiting_and_is_no_full_disk() {
     assert!(matches!(rig.run(key(0), one(lsn)), StoreOutcome::Appended { .. }), "its shadow is free");
 }
 
-/// Records 1 to `last` as the log has them.
+/// Reads records 1 to `last` from the log.
 fn log(rig: &mut Rig, last: u64) -> Vec<Record> {
     match rig.run(key(0), StoreOrder::ReadLog { after: Lsn(0), max_bytes: 64 << 20 }) {
         StoreOutcome::Log { records } if records.len() as u64 == last => records,
@@ -206,10 +208,11 @@ fn log(rig: &mut Rig, last: u64) -> Vec<Record> {
     }
 }
 
-/// What is written over what a record points to waits until the record's data is in the journal.
+/// The log must still return a direct write's data after its blocks were overwritten in place. The store
+/// copies that data to the journal first.
 #[test]
 fn the_log_has_bulk_that_was_written_over_in_place() {
-    // Nothing is trimmed, whatever the order in which the disk answers.
+    // Retain enough log that nothing is trimmed, regardless of the order of disk completions.
     let mut rig = Rig::format(48 * MIB, StoreConfig { log_retain_bytes: 4 * MIB, ..small() }, 1);
     rig.call(|s, now, _| s.create_replica(now, key(0)));
     let mut records: Vec<Record> = (1..=EXTENT_STEPS).map(step).collect();
@@ -236,7 +239,8 @@ fn the_log_has_bulk_that_was_written_over_in_place() {
     assert!(rig.events.is_empty(), "{:?}", rig.events);
 }
 
-/// A journal that is slow holds up what is to be written over, and nothing is lost by a power cut then.
+/// Blocks that hold a log record's data must stay intact while the write that copies them to the journal
+/// hangs. A power cut at that point must lose nothing.
 #[test]
 fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
     let mut rig = rig();
@@ -289,7 +293,7 @@ fn bulk_that_is_damaged_and_in_the_way_leaves_the_log() {
     assert_eq!(joined(rig.run(key(0), read(7, 1))), content(7, 1, EXTENT_STEPS + 1));
 }
 
-/// As many bytes of data as when all of it is in the journal, neither more nor less.
+/// The log retains the same amount of data for direct writes as for journalled writes.
 #[test]
 fn the_log_retains_as_much_direct_data_as_the_ring_would_hold() {
     let mut rig = rig();
@@ -299,11 +303,12 @@ fn the_log_retains_as_much_direct_data_as_the_ring_would_hold() {
     }
     let state = rig.store.replica_state(key(0)).expect("the copy is there");
     let told = (state.last.lsn.0 - state.trim.lsn.0) * u64::from(STEP) * BLOCK_BYTES as u64;
-    // An eighth of the ring is kept at least; when that is exceeded, three quarters of it stay.
+    // Expect about 1.5 to 2 MiB of retained data. The retention target is an eighth of the ring (2 MiB), and
+    // exceeding it trims the log to three quarters of the target.
     assert!((3 * MIB / 2 - MIB / 4..=2 * MIB + MIB / 4).contains(&told), "{told}");
 }
 
-/// Two places that only records keep are given back when another needs the room.
+/// Disk extents that only log records pin are freed when another write needs the space.
 #[test]
 fn extents_pinned_only_by_the_log_are_freed_on_demand() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), log_retain_bytes: 32 * MIB, ..small() };
@@ -319,7 +324,7 @@ fn extents_pinned_only_by_the_log_are_freed_on_demand() {
         }
         outcome
     };
-    // The same extent again and again: each time it moves.
+    // Overwrite one extent repeatedly. It moves to a new location each time.
     for _ in 0..6 {
         for n in 0..EXTENT_STEPS {
             one(&mut rig, n as u32 * STEP, STEP);
@@ -344,7 +349,7 @@ fn extents_pinned_only_by_the_log_are_freed_on_demand() {
     assert!(rig.store.replica_state(key(0)).is_some_and(|s| s.trim.lsn == Lsn(0)), "and the log is whole");
 }
 
-/// Bulk that may yet be cut off is not in the way of what is older.
+/// An uncommitted direct write does not block the writeback of older data.
 #[test]
 fn committed_data_is_written_back_despite_uncommitted_overwrites() {
     let mut rig = rig();

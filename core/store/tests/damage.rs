@@ -1,4 +1,5 @@
-//! What a store does with bits that flipped and blocks that cannot be read: found, told, healed, and never taken for content.
+//! Tests for flipped bits and unreadable blocks. The store must detect, report and repair the damage, and
+//! never return it as data.
 
 mod common;
 
@@ -7,7 +8,7 @@ use holdfast_store::testing::{Cut, Rig};
 use holdfast_store::{DiskActivity, OpenError, StoreEvent};
 use holdfast_types::*;
 
-/// The place of the only extent's block `n`.
+/// Returns the disk offset of block `n` of the only extent.
 fn place(rig: &Rig, n: u64) -> u64 {
     let layout = holdfast_store::layout(rig.disk.size(), &small()).expect("it was formatted");
     layout.extents.start + n * BLOCK_BYTES as u64
@@ -48,7 +49,7 @@ fn damage_in_the_journal_is_of_a_block_and_not_of_the_disk() {
         let mut rig = rig();
         put(&mut rig, write(1, 1, 0, 4));
         put(&mut rig, write(1, 2, 300, 1));
-        // After a restart the journal alone has what was not in place.
+        // After a restart, data that was not written back exists only in the journal.
         rig.restart(Cut::LoseAll);
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(2) });
         let places = places_of(&rig, &content(2, 1, 1));
@@ -80,7 +81,8 @@ fn damage_in_the_journal_is_of_a_block_and_not_of_the_disk() {
     }
 }
 
-/// It may be the device and not the medium: what the journal has is worth more than what would be put in place.
+/// Many read errors in the journal must fail the disk instead of being written back as damaged blocks. The
+/// device may be faulty while its medium is intact, so the journal is worth keeping.
 #[test]
 fn many_unreadable_journal_blocks_fail_the_disk() {
     let mut rig = rig();
@@ -94,7 +96,7 @@ fn many_unreadable_journal_blocks_fail_the_disk() {
     let failed =
         |e: &StoreEvent| matches!(e, StoreEvent::DiskFailed { activity: DiskActivity::ReadBack, .. });
     assert!(rig.events.iter().any(failed), "{:?}", rig.events);
-    // Nothing of it is lost.
+    // No data is lost once the device can be read again.
     rig.disk.faults.reads.clear();
     rig.restart(Cut::LoseAll);
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(20) });
@@ -103,7 +105,7 @@ fn many_unreadable_journal_blocks_fail_the_disk() {
     }
 }
 
-/// The slots of the only page number in use, as blocks of the disk, the newer one first.
+/// Returns the disk blocks of both slots of the only page in use, newer slot first.
 fn slots(rig: &Rig) -> [u64; 2] {
     let blocks = rig.disk.size() / BLOCK_BYTES as u64;
     let sequence = |n: &u64| u64::from_le_bytes(rig.disk.peek(*n)[24..32].try_into().expect("eight bytes"));
@@ -112,22 +114,24 @@ fn slots(rig: &Rig) -> [u64; 2] {
     slots.try_into().expect("one page was written")
 }
 
-/// Flips a bit of a page's table, or of what says whose it is.
+/// Flips a bit at byte `at` of a page slot, in the block table or the header.
 fn damage(rig: &mut Rig, slot: u64, at: u64) {
     rig.disk.flip_bit(slot * BLOCK_BYTES as u64 + at, 4);
 }
 
 #[test]
 fn a_damaged_page_makes_its_copy_incomplete_and_never_an_extent_of_zeros_or_of_old_blocks() {
-    // The second time there is an older page, which knows block 0 only and an old checksum of it. The third time the newer one
-    // does not even say whose it is, the fourth time it cannot be read.
+    // Each case is (writeback rounds, byte to damage in the page's newer slot). Byte 1500 is in the block
+    // table, byte 50 is in the header, and `None` makes the slot unreadable. After two rounds, the other slot
+    // holds an outdated page that must not be used.
     for (rounds, at) in [(1, Some(1500)), (2, Some(1500)), (2, Some(50)), (2, None)] {
         let mut rig = rig();
         for lsn in 1..=rounds {
             put(&mut rig, write(1, lsn, 0, lsn as u32));
             rig.idle();
         }
-        // A batch after the round says that its pages were durable.
+        // Write one more journal batch. It records that the pages are durable, so recovery cannot mistake the
+        // damage for a torn write.
         put(&mut rig, write(1, rounds + 1, 0, 1));
         let [newer, older] = slots(&rig);
         match at {
@@ -135,7 +139,8 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_an_extent_of_zeros_or_of_o
             None => drop(rig.disk.faults.reads.insert(newer)),
         }
         if rounds == 1 {
-            // Both slots have it, and the other one serves.
+            // After one round, both slots hold the same page, so damage to one is harmless. Check that, then
+            // damage the other slot too.
             rig.restart(Cut::LoseAll);
             assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
             assert!(rig.events.is_empty(), "{:?}", rig.events);
@@ -157,14 +162,14 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_an_extent_of_zeros_or_of_o
                 unreadable.iter().map(|n| n * BLOCK_BYTES as u64).collect::<Vec<_>>()
             );
             rig.events.clear();
-            // It can be written; then it can be read again.
+            // Simulate a sector that becomes readable again when it is rewritten.
             rig.disk.faults.reads.clear();
-            // What is in the log goes in place, perhaps over the damaged page; the copy stays what it is.
+            // Writeback may overwrite the damaged page, but the copy stays incomplete.
             rig.order(key(0), StoreOrder::Commit { lsn: state.last.lsn });
             rig.idle();
             assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
         }
-        // The owner sends the extent, and says so.
+        // Act as the owner: resync the extent and mark the copy as complete.
         let base = LogPosition::new(Epoch(1), Lsn(rounds + 1));
         let reset = StoreOrder::Reset { base, sealed: Epoch(1) };
         assert_eq!(rig.run(key(0), reset), StoreOutcome::Reset { since: Lsn(0) });
@@ -217,13 +222,14 @@ fn a_block_that_is_damaged_in_the_journal_is_healed_before_it_is_in_place() {
 
 #[test]
 fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
-    // Found by a read, by a round of writing back, and by either where the device cannot read it at all.
+    // Test all combinations: the page is damaged or unreadable, and either a read or a writeback round
+    // discovers this.
     for (by_read, unreadable) in [(true, false), (false, false), (true, true), (false, true)] {
         let mut rig = rig();
         rig.call(|s, now, _| s.create_replica(now, key(1)));
         put(&mut rig, write(1, 1, 0, 4));
         rig.idle();
-        // No page is in memory then.
+        // Restart to empty the page cache.
         rig.restart(Cut::LoseAll);
         for slot in slots(&rig) {
             if unreadable {
@@ -250,7 +256,7 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
             );
             let digest = rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) });
             let StoreOutcome::Digest { blocks, .. } = digest else { panic!("{digest:?}") };
-            // What the log has is there.
+            // Despite the lost page, the blocks that are known from the log must be intact.
             let has = |b: &BlockDigest| matches!(b.content, BlockContent::Good(_));
             assert!(blocks.iter().all(has) && blocks.iter().any(|b| b.lsn == Lsn(2)), "{blocks:?}");
             rig.restart(Cut::LoseAll);
@@ -265,8 +271,9 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
     }
 }
 
-/// Of which extent's page it is, if of any, nothing tells. On a disk with pages in both slots it was in no use, as the other one
-/// is blank; on one of an earlier formatting it may be the only one that was written.
+/// A disk of version 4 must open if one slot of a page is unreadable and the other is blank. Used pages fill
+/// both slots, so this page was unused. A disk of version 3 must be refused, because the unreadable slot may
+/// be the only one that was written.
 #[test]
 fn an_unreadable_slot_beside_a_blank_one_costs_nothing_unless_the_disk_is_of_an_earlier_formatting() {
     for version in [4, 3] {
@@ -321,7 +328,8 @@ fn a_torn_tail_is_cut_and_damage_in_the_middle_is_refused() {
         put(&mut rig, write(1, lsn, 0, 1));
     }
     let ring = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal;
-    // Batches of the format, the segment's state with the first record, then four of two blocks.
+    // Locate the batch of the third record. The journal starts with a one-block batch from formatting,
+    // followed by a two-block batch for each record.
     let third = ring.start + 4096 + 2 * 8192;
     rig.disk.flip_bit(third + 100, 0);
     rig.restart(Cut::LoseAll);
@@ -352,7 +360,8 @@ fn damage_to_the_data_of_a_record_is_refused_unless_it_is_known_to_be_committed(
         rig.disk.flip_bit(third + 4096 + 5, 0);
         rig.restart(Cut::LoseAll);
         if !committed {
-            // It may have been acknowledged because of this copy.
+            // The disk must be refused, because this copy may have been part of the quorum that acknowledged
+            // the damaged record.
             assert_eq!(rig.opened, Some(Err(OpenError::JournalCorrupt { sequence: 4, offset: third })));
             continue;
         }
@@ -367,13 +376,14 @@ fn damage_to_the_data_of_a_record_is_refused_unless_it_is_known_to_be_committed(
     }
 }
 
-/// What the power tore may be unreadable afterwards, and so may what the medium lost: a disk is not refused for less than a bit
-/// that flipped there would cost.
+/// A torn write or a media defect can make a block unreadable. When opening a disk, an unreadable block must
+/// cost no more than a flipped bit in that block.
 #[test]
 fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
     let block = BLOCK_BYTES as u64;
     let start = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal.start / block;
-    // Batches of the format, the segment's state with the first record, then three of two blocks.
+    // Locate the batches of the third and the last record, as block numbers. The journal starts with a
+    // one-block batch from formatting, followed by a two-block batch for each record.
     let (third, last) = (start + 1 + 4, start + 1 + 6);
     let lost = OpenError::Io(DiskFault::Io(61));
     let corrupt = OpenError::JournalCorrupt { sequence: 4, offset: third * block };
@@ -423,7 +433,8 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
     }
 }
 
-/// At whatever time: the other one knows the run that the disk was in last, has all pages, and a journal that is still there.
+/// Losing either superblock at any time must lose no data. The other must have the latest boot nonce, cover
+/// all pages and point to an intact journal.
 #[test]
 fn a_superblock_that_is_lost_costs_nothing() {
     const EXTENTS: u64 = 20;
@@ -434,7 +445,7 @@ fn a_superblock_that_is_lost_costs_nothing() {
         rig.call(|s, now, _| s.create_replica(now, key(0)));
         let block = |lsn: u64| (lsn % EXTENTS) as u32 * EXTENT_BLOCKS;
         (1..=count).for_each(|lsn| put(&mut rig, write(1, lsn, block(lsn), 64)));
-        // The power fails in the midst of writing back.
+        // Cut the power in the middle of writeback.
         rig.call(|s, now, out| s.checkpoint(now, out));
         (0..count % 32).for_each(|_| _ = rig.step());
         rig.disk.flip_bit(lost * BLOCK_BYTES as u64 + 40, 1);

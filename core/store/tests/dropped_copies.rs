@@ -1,5 +1,5 @@
-//! Copies that are given up while a round writes them back: their places go to others, and what the round has for them must
-//! not land there.
+//! Tests for copies that are dropped during a writeback round. Other copies reuse their disk extents, and the
+//! round must not overwrite the new data.
 
 mod common;
 
@@ -9,31 +9,32 @@ use holdfast_store::{layout, layout::Layout};
 use holdfast_types::*;
 use std::ops::Range;
 
-/// Blocks of another copy's writes: bulk, which goes to a place at once.
+/// Number of blocks in a write that is large enough to bypass the journal.
 const BULK: u32 = 64;
-/// How many places it takes: all that the other one had.
+/// Number of extents that a second copy writes after the first is dropped: enough to reuse all freed disk
+/// extents.
 const EXTENTS: u64 = 3;
 const SEEDS: u64 = 20;
 
-/// A copy with one block in place, and a newer state of it that waits to be written back.
+/// Creates a copy with one block in place and a newer version of that block awaiting writeback.
 fn dirty_copy(seed: u64) -> (Rig, Layout) {
     let mut rig = Rig::format(48 * MIB, small(), seed);
     rig.call(|s, now, _| s.create_replica(now, key(0)));
     put(&mut rig, write(1, 1, 0, 1));
     rig.idle();
-    // From here on its page is on the disk only.
+    // Reopen the disk to evict the page from the cache.
     rig.reopen();
     put(&mut rig, write(1, 2, 0, 1));
     let layout = layout(rig.disk.size(), &rig.config).expect("the disk has one");
     (rig, layout)
 }
 
-/// As far as it goes while the disk holds some orders.
+/// Runs until the only disk requests left are those that `faults.held` stalls.
 fn run_until_blocked(rig: &mut Rig) {
     while rig.step() {}
 }
 
-/// Begins to write back; the disk does not do what concerns `held`.
+/// Starts a writeback round. The disk stalls all requests to the byte range `held`.
 fn begin_round(rig: &mut Rig, held: Range<u64>) {
     rig.disk.faults.held = held;
     rig.now = rig.store.next_timer().expect("it writes back after a while").max(rig.now);
@@ -42,7 +43,7 @@ fn begin_round(rig: &mut Rig, held: Range<u64>) {
     assert!(rig.disk.waiting() > 0, "the round waits for the disk");
 }
 
-/// Gives the copy up; then another one writes to the places that are free.
+/// Drops the copy of segment 0, then has a copy of segment 1 write to the freed disk extents.
 fn drop_and_write_another(rig: &mut Rig) {
     rig.call(|s, now, out| s.drop_replica(now, key(0), out));
     run_until_blocked(rig);
@@ -55,7 +56,7 @@ fn drop_and_write_another(rig: &mut Rig) {
     run_until_blocked(rig);
 }
 
-/// What another copy writes: the front of an extent each.
+/// Returns write `lsn` for the copy of segment 1. Each write covers the start of a different extent.
 fn second_copy_write(lsn: u64) -> Record {
     write(1, lsn, front(lsn), BULK)
 }
@@ -106,8 +107,8 @@ fn a_round_that_has_not_begun_to_write_leaves_out_a_copy_that_is_gone() {
     }
 }
 
-/// Bulk that replaces a part of an extent lies in a place of its own until it is written in place. Others get that place as
-/// soon as the copy is gone, also while a round reads there.
+/// A copy is dropped while writeback reads data from its shadow extent, and another copy reuses that disk
+/// extent. Writeback may then read the other copy's data, and must not report this as damage.
 #[test]
 fn reuse_of_a_dropped_copys_shadow_is_not_reported_as_damage() {
     for seed in 1..=SEEDS {
@@ -115,7 +116,7 @@ fn reuse_of_a_dropped_copys_shadow_is_not_reported_as_damage() {
         rig.call(|s, now, _| s.create_replica(now, key(0)));
         (0..4).for_each(|n| put(&mut rig, write(1, n + 1, n as u32 * BULK, BULK)));
         rig.idle();
-        // Memory for records is short: the last one is on the disk only.
+        // Exceed the log's memory limit, so that the data of the last record is only on disk.
         (5..=8).for_each(|lsn| drop(rig.run(key(0), append(vec![write(1, lsn, EXTENT_BLOCKS + 1, BULK)]))));
         rig.run(key(0), append(vec![write(1, 9, 0, BULK)]));
         let layout = layout(rig.disk.size(), &rig.config).expect("the disk has one");

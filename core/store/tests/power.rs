@@ -1,5 +1,5 @@
-//! Random orders, power cuts at any moment, and a model: what was answered is there, reads are right, nothing
-//! leaks, and no cut is taken for damage.
+//! Random requests and power cuts, checked against a model. Acknowledged data must survive, reads must be
+//! correct, no space may leak, and no power cut may be reported as damage.
 
 mod common;
 
@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 const SEGMENTS: u32 = 3;
 const BLOCKS: u64 = 5 * EXTENT_BLOCKS as u64;
 
-/// What one segment should hold.
+/// The expected state of one segment.
 #[derive(Default)]
 struct Model {
     /// Record `i` has LSN `i + 1`.
     log: Vec<Record>,
-    /// The log before a cut that was not answered yet.
+    /// The log as it was before a truncation that has not been acknowledged yet.
     before_cut: Option<Vec<Record>>,
     epoch: u64,
     sealed_order: Option<(u64, u64)>,
@@ -27,11 +27,12 @@ struct Model {
     commit: u64,
     appends: BTreeMap<u64, u64>,
     reads: BTreeMap<u64, (BlockRange, u64)>,
-    /// Where a stream of long writes goes on.
+    /// The block at which the sequential write stream continues.
     stream: u32,
 }
 
-/// The LSN whose data block holds at commit position `commit`; None: absent.
+/// Returns the LSN of the write that `block` holds at commit position `commit`, or `None` if the block is
+/// absent.
 fn holder(log: &[Record], block: u32, commit: u64) -> Option<u64> {
     let touching = |r: &&Record| r.range().is_some_and(|g| (g.start.0..g.end().0).contains(&block));
     let last = log[..commit as usize].iter().rev().find(touching)?;
@@ -90,7 +91,8 @@ impl Run {
         }
     }
 
-    /// A write behind the last one, to the end of the extent at most; now and then the stream begins anew.
+    /// Returns the next sequential write, which never crosses an extent boundary. The stream occasionally
+    /// restarts at a random extent.
     fn next_of_stream(&mut self, n: usize, lsn: u64) -> Record {
         let at = self.models[n].stream;
         let is_new = at.is_multiple_of(EXTENT_BLOCKS) || self.rng.one_in(20);
@@ -128,7 +130,7 @@ impl Run {
         let last = self.models[n].log.len() as u64;
         self.models[n].appends.insert(number, last);
         if let Some(StoreOutcome::Refused(refusal)) = self.rig.outcomes.get(&number) {
-            // Nothing of it is in the log.
+            // A refused append leaves the log unchanged.
             assert_eq!(*refusal, StoreRefusal::Later);
             self.rig.outcomes.remove(&number);
             let m = &mut self.models[n];
@@ -200,7 +202,8 @@ impl Run {
                 self.models[n].sealed_order = Some((number, epoch));
             }
             15 if self.rng.one_in(2) => {
-                // Room that no record uses, or one that is on its way already: every count has to stay right.
+                // Reserve space that no record uses, or for a record that is already in flight. The
+                // accounting must stay correct.
                 let extent = ExtentIndex((self.rng.below(BLOCKS) / u64::from(EXTENT_BLOCKS)) as u32);
                 let after = Lsn((self.models[n].log.len() as u64 + 3).saturating_sub(self.rng.below(6)));
                 let number = self.rig.order(k, StoreOrder::ReserveSpace { extent, after });
@@ -226,7 +229,8 @@ impl Run {
 
     fn power_cut(&mut self) {
         let cut = [Cut::LoseAll, Cut::Torn, Cut::KeepAll][self.rng.below(3) as usize];
-        // The device may be a larger one when the host is back, and the power may go again before that is written down.
+        // Sometimes grow the device, and sometimes cut the power again during recovery, possibly before the
+        // new size is recorded.
         if self.rng.one_in(8) {
             self.rig.disk.resize(self.rig.disk.size() + GROWTH_MIN_BYTES);
         }
@@ -257,7 +261,8 @@ impl Run {
             assert!(state.sealed.0 >= m.sealed, "a promise is gone");
             assert!(state.last.lsn.0 >= m.durable, "an answered record is gone");
             assert!(state.applied.0 <= m.commit, "applied beyond what was committed");
-            // What is in place must be readable before anything is committed again.
+            // Before committing anything again, check that reads reflect at least the recovered commit
+            // position.
             let range = BlockRange::new(BlockIndex(0), BLOCKS as u32);
             let outcome = self.rig.run(k, StoreOrder::Read { range });
             self.models[n].check_read(range, state.applied.0, &joined(outcome));
@@ -281,7 +286,7 @@ impl Run {
         self.check_all();
     }
 
-    /// A segment's log. Records that are in place may leave it while it is read.
+    /// Reads a segment's whole log. Retries if written-back records were trimmed during the read.
     fn whole_log(&mut self, k: SegmentKey) -> (ReplicaState, Vec<Record>) {
         loop {
             let state = self.rig.store.replica_state(k).expect("it is there");
@@ -315,7 +320,7 @@ impl Run {
         assert_eq!(usage.dirty_bytes, 0);
         self.rig.restart(Cut::Torn);
         assert!(self.rig.store.segments().is_empty());
-        // Seconds pass here while orders are under way.
+        // The test advances the clock by seconds while requests are in flight, so ignore latency events.
         let silence = |e: &StoreEvent| {
             matches!(
                 e,

@@ -1,4 +1,4 @@
-//! Room for data that is to come: it is kept, used, given back, and refused by name.
+//! Tests for space reservations: how they are made, consumed, released and refused.
 
 mod common;
 
@@ -15,7 +15,7 @@ fn reserve(extent: u32, after: u64) -> StoreOrder {
     StoreOrder::ReserveSpace { extent: ExtentIndex(extent), after: Lsn(after) }
 }
 
-/// Fills the disk but for `left` extents; the log's end.
+/// Fills all but `left` extents of the disk and returns the last LSN.
 fn fill(rig: &mut Rig, left: u32) -> u64 {
     let count = rig.store.usage().extents_total as u32 - left;
     for extent in 0..count {
@@ -33,14 +33,14 @@ fn reserved_space_is_available_only_to_its_record() {
     assert_eq!(rig.store.usage().extents_for_new_data, 1);
     assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
     assert_eq!(rig.store.usage().extents_for_new_data, 0);
-    // Asked again it is the same room.
+    // A repeated request reuses the reservation.
     assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
     assert_eq!(rig.run(key(1), reserve(0, 0)), FULL);
     assert_eq!(rig.run(key(1), append(vec![write(1, 1, 0, 1)])), FULL);
     put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
     rig.idle();
     assert_eq!(rig.store.usage().extents_free, 0);
-    // What is in place needs no room.
+    // An allocated extent needs no additional space.
     assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), StoreOutcome::SpaceReserved { spare: 0 });
     assert_eq!(rig.run(key(0), reserve(101, lsn + 1)), FULL);
 }
@@ -55,7 +55,7 @@ fn an_unused_reservation_is_released() {
     assert_eq!(rig.run(key(1), reserve(0, 0)), FULL);
     rig.now += Duration::from_secs(2);
     assert_eq!(rig.run(key(1), reserve(0, 0)), StoreOutcome::SpaceReserved { spare: 0 });
-    // A copy's end gives back what is kept for it.
+    // Dropping a copy releases its reservations.
     rig.call(|s, now, out| s.drop_replica(now, key(1), out));
     rig.settle();
     assert_eq!(rig.store.usage().extents_for_new_data, 1);
@@ -66,7 +66,8 @@ fn an_older_record_does_not_use_up_what_is_kept_for_a_newer_one() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     let lsn = fill(&mut rig, 1);
-    // The owner has ordered a write, a discard, and asks for room to write again; this copy has none of them yet.
+    // Simulate a lagging copy: the reservation for a write arrives before an older write and a discard of the
+    // same extent. These two records must not use up the reservation.
     assert_eq!(rig.run(key(0), reserve(100, lsn + 2)), StoreOutcome::SpaceReserved { spare: 0 });
     put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
     put(&mut rig, zero(1, lsn + 2, 100 * EXTENT_BLOCKS, EXTENT_BLOCKS));
@@ -96,12 +97,13 @@ fn space_about_to_be_freed_is_refused_with_later() {
     let mut rig = rig();
     let lsn = fill(&mut rig, 0);
     assert_eq!(rig.run(key(0), reserve(100, lsn)), FULL);
-    // Not committed yet, as at a copy that hears of the commit a moment later.
+    // Append a discard without committing it. Its space will be free soon, so the refusal must change from
+    // `Full` to `Later`.
     rig.run(key(0), append(vec![zero(1, lsn + 1, 0, EXTENT_BLOCKS)]));
     assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), LATER);
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn + 1) });
     assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), LATER);
-    // Being asked for is a reason to write back: no timer is needed.
+    // The refusal itself starts writeback, so the space must become free without any timer firing.
     rig.settle();
     assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), StoreOutcome::SpaceReserved { spare: 0 });
 }
@@ -122,7 +124,7 @@ fn a_copy_is_said_to_be_gone_when_no_crash_brings_it_back() {
     assert_eq!(rig.dropped, [key(0)]);
     rig.restart(Cut::LoseAll);
     assert_eq!(rig.store.segments(), []);
-    // Who missed that asks again.
+    // Dropping the copy again must report `Dropped` again, for a caller that missed the first notification.
     drop_it(&mut rig);
     assert_eq!(rig.dropped, [key(0), key(0)]);
 }
@@ -135,7 +137,8 @@ fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
     }
     rig.now = rig.store.next_timer().expect("there is something to write back");
     rig.call(|s, now, out| s.timer(now, out));
-    // The round has begun and has no place for its four extents yet.
+    // Reset the log after the writeback round has started, but before it has allocated its four extents.
+    // Another copy then claims all free space.
     let base = LogPosition::new(Epoch(1), Lsn(4));
     rig.order(key(0), StoreOrder::Reset { base, sealed: Epoch(2) });
     rig.call(|s, now, _| s.create_replica(now, key(1)));
@@ -152,7 +155,7 @@ fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
     }
 }
 
-/// A block with data, as an image brings it.
+/// Returns a block with data, as another copy sends it during a resync.
 fn image_block(block: u32, lsn: u64) -> ImageBlock {
     let data = content(block, 1, lsn);
     ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), crc: crc32c(&data), data: Some(data) }
@@ -168,7 +171,7 @@ fn a_replayed_write_that_was_discarded_reserves_no_space_for_new_data() {
     rig.idle();
     put(&mut rig, zero(1, lsn + 2, block, EXTENT_BLOCKS));
     rig.idle();
-    // Its place goes to another copy.
+    // Another copy reuses the freed disk extent.
     assert!(matches!(rig.run(key(1), append(vec![write(1, 1, 0, 1)])), StoreOutcome::Appended { .. }));
     rig.order(key(1), StoreOrder::Commit { lsn: Lsn(1) });
     rig.idle();
@@ -176,7 +179,7 @@ fn a_replayed_write_that_was_discarded_reserves_no_space_for_new_data() {
     for wants in [reserve(100, lsn + 2), append(vec![write(1, lsn + 3, block, 1)]), image] {
         rig.restart(Cut::LoseAll);
         assert_eq!(rig.run(key(0), wants.clone()), LATER, "{wants:?}");
-        // What needs no place goes on.
+        // Requests that need no new space still succeed.
         assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
         assert_eq!(rig.run(key(0), wants.clone()), FULL, "written back, the log claims nothing: {wants:?}");
     }
@@ -205,7 +208,8 @@ fn an_image_that_a_round_leaves_out_is_not_installed_before_it_is_in_place() {
     let mut rig = rig();
     let base = LogPosition::new(Epoch(1), Lsn(1));
     rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(1) });
-    // Extents that hold nothing any more keep their pages, until there are fewer left than a round will want.
+    // Use up pages by writing and discarding extents, which keep their pages for tombstones. Stop when too
+    // few pages are free to install `all` new extents in one writeback round.
     let all = rig.store.usage().extents_total as u32;
     let pages = u64::from(layout(48 * MIB, &small()).expect("it was formatted so").pages());
     let (mut lsn, mut extent) = (1, 0);
@@ -230,7 +234,7 @@ fn an_image_that_a_round_leaves_out_is_not_installed_before_it_is_in_place() {
             rig.order(key(0), StoreOrder::InstallImage { blocks })
         })
         .collect();
-    // The power fails when the first round has answered.
+    // Run until the first `InstallImage` requests complete. Their data must survive the power cut below.
     while !orders.iter().any(|o| rig.outcomes.contains_key(o)) {
         if !rig.step() {
             rig.idle();
@@ -243,7 +247,7 @@ fn an_image_that_a_round_leaves_out_is_not_installed_before_it_is_in_place() {
         .collect();
     assert!(installed.len() < all as usize, "the round had pages for all of them");
     rig.restart(Cut::LoseAll);
-    // Of an incomplete copy nothing is read for initiators.
+    // An incomplete copy refuses reads, so mark it as complete first.
     let complete = StoreOrder::Complete { dedup: DedupState::default() };
     assert_eq!(rig.run(key(0), complete), StoreOutcome::Completed);
     for e in installed {
@@ -281,7 +285,8 @@ fn an_incomplete_copy_whose_discards_hold_all_pages_goes_on() {
 fn copies_that_hold_nothing_agree_whatever_they_know_of_the_discard() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
-    // One copy learns, so that it notes a discard of what it does not have; the other knows that nothing was there.
+    // Discard a never-written block on a complete copy (segment 0) and on a learner (segment 1). Only the
+    // learner records a tombstone, but their digests must still agree.
     let base = LogPosition::new(Epoch(1), Lsn(1));
     rig.run(key(1), StoreOrder::Reset { base, sealed: Epoch(1) });
     put(&mut rig, record(1, 1, RecordBody::Start));
@@ -304,12 +309,14 @@ fn copies_that_hold_nothing_agree_whatever_they_know_of_the_discard() {
 #[test]
 fn a_writer_that_outruns_the_disk_does_not_fill_the_memory() {
     let block = |lsn: u64| (lsn as u32 * 16) % (16 * EXTENT_BLOCKS);
-    // The others' quorum commits a record before the journal of this copy has it, or after.
+    // Test commits that arrive before (`early`) and after this copy has journalled the records. An early
+    // commit happens when other copies form the quorum.
     for early in [true, false] {
         let mut rig = rig();
         let mut highest = 0;
         for round in 0..48 {
-            // Half a MiB at a time: one write to the journal, and eight in place.
+            // Append half a MiB at a time. This takes one journal write but eight in-place writes, so
+            // writeback falls behind.
             let records = (1..=8).map(|n| round * 8 + n).map(|n| write(1, n, block(n), 16)).collect();
             let appended = rig.order(key(0), append(records));
             if early {
@@ -323,7 +330,7 @@ fn a_writer_that_outruns_the_disk_does_not_fill_the_memory() {
         }
         let limit = rig.config.log_memory_bytes as u64;
         assert!(highest > limit / 2 && highest <= limit, "{highest} bytes of content in memory");
-        // What is only in the journal is read from there, now, when it is in place and after a power cut.
+        // Data evicted from memory must be readable from the journal, after writeback and after a power cut.
         for step in 0..3 {
             for lsn in 129..=384 {
                 assert_eq!(joined(rig.run(key(0), read(block(lsn), 16))), content(block(lsn), 16, lsn));
@@ -338,7 +345,8 @@ fn no_extent_waits_for_others_that_are_written_all_the_time() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), direct_from_blocks: u32::MAX, ..small() };
     let mut rig = Rig::format(128 * MIB, config, 1);
     rig.call(|s, now, _| s.create_replica(now, key(0)));
-    // More of thirty extents than a round takes is waiting whenever one begins.
+    // Keep rewriting thirty extents, which is more than one writeback round can take. Each of them must still
+    // be written back soon.
     for round in 0.. {
         let write = |lsn| write(1, lsn, lsn as u32 % 30 * EXTENT_BLOCKS, EXTENT_BLOCKS);
         let lsn = 1 + round * 4;

@@ -1,4 +1,4 @@
-//! What a store promises, one promise a test.
+//! Tests for the store's guarantees, one guarantee per test.
 
 mod common;
 
@@ -55,7 +55,8 @@ fn a_lone_block_costs_two_blocks_in_the_journal_and_one_flush() {
     assert_eq!((rig.disk.bytes_written - bytes, rig.disk.flushes - flushes), (8192, 1));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(2) });
     rig.idle();
-    // The commit position, the block, the page; two flushes.
+    // Writeback adds three blocks (commit position, data, page) and two flushes. The commit position's
+    // durable write counts as a third flush.
     assert_eq!((rig.disk.bytes_written - bytes, rig.disk.flushes - flushes), (8192 + 3 * 4096, 4));
 }
 
@@ -162,7 +163,7 @@ fn a_full_disk_refuses_data_takes_discards_and_goes_on() {
     }
     let full = StoreOutcome::Refused(StoreRefusal::Full);
     assert_eq!(rig.run(key(0), append(vec![write(1, lsn + 1, total * EXTENT_BLOCKS, 1)])), full);
-    // An extent that is there takes more.
+    // An allocated extent still accepts writes.
     put(&mut rig, write(1, lsn + 1, 7, 1));
     put(&mut rig, zero(1, lsn + 2, 0, EXTENT_BLOCKS));
     rig.idle();
@@ -187,7 +188,8 @@ fn appends_given_before_a_refusal_was_heard_of_are_refused_with_it() {
     let refused = StoreOutcome::Refused(StoreRefusal::Later);
     let orders = [cut, append(vec![write(2, 3, 0, 1)]), append(vec![write(2, 4, 0, 1)])];
     for order in orders {
-        // The second one would follow record 1.2, which the first one was to cut.
+        // All three appends must be refused, although only the first is damaged. If accepted, the second
+        // would follow record 2 of epoch 1, which the first was meant to truncate.
         let number = rig.order(key(0), order);
         assert_eq!(rig.outcomes.get(&number), Some(&refused));
     }
@@ -210,7 +212,7 @@ fn a_dropped_copy_is_gone_for_good_and_its_space_is_free() {
     rig.restart(Cut::LoseAll);
     assert_eq!(rig.store.segments(), []);
     assert_eq!(usage(rig.store.usage()), usage(before));
-    // Made anew, it is empty, also after what the first life left on the disk is read again.
+    // A recreated copy is empty, even after a restart reads the pages that the dropped copy left on the disk.
     rig.call(|s, now, _| s.create_replica(now, key(0)));
     put(&mut rig, write(1, 1, 512, 1));
     rig.idle();
@@ -227,7 +229,8 @@ fn a_log_reset_reports_the_last_written_back_lsn() {
     put(&mut rig, write(1, 2, 1, 1));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(2) });
     let base = LogPosition::new(Epoch(1), Lsn(10));
-    // Record 2 is committed, and lies in the log alone, which is gone now.
+    // The reset must report LSN 1. Record 2 is committed but exists only in the log, which the reset
+    // discards.
     let reset = StoreOutcome::Reset { since: Lsn(1) };
     assert_eq!(rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(2) }), reset);
     assert_eq!(rig.store.replica_state(key(0)).and_then(|s| s.incomplete_since), Some(Lsn(1)));
@@ -248,7 +251,8 @@ fn a_learner_merges_images_and_records_in_any_order() {
         ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), crc, data: Some(data) }
     };
     let gone = ImageBlock { block: BlockIndex(2), lsn: Lsn(6), crc: 0, data: None };
-    // Block 0 is older than the record, block 1 newer than what is in place, block 3 ahead of the log.
+    // The highest LSN must win for each block. Block 0 of the image loses to record 11, block 1 replaces the
+    // stored block, and block 3 arrives before its record 12.
     let blocks = vec![image(0, 9), image(1, 5), gone, image(3, 12)];
     assert_eq!(rig.run(key(0), StoreOrder::InstallImage { blocks }), StoreOutcome::Installed);
     rig.restart(Cut::LoseAll);
@@ -291,7 +295,8 @@ fn the_ring_goes_round_many_times() {
 fn uncommitted_records_do_not_pin_the_ring() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
-    // The owner of segment 1 is gone: its records stay uncommitted.
+    // Leave the records of segment 1 uncommitted, as if it had lost its owner. They must survive while the
+    // writes of segment 0 wrap the ring.
     assert!(matches!(
         rig.run(key(1), append((1..=20).map(|l| write(1, l, 0, 16)).collect())),
         StoreOutcome::Appended { .. }
@@ -379,7 +384,7 @@ fn a_full_disk_takes_new_data_once_its_device_has_grown() {
         rig.idle();
     }
     assert!(u64::from(extent) > 2 * GROWTH_MIN_BYTES / EXTENT_BYTES as u64);
-    // What lies in each part is found by one who knows the disk from its superblocks only, whichever of them is left.
+    // Either superblock alone must be enough to find the data in every region.
     for lost in 0..2 {
         let mut disk = rig.disk.clone();
         disk.flip_bit(lost * BLOCK_BYTES as u64 + 40, 1);
@@ -469,7 +474,7 @@ fn a_checkpoint_ends_although_its_owner_goes_on_writing() {
     assert!(!rig.store.is_checkpointed());
     let mut lsn = 10;
     while !rig.store.is_checkpointed() {
-        // A record is in the log, and committed, between any two answers of the disk.
+        // Append and commit a record between every two disk completions.
         lsn += 1;
         rig.order(key(0), append(vec![write(1, lsn, lsn as u32 % 8 * 300, 1)]));
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn - 1) });
@@ -499,7 +504,8 @@ fn tombstones_do_not_use_up_the_pages() {
     rig.idle();
     rig.restart(Cut::LoseAll);
     assert_eq!(joined(rig.run(key(0), read(5, 1))), content(5, 1, lsn + 1));
-    // An extent whose tombstone was folded still counts as changed, and ships as absent.
+    // An extent whose tombstone page was freed still counts as changed, and its image lists all blocks as
+    // absent.
     let StoreOutcome::Changed { extents } = rig.run(key(0), StoreOrder::Changed { since: Lsn(1) }) else {
         panic!("no list")
     };
@@ -535,7 +541,8 @@ fn writing_back_keeps_few_orders_at_the_disk() {
 fn while_clients_write_a_round_writes_little_more_than_they_do() {
     let mut rig = rig();
     (1..=60).for_each(|lsn| put(&mut rig, write(1, lsn, lsn as u32 * 2, 1)));
-    // Somebody writes again just when a round begins.
+    // Append a client write just as the writeback round starts. The round must then be throttled, so most
+    // data stays dirty.
     rig.now = rig.store.next_timer().expect("there is something to write back");
     rig.call(|s, now, out| s.timer(now, out));
     rig.order(key(0), append(vec![write(1, 61, 500, 1)]));
@@ -554,7 +561,8 @@ fn a_digest_does_not_claim_a_later_state_because_one_block_was_looked_at_again()
     put(&mut rig, write(1, 1, 0, 1));
     put(&mut rig, write(1, 2, 1, 1));
     rig.idle();
-    // The first look at block 0 fails, so that there is a second one.
+    // Corrupt block 0, so that the digest retries it after record 3 is committed. The digest must still
+    // report the state at LSN 2.
     let places = places_of(&rig, &content(0, 1, 1));
     rig.disk.flip_bit(places.last().expect("it is in place") * BLOCK_BYTES as u64, 0);
     let digest = rig.order(key(0), StoreOrder::Digest { extent: ExtentIndex(0) });
@@ -565,7 +573,8 @@ fn a_digest_does_not_claim_a_later_state_because_one_block_was_looked_at_again()
     assert_eq!((at, blocks[1].lsn), (Lsn(2), Lsn(2)), "{blocks:?}");
 }
 
-/// An earlier build, which would take a journal of today for shorter than it is, must find no superblock that it knows.
+/// Opening a disk must upgrade both superblocks to the current version, which locks out older builds. If an
+/// older build opened the disk, it would mistake newer journal batches for the end of the log.
 #[test]
 fn a_disk_of_an_earlier_version_is_renewed_in_both_superblocks_when_it_is_opened() {
     let mut rig = rig();
@@ -576,7 +585,8 @@ fn a_disk_of_an_earlier_version_is_renewed_in_both_superblocks_when_it_is_opened
     assert!(matches!(rig.opened, Some(Ok(_))), "{:?}", rig.opened);
     assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
     assert_eq!([0, 1].map(|n| rig.disk.peek(n)[12]), [4, 4]);
-    // One of a later version is enough: the other one is what was there before.
+    // A single superblock with a newer version is enough to refuse the disk, because the other superblock is
+    // outdated.
     as_version(&mut rig, 1, 5);
     rig.restart(Cut::KeepAll);
     assert!(

@@ -1,87 +1,76 @@
-//! Block requests: what a front end (iSCSI, NBD) asks of a volume, and what comes back. Offsets and lengths
-//! are bytes, multiples of a sector.
+//! Block requests that a front end (iSCSI, NBD) sends to a volume, and their replies. Offsets and lengths are
+//! in bytes and are multiples of the sector size.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
 use thiserror::Error;
 
-/// A request to a volume. A completed write is on stable storage on a write quorum, always (WCE=0).
+/// A request to a volume. A completed write is always on stable storage on a write quorum of copies. There is
+/// no volatile write cache (WCE=0 in SCSI).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockRequest {
-    /// Read `len` bytes.
     Read {
-        /// From this byte of the volume.
         offset: u64,
-        /// How many bytes.
         len: u32,
     },
-    /// Write. The pieces follow each other; what they add up to is a multiple of a sector.
+    /// Writes the buffers contiguously. Their total length is a multiple of the sector size.
     Write {
-        /// To this byte of the volume.
         offset: u64,
-        /// The content.
         data: Vec<Bytes>,
     },
-    /// The range reads as zeros afterwards; its space is given back where whole extents are covered.
+    /// Makes the range read as zeros, and frees the extents that it covers completely.
     Zero {
-        /// From this byte of the volume.
         offset: u64,
-        /// How many bytes.
         len: u64,
     },
-    /// Write if the content is as given. At most one block, never across two.
+    /// Writes `data` if the current content equals `compare`. The range must be within a single block.
     CompareAndWrite {
-        /// To this byte of the volume.
         offset: u64,
-        /// What must be there.
+        /// Expected content.
         compare: Bytes,
-        /// What to write, as long as `compare`.
+        /// New content, of the same length as `compare`.
         data: Bytes,
     },
-    /// Wait until every earlier write of this session that is not complete is complete.
+    /// Waits until all earlier writes of this session are complete.
     Flush,
-    /// Which parts of the range hold data.
+    /// Queries which parts of the range are allocated.
     Status {
-        /// From this byte of the volume.
         offset: u64,
-        /// How many bytes.
         len: u64,
     },
 }
 
-/// What a request brought.
+/// The reply to a successful [`BlockRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockReply {
-    /// Done.
     Done,
-    /// The content, in pieces that follow each other.
+    /// The data that was read, as consecutive buffers.
     Data(Vec<Bytes>),
-    /// From the start of the range on, runs that cover it.
+    /// Consecutive ranges that cover the queried range from its start.
     Status(Vec<StatusRange>),
 }
 
-/// A run of a volume that holds data throughout, or none.
+/// A range of a volume that is either fully allocated or fully unallocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatusRange {
-    /// How many bytes.
+    /// Length in bytes.
     pub len: u64,
-    /// Whether data is there; what is absent reads as zeros.
+    /// True if the range holds data. Unallocated ranges read as zeros.
     pub allocated: bool,
 }
 
-/// Why a request failed. Loss of peers or of quorum is not among these: such a request waits.
+/// The reason why a request failed. Losing peers or the quorum is not an error: the request waits instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BlockError {
-    /// COMPARE AND WRITE found another content; the first differing byte.
+    /// COMPARE AND WRITE found different content.
     #[error("content differs at byte {at} of the compared range")]
     Miscompare {
-        /// Offset in the compared range.
+        /// Offset of the first differing byte within the compared range.
         at: u32,
     },
-    /// The range does not lie in the volume.
     #[error("the range lies outside the volume")]
     OutOfRange,
-    /// No room left on the disks of a write quorum.
+    /// The write needs new space, and the disk of at least one in-sync copy is full.
     #[error("no space is left on the disks of this volume's copies")]
     NoSpace,
     /// No copy of the data passes its checksum.
@@ -90,16 +79,15 @@ pub enum BlockError {
     /// The volume was deleted.
     #[error("the volume no longer exists")]
     Gone,
-    /// The request was fenced: its initiator goes on through another gateway.
+    /// The request was fenced because its initiator has failed over to another gateway.
     #[error("the session was taken over by another gateway")]
     Fenced,
-    /// A write of somebody else to an image, or to a disk that a virtual machine has, or had since the write was sent.
+    /// The client may not write to this volume. Either the volume is a read-only image, or it is the disk of
+    /// a VM that has run at any time since the write was sent.
     #[error("the volume is an image, or the disk of a virtual machine, to which only that one may write")]
     InUse,
-    /// The request is not one that a volume carries out.
     #[error("the request is not valid")]
     Invalid,
 }
 
-/// What a request came to.
 pub type BlockResult = Result<BlockReply, BlockError>;

@@ -1,4 +1,4 @@
-//! What a gateway serves: every volume of the cluster by name, and who may log in over iSCSI.
+//! The exports of a gateway: all volumes of the cluster by name, and the iSCSI login credentials.
 
 use crate::VolumeId;
 use alloc::{collections::BTreeMap, string::String};
@@ -7,18 +7,17 @@ use core::fmt;
 /// A volume as initiators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
-    /// The volume.
     pub volume: VolumeId,
-    /// Its size in bytes, a multiple of a block.
+    /// Size in bytes, a multiple of the block size.
     pub size: u64,
-    /// Changes never, same on every node: the source of the SCSI serial number and NAA identifier.
+    /// Source of the SCSI serial number and NAA identifier. Immutable, and the same on every node.
     pub unique_id: u64,
 }
 
 /// A CHAP secret (RFC 1994). Never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ChapSecret {
-    /// The name that the initiator gives.
+    /// User name that the initiator must present.
     pub user: String,
     /// The secret, 12 to 255 bytes.
     pub secret: String,
@@ -35,26 +34,28 @@ impl fmt::Debug for ChapSecret {
 pub struct Exports {
     /// Volumes by name.
     pub volumes: BTreeMap<String, Export>,
-    /// When set, an iSCSI login must pass CHAP with it.
+    /// If set, iSCSI logins must pass CHAP with this secret.
     pub chap: Option<ChapSecret>,
-    /// The node was never let into its cluster: there is nothing to serve, which says nothing of any volume.
+    /// True if the node has never been admitted to its cluster. The volume list is then empty, whether or not
+    /// volumes exist.
     pub not_joined: bool,
 }
 
-/// What a peer asks for that exports may only lack because they are older than the question.
+/// A client query about exported volumes. This node's cluster map may be too old to answer it, so a newer map
+/// is fetched first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportQuery {
-    /// One volume, which they do not have. It is refused only when a current map has none either.
+    /// A volume that is missing from the exports. The client is refused only if a current cluster map also
+    /// lacks the volume.
     Volume,
-    /// All volumes. Where no current map can be had, these are the ones that are known.
+    /// The list of all volumes. Falls back to the known volumes if no current cluster map is available.
     List,
 }
 
-/// What an initiator is told by a node that was never let into its cluster.
+/// Error message for initiators that connect to a node that has never been admitted to its cluster.
 pub const NOT_JOINED: &str = "this node has not joined its cluster yet; `holdfast status` on a node of the cluster says whether it can";
 
 impl Exports {
-    /// The volume of that id.
     pub fn by_id(&self, volume: VolumeId) -> Option<&Export> {
         self.volumes.values().find(|e| e.volume == volume)
     }

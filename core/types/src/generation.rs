@@ -1,26 +1,31 @@
-//! Generations of a volume's writers: of the processes that a virtual machine had, only the latest may use its disks.
+//! Writer generations, which ensure that only the latest process of a VM can use its disks.
 //!
-//! Control draws one whenever somebody else may write: a machine is started, moved or stopped. Each request says the generation that its
-//! client has, and a segment serves none below the latest that it has seen (docs/replication.md, W1 to W5).
+//! The control plane allocates a generation whenever the writer may change: when a VM is started, migrated or
+//! stopped. Each request carries the generation of its client. A segment serves no generation below the
+//! latest that it has seen (docs/replication.md, W1 to W5).
 
 use crate::{GatewayId, NodeId, ProcessIncarnation};
 use serde::{Deserialize, Serialize};
 
-/// A generation of a volume's writers. Control never draws one twice, and later ones are higher.
+/// A number that identifies a period in which a volume's writer does not change. The control plane allocates
+/// a higher generation whenever the volume's VM is started, migrated or stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u64);
 
 impl Generation {
-    /// Of a client that no virtual machine's fence concerns.
+    /// The generation of clients that are not subject to VM fences.
     pub const NONE: Generation = Generation(0);
 
-    /// How a log names the fence against everything below this generation: as one of a gateway, on the node 0, which there is
-    /// not. So copies keep, send and trim it like any other fence.
+    /// Returns a pseudo gateway ID that encodes this generation. A fence record with this ID fences all lower
+    /// generations.
+    ///
+    /// The encoding lets copies store, send and trim this fence like a gateway's fence. It uses node 0, which
+    /// does not exist, so it never collides with a real gateway.
     pub const fn fence(self) -> GatewayId {
         GatewayId { node: NodeId(0), incarnation: ProcessIncarnation(self.0) }
     }
 
-    /// The generation of such a fence; None: it is a gateway's.
+    /// Decodes an ID created by [`Self::fence`]. Returns `None` for the ID of a real gateway.
     pub fn from_fence(gateway: GatewayId) -> Option<Generation> {
         (gateway.node == NodeId(0)).then_some(Generation(gateway.incarnation.0))
     }

@@ -1,6 +1,8 @@
-//! Records that can get more fields. Postcard says nothing of its fields, so a value is written with its length: an earlier build leaves
-//! unread what it does not know at the end, a later one reads zeros where nothing was written (docs/decisions/0036). New fields
-//! go to the end, and their default is one that postcard writes as zero bytes: 0, false, None, empty.
+//! Serialised records that can gain fields in later versions (docs/decisions/0036).
+//!
+//! Postcard is not self-describing, so each value is prefixed with its length. An older build skips unknown
+//! trailing fields, and a newer build reads zeros for missing fields. New fields must go at the end, and
+//! postcard must encode their default as zeros: 0, `false`, `None` or empty.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -11,15 +13,16 @@ use serde::de::{DeserializeOwned, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// So many zeros are read behind the end of what was written, and no more: a damaged length shall not be followed for ever.
+/// Maximum number of zero bytes that the deserialiser supplies for fields missing from the end of its input.
+/// The limit prevents a corrupt length from causing an endless read.
 const MAX_ZERO_PADDING: usize = 64;
 
-/// A record that can get more fields. A clone costs a reference count.
+/// A record that can gain fields in later versions. Cloning only increments a reference count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Growing<T>(Arc<T>);
 
 impl<T: Clone> Growing<T> {
-    /// The record, to be changed.
+    /// Returns a mutable reference to the record, cloning it first if it is shared.
     pub fn make_mut(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }
@@ -63,13 +66,13 @@ impl<T: DeserializeOwned> Visitor<'_> for GrowingVisitor<T> {
     }
 }
 
-/// Writes an optional field of a record with its length, for `#[serde(with)]`: the field's type can grow like a [`Growing`] one.
+/// A `#[serde(with)]` adapter that prefixes an optional field with its length, so that its type can gain
+/// fields like a [`Growing`] record.
 pub mod optional {
     use super::Growing;
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    /// See the module's text.
     pub fn serialize<T: Serialize + Clone, S: Serializer>(
         value: &Option<T>,
         s: S,
@@ -77,7 +80,6 @@ pub mod optional {
         value.clone().map(Growing::from).serialize(s)
     }
 
-    /// See the module's text.
     pub fn deserialize<'d, T, D>(d: D) -> Result<Option<T>, D::Error>
     where
         T: DeserializeOwned + Clone,
@@ -88,13 +90,13 @@ pub mod optional {
     }
 }
 
-/// A value from its bytes, which another build may have written.
+/// Deserialises a value that an older or newer build may have written.
 pub fn read_grown<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<T> {
     let zeros_behind = ZeroPadded { left: bytes, zeros: MAX_ZERO_PADDING };
     T::deserialize(&mut postcard::Deserializer::from_flavor(zeros_behind))
 }
 
-/// The bytes of a value, and behind them the zeros of fields that whoever wrote it did not know.
+/// Deserialiser input that is padded with zeros for the fields that the writer did not know.
 struct ZeroPadded<'a> {
     left: &'a [u8],
     zeros: usize,

@@ -1,115 +1,111 @@
-//! Ids. Every id that names something durable is never reused; an address is never an identity.
+//! Identifier types. IDs of persistent objects are never reused, and an address never serves as an identity.
 
 use alloc::string::String;
 use core::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
-/// A cluster, drawn at random by `init`.
+/// ID of a cluster, generated randomly by `init`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
-/// A host, numbered from 1 in the order of joining, never reused.
+/// ID of a node. Assigned from 1 in join order and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u16);
 
-/// The SHA-256 of a node's public key: what tells the node from whoever else may show a certificate that names it.
+/// SHA-256 of a node's public key. Distinguishes the node from any other peer that presents a certificate
+/// with its name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct KeyHash(pub [u8; 32]);
 
-/// A run of a node's daemon: control counts it up at each start.
+/// Incarnation number of a node's daemon. The control plane increments it at each start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProcessIncarnation(pub u64);
 
-/// A disk, drawn at random when it is formatted.
+/// ID of a disk, generated randomly when the disk is formatted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct DiskId(pub u128);
 
-/// A generation of a disk's content: a wiped, regressed or flush-failed disk gets the next one and is in no
-/// write set until a grant lists it (replication.md H5, H20, H21).
+/// Incarnation number of a disk's content. A disk gets a new incarnation when it is wiped, loses acknowledged
+/// data or fails a flush. The disk is then in no in-sync set until a grant lists it (replication.md H5, H20,
+/// H21).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DiskIncarnation(pub u32);
 
-/// A volume, numbered by control from 1, never reused.
+/// ID of a volume. Assigned by the control plane from 1 and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VolumeId(pub u64);
 
-/// A virtual machine, numbered by control from 1, never reused.
+/// ID of a VM. Assigned by the control plane from 1 and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VmId(pub u64);
 
-/// One process of a virtual machine: each start and each attempt to migrate it has one of its own, never used again.
+/// ID of a VM process. Each start and each migration attempt gets a new ID, which is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProcessId(pub u64);
 
 impl ProcessId {
-    /// No process has this number: what it alone may write to is written by nobody.
+    /// An ID that no process has. A volume whose writer is `NOBODY` cannot be written.
     pub const NOBODY: ProcessId = ProcessId(0);
 }
 
-/// A fixed slice of a volume.
+/// ID of a segment, which is a fixed-size slice of a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SegmentId {
-    /// The volume.
     pub volume: VolumeId,
-    /// Its place in the volume: the segment holds bytes from `index` * SEGMENT_BYTES on.
+    /// Index within the volume. The segment starts at byte `index * SEGMENT_BYTES`.
     pub index: u32,
 }
 
-/// A generation of a segment's content: raised when a shrink cuts it, so that growing again shows no old data
-/// (replication.md H19).
+/// Incarnation number of a segment's content. Volumes cannot shrink at present. If they could, a truncated
+/// segment would need a new incarnation, so that growing the volume again exposes no old data (replication.md
+/// H19).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SegmentIncarnation(pub u32);
 
-/// A segment in one of its incarnations: what a store and a message name, never the bare id.
+/// A specific incarnation of a segment. Stores and messages always use this key instead of the bare ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SegmentKey {
-    /// Which segment.
     pub segment: SegmentId,
-    /// Which incarnation of it.
     pub incarnation: SegmentIncarnation,
 }
 
-/// A segment's copy on one disk, in that disk's incarnation. An entry of S.
+/// A reference to a segment's copy on a specific disk incarnation. The in-sync set S consists of these
+/// references.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaRef {
-    /// The host that carries the disk.
     pub node: NodeId,
-    /// The disk.
     pub disk: DiskId,
-    /// The disk's incarnation.
     pub incarnation: DiskIncarnation,
 }
 
-/// A run of a node's gateway: what a request's sequence numbers belong to, and what is fenced.
+/// An incarnation of a node's gateway. Request sequence numbers and fences are scoped to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GatewayId {
-    /// The node whose gateway it is.
     pub node: NodeId,
-    /// Its run. A gateway that was fenced takes a new one from control.
+    /// The gateway's incarnation number. A fenced gateway obtains a new number from the control plane.
     pub incarnation: ProcessIncarnation,
 }
 
 impl GatewayId {
-    /// The runs of the same node before this one.
+    /// Returns the range of all earlier incarnations of the same node's gateway.
     pub fn earlier_incarnations(self) -> core::ops::Range<Self> {
         Self { node: self.node, incarnation: ProcessIncarnation(0) }..self
     }
 }
 
-/// An initiator's session on a gateway (an iSCSI nexus or an NBD connection). Unique within the gateway's run.
+/// ID of an initiator's session (an iSCSI nexus or an NBD connection). Unique within a gateway incarnation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId(pub u64);
 
-/// A connection of the shell's: an initiator's socket. Unique within the process.
+/// ID of an initiator's socket in the shell. Unique within the process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// Names a request to a segment through all its repeats: the answer to it is the same every time.
+/// ID of a request to a segment. All retries use the same ID and get the same reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
-    /// Who asks.
     pub gateway: GatewayId,
-    /// The gateway's number for it, per segment, rising from 1.
+    /// Sequence number that the gateway assigns per segment, starting at 1.
     pub seq: u64,
 }
 
@@ -130,7 +126,7 @@ macro_rules! hex_id {
 hex_id!(ClusterId);
 hex_id!(DiskId);
 
-/// A SHA-256 from its 64 hexadecimal digits.
+/// Parses a SHA-256 hash from 64 hexadecimal digits.
 pub fn hash_from_hex(text: &str) -> Option<[u8; 32]> {
     if text.len() != 64 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
@@ -153,7 +149,7 @@ impl fmt::Debug for KeyHash {
     }
 }
 impl Serialize for KeyHash {
-    /// 64 hexadecimal digits where people read, else the bytes.
+    /// Writes 64 hexadecimal digits in human-readable formats, and raw bytes otherwise.
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         if s.is_human_readable() { s.collect_str(self) } else { self.0.serialize(s) }
     }

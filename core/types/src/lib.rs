@@ -1,8 +1,7 @@
-//! The words of the project: ids, units, positions in a segment's log, records, block requests, time as a
-//! value. Every other crate of the core speaks in these and nothing here depends on any of them.
+//! Basic types shared by all core crates: IDs, units, log positions, records, block requests and time values.
 //!
-//! Nothing here touches the world, and nothing decides: a type here carries a meaning and checks its own
-//! bounds.
+//! This crate depends on no other core crate, performs no I/O and contains no policy. Each type only gives a
+//! value its meaning and checks its own bounds.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

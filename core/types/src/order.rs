@@ -1,7 +1,8 @@
-//! Orders between the parts of one node. Replication tells a store what to do with a segment's copy
-//! ([`StoreOrder`]) and hears what came of it ([`StoreOutcome`]); a store tells the shell what to do with a
-//! disk ([`DiskOrder`]) and hears what came of that ([`DiskDone`]). Defined here so that replication and store
-//! know nothing of each other.
+//! Requests between the components of a node.
+//!
+//! Replication sends a [`StoreOrder`] to a store and receives a [`StoreOutcome`]. A store sends a
+//! [`DiskOrder`] to the shell and receives a [`DiskDone`]. The types are defined here so that replication and
+//! store do not depend on each other.
 
 use crate::{BlockIndex, BlockRange, Epoch, ExtentIndex, GatewayId, LogPosition, Lsn, Record, SessionId};
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -9,351 +10,314 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Which part of the node an order's outcome goes back to.
+/// The component that issued a store order and receives its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OrderSource {
     /// The segment's replica on this disk.
     Replica,
-    /// The segment's owner on this node in that epoch. The next one draws the same numbers, perhaps while the disk is
-    /// not done with what this one ordered.
+    /// The segment's local owner in the given epoch. The epoch is needed because the next owner reuses token
+    /// numbers, possibly while this owner's operations are still in flight.
     Owner(Epoch),
 }
 
-/// Names an order until its outcome comes back. The giver draws the numbers.
+/// A token that matches a store order with its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OrderToken {
-    /// Who gave it.
     pub source: OrderSource,
-    /// The giver's number for it.
+    /// Number chosen by the issuer.
     pub number: u64,
 }
 
-/// What a store is to do with one segment's copy. Each but `Commit` is answered by exactly one outcome.
-/// Orders for one segment take effect in the order given.
+/// An operation that a store executes on a segment's copy. Every operation except `Commit` has exactly one
+/// outcome. Operations on the same segment take effect in submission order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreOrder {
-    /// Make the promise of `epoch` durable. Outcome: `Sealed`.
+    /// Persists the promise to reject epochs older than `epoch`. Outcome: `Sealed`.
     Seal {
-        /// Never falls.
+        /// The epoch to promise. Never lower than an earlier promise.
         epoch: Epoch,
     },
-    /// First cut the log after `cut_after`, when given (never below what was applied), then add `records`, which
-    /// follow the log's end gap-free, and promise `sealed`; all durable before the outcome `Appended`.
+    /// Truncates the log after `cut_after` (if set), appends `records` and promises to reject epochs older
+    /// than `sealed`. Applied records are never truncated, and `records` must follow the end of the log
+    /// without a gap. Outcome: `Appended`, once everything is durable.
     Append {
-        /// The last record that stays.
+        /// The last record to keep.
         cut_after: Option<Lsn>,
-        /// What to add.
         records: Vec<Record>,
-        /// The epoch promised with them.
+        /// The epoch at which the copy is sealed. It is persisted together with the records.
         sealed: Epoch,
     },
-    /// Records up to here are committed: they may be read and applied. No outcome.
+    /// Marks records up to `lsn` as committed, so that they may be read and applied. Has no outcome.
     Commit {
-        /// Never falls, never beyond the log's end.
+        /// The highest committed LSN. Never decreases and never exceeds the end of the log.
         lsn: Lsn,
     },
-    /// Keep room free for records after `after` that put data into this extent. In memory only, and not for long:
-    /// what is not used within seconds is given back. Outcome: `RoomKept`, or `Refused` as `Full` when there is no
-    /// room, as `Later` when room is about to be given back.
+    /// Reserves disk space for writes to `extent` whose LSN is above `after`. The reservation is held in
+    /// memory only, and expires within seconds if unused.
+    ///
+    /// Outcome: `SpaceReserved` or `Refused`. The refusal is `Full` if there is no space, or `Later` if space
+    /// is about to be freed.
     ReserveSpace {
-        /// Which extent.
         extent: ExtentIndex,
-        /// The giver's last record: what the copy gets up to there does not use the room up.
+        /// The last LSN in the owner's log when it requested the space. Records up to this LSN do not consume
+        /// the reservation.
         after: Lsn,
     },
-    /// Committed content of whole blocks, each checked. Outcome: `Read` or `BadBlocks`.
-    Read {
-        /// Which blocks.
-        range: BlockRange,
-    },
-    /// Which blocks of the range are present in the committed state. Outcome: `Status`.
-    Status {
-        /// Which blocks.
-        range: BlockRange,
-    },
-    /// Records after `after`, as far as they are still in the log, at most about `max_bytes` of data but at
-    /// least one record. Outcome: `Log`.
+    /// Reads the committed content of whole blocks and verifies their checksums. Outcome: `Read` or
+    /// `BadBlocks`.
+    Read { range: BlockRange },
+    /// Queries which blocks of the range are present in the committed state. Outcome: `Status`.
+    Status { range: BlockRange },
+    /// Reads the records after `after`, if they are still in the log. Returns at least one record, and up to
+    /// about `max_bytes` of data. Outcome: `Log`.
     ReadLog {
-        /// The record before the first one wanted.
+        /// The LSN just before the first requested record.
         after: Lsn,
-        /// Where to stop.
         max_bytes: usize,
     },
-    /// Which extents have blocks with an LSN above `since` in the committed state, absent ones included.
+    /// Lists the extents in which a committed record with an LSN above `since` wrote or discarded a block.
     /// Outcome: `Changed`.
-    Changed {
-        /// Only what is newer.
-        since: Lsn,
-    },
-    /// The blocks of one extent whose LSN is above `since`, in the committed state, each checked.
-    /// Outcome: `Image` or `BadBlocks`.
-    ReadImage {
-        /// Which extent.
-        extent: ExtentIndex,
-        /// Only what is newer.
-        since: Lsn,
-    },
-    /// Put blocks of an image in place, each where it is newer than what is there. Durable before the outcome
-    /// `Installed`.
+    Changed { since: Lsn },
+    /// Reads and verifies an image of `extent`: its committed blocks whose LSN is above `since`. Outcome:
+    /// `Image` or `BadBlocks`.
+    ReadImage { extent: ExtentIndex, since: Lsn },
+    /// Writes blocks that a resync has copied from the owner. Skips each block that is not newer than the
+    /// stored version. Outcome: `Installed`, once the blocks are durable.
     InstallImage {
-        /// The blocks, all of one extent.
+        /// Blocks that all belong to the same extent.
         blocks: Vec<ImageBlock>,
     },
-    /// For each block of the extent that was ever written: its LSN and the checksum of what the disk holds, read
-    /// from the disk and not from a cache. Outcome: `Digest`.
-    Digest {
-        /// Which extent.
-        extent: ExtentIndex,
-    },
-    /// Replace a damaged block by a good copy if its LSN is still the same. Outcome: `Healed`.
-    Heal {
-        /// The good copy.
-        block: ImageBlock,
-    },
-    /// Start the log anew after `base` as a learner: drop every record, keep what was applied, and note durably
-    /// that the copy is incomplete, with the LSN up to which it was complete. Outcome: `Reset`.
+    /// Returns the LSN and checksum of every block of the extent that was ever written. The data is read from
+    /// the disk, bypassing caches. Outcome: `Digest`.
+    Digest { extent: ExtentIndex },
+    /// Replaces a damaged block with the intact `block`, provided that both have the same LSN. Outcome:
+    /// `Healed`.
+    Heal { block: ImageBlock },
+    /// Restarts the log after `base` for a learner. Drops all records and keeps the applied data. Durably
+    /// marks the copy as incomplete, with the LSN up to which it was complete. Outcome: `Reset`.
     Reset {
-        /// The position before the first record to come.
+        /// The position just before the first record of the new log.
         base: LogPosition,
-        /// The epoch promised with it.
+        /// The epoch at which the copy is sealed. It is persisted together with the reset.
         sealed: Epoch,
     },
-    /// The learner is complete: it holds everything up to its log's end. Repeats and fences as of `base` come
-    /// with it. Outcome: `Completed`.
+    /// Marks the learner as complete: it holds all data up to the end of its log. Outcome: `Completed`.
     Complete {
-        /// The state of repeats at the base.
+        /// The owner's deduplication state and fences. They cover the records that the learner skipped when
+        /// `Reset` restarted its log.
         dedup: DedupState,
     },
 }
 
-/// What came of a [`StoreOrder`].
+/// The result of a [`StoreOrder`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreOutcome {
-    /// The promise is durable.
+    /// The seal is durable, so the copy rejects older epochs even after a restart.
     Sealed,
     /// The records are durable.
     Appended {
         /// The log's new end.
         last: LogPosition,
     },
-    /// The room is kept.
     SpaceReserved {
-        /// How many extents are left for new data.
+        /// Number of extents that remain free for new data.
         spare: u64,
     },
-    /// The content, in pieces that follow each other.
+    /// The data that was read.
     Read {
-        /// Whole blocks.
+        /// Consecutive buffers of whole blocks.
         data: Vec<Bytes>,
     },
-    /// Presence, as runs of (blocks, present) that cover the range.
-    Status {
-        /// The runs.
-        runs: Vec<(u32, bool)>,
-    },
-    /// Records that follow each other. Empty when the first one wanted is not in the log any more.
-    Log {
-        /// The records.
-        records: Vec<Record>,
-    },
-    /// The extents that changed, in order.
-    Changed {
-        /// Which.
-        extents: Vec<ExtentIndex>,
-    },
-    /// The blocks of an image.
+    /// Runs of `(block count, present)` that cover the queried range.
+    Status { runs: Vec<(u32, bool)> },
+    /// Consecutive records. Empty if the first requested record has been trimmed.
+    Log { records: Vec<Record> },
+    /// The changed extents, in ascending order.
+    Changed { extents: Vec<ExtentIndex> },
     Image {
-        /// The committed LSN of which this is the state.
+        /// The committed LSN at which the image was taken.
         at: Lsn,
-        /// The blocks.
         blocks: Vec<ImageBlock>,
     },
-    /// The image's blocks are in place and durable.
+    /// The blocks of an `InstallImage` order are durable in their extent.
     Installed,
-    /// What the disk holds.
+    /// Digests of an extent's blocks as stored on disk.
     Digest {
-        /// The committed LSN of which this is the state.
+        /// The committed LSN at which the digest was taken.
         at: Lsn,
-        /// Block by block, in order.
+        /// Digests in block order.
         blocks: Vec<BlockDigest>,
     },
-    /// Whether the block was replaced (its LSN may have moved on).
     Healed {
-        /// Whether it was.
+        /// True if the block was replaced. A block whose LSN has changed is not replaced.
         replaced: bool,
     },
-    /// The log starts anew.
+    /// The log was restarted.
     Reset {
-        /// Up to where the copy is complete: what is newer has to come as images, also if it was committed here.
+        /// The LSN up to which the copy is complete. The resync must copy all newer blocks again, even those
+        /// that this copy had committed before the reset.
         since: Lsn,
     },
-    /// The copy counts as complete.
+    /// The copy is marked as complete.
     Completed,
-    /// These blocks do not pass their checksum. The rest was not delivered.
-    BadBlocks {
-        /// Which.
-        blocks: Vec<BlockIndex>,
-    },
-    /// The order was not carried out, and nothing of it is in the log.
+    /// The listed blocks failed their checksum. No data is returned, not even for the good blocks.
+    BadBlocks { blocks: Vec<BlockIndex> },
+    /// The operation was not executed and added nothing to the log.
     Refused(StoreRefusal),
 }
 
-/// Why a store did not carry out an order.
+/// The reason why a store refused an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum StoreRefusal {
-    /// No extent is free. It passes when data is discarded, or a copy leaves the disk.
+    /// No extent is free. The condition clears when data is discarded or a copy is removed from the disk.
     #[error("the disk is full")]
     Full,
-    /// The disk failed a write or a flush, or is gone. It does not pass.
+    /// The disk failed a write or a flush, or has disappeared. The condition is permanent.
     #[error("the disk has failed")]
     Failed,
     /// The segment has no copy on this disk.
     #[error("no such segment on this disk")]
     Unknown,
-    /// Not at this moment: the journal holds too much that is not committed, extents are about to be given back, or
-    /// what was given does not follow the log or is damaged.
+    /// The caller should retry later. The journal holds too much uncommitted data, extents are about to be
+    /// freed, or the input is damaged or does not follow the log.
     #[error("the disk cannot take it yet")]
     Later,
-    /// The copy lost a part of what it held, and is mended by an owner elsewhere.
+    /// The copy lost some of its data and must be repaired by an owner on another node.
     #[error("the copy lost a part")]
     Incomplete,
 }
 
-/// A block as it goes from one copy to another.
+/// A block in transfer from one copy to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageBlock {
-    /// Which block.
     pub block: BlockIndex,
-    /// The record that gave it this state.
+    /// LSN of the record that last changed the block.
     pub lsn: Lsn,
-    /// Its checksum; without meaning where `data` is None.
+    /// Checksum of `data`. Meaningless if `data` is `None`.
     pub crc: u32,
-    /// Its content, one block long; None: absent, a tombstone.
+    /// Content of the block. `None` is a tombstone for an absent block.
     pub data: Option<Bytes>,
 }
 
-/// What a copy holds of a block.
+/// The version and checksum of a block on one copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockDigest {
-    /// Which block.
     pub block: BlockIndex,
-    /// The record that gave it this state.
+    /// LSN of the record that last changed the block.
     pub lsn: Lsn,
-    /// What was found.
     pub content: BlockContent,
 }
 
-/// What a copy's disk holds in a block's place.
+/// The on-disk state of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlockContent {
-    /// Nothing: the block is absent and reads as zeros.
+    /// The block is unallocated and reads as zeros.
     Absent,
-    /// Data that passes its checksum, and that checksum.
+    /// The data matches its stored checksum, which is given.
     Good(u32),
-    /// Data that does not, and what it sums to.
+    /// The data does not match its stored checksum. The value is the computed checksum.
     Bad(u32),
 }
 
 impl BlockDigest {
-    /// Whether two copies hold the same. Of a block that holds nothing, copies may tell by different records since when:
-    /// a discard is noted only where there was something, and such notes are summed up when they become many.
+    /// Returns true if both digests describe the same content.
+    ///
+    /// Two absent blocks agree even if their LSNs differ. The LSNs can differ because a copy records a
+    /// discard only where it had data, and merges its tombstones when there are many.
     pub fn agrees(&self, other: &BlockDigest) -> bool {
         let both_absent = self.content == BlockContent::Absent && other.content == BlockContent::Absent;
         self == other || (both_absent && self.block == other.block)
     }
 }
 
-/// Repeats and fences as far as the log was trimmed (replication.md H12, R9).
+/// Request deduplication state and fences as of the log's trim point (replication.md H12, R9).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DedupState {
-    /// Per gateway run.
     pub gateways: BTreeMap<GatewayId, GatewayDedupState>,
 }
 
-/// What one gateway run asked of a segment.
+/// A segment's deduplication state for one gateway incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayDedupState {
-    /// Everything below was answered and is not repeated.
+    /// Low-water mark. The gateway has received the replies to all requests with a lower sequence number, and
+    /// will not retry them.
     pub low: u64,
-    /// Numbers at or above `low` that are in the log, with the LSN of their record. All of them succeeded: a
-    /// request that fails leaves no record.
+    /// Logged sequence numbers at or above `low`, with the LSNs of their records. All these requests
+    /// succeeded, because a failed request leaves no record.
     pub done: BTreeMap<u64, Lsn>,
-    /// The whole gateway is fenced.
+    /// True if the whole gateway is fenced.
     pub fenced: bool,
-    /// Sessions that are fenced.
     pub fenced_sessions: Vec<SessionId>,
 }
 
-/// A segment's copy as a store found it when it opened the disk, or made it.
+/// The state of a segment's copy at the time when the store opened the disk or created the copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaState {
-    /// The highest epoch promised.
+    /// The highest epoch at which the copy was sealed. The copy rejects older epochs.
     pub sealed: Epoch,
-    /// The position up to which the log was trimmed: what is before it is in the extents.
+    /// The position up to which the log was trimmed. Earlier data is in the extents.
     pub trim: LogPosition,
-    /// Every record up to here is in the extents or ready to be read.
+    /// The LSN up to which all records are in the extents or are ready to be read.
     pub applied: Lsn,
-    /// The log after `trim`: for each run of one epoch the first LSN and the epoch, in order.
+    /// First LSN and epoch of each run of same-epoch records after `trim`, in log order.
     pub epochs: Vec<(Lsn, Epoch)>,
     /// The last record's position, `trim` when the log is empty.
     pub last: LogPosition,
-    /// None: complete. Else an unfinished learner, and the LSN up to which it was complete.
+    /// For an unfinished learner, the LSN up to which it was complete. `None` if the copy is complete.
     pub incomplete_since: Option<Lsn>,
-    /// Repeats as of `trim`; the records after it carry their own.
+    /// Deduplication state as of `trim`. Later records carry their own request tags.
     pub dedup: DedupState,
-    /// The tags of records after `trim`, oldest first, so that the owner can rebuild the repeats.
+    /// Request tags of the records after `trim`, oldest first. The owner rebuilds the deduplication table
+    /// from them.
     pub tags: Vec<(Lsn, crate::RequestTag)>,
     /// Fences after `trim`, oldest first.
     pub fences: Vec<(Lsn, GatewayId, Option<SessionId>)>,
 }
 
-/// Names an order to a disk until it is done.
+/// A token that matches a disk order with its completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiskToken(pub u64);
 
-/// What the shell is to do with a disk. Orders may be carried out in any order and at once; a store that
-/// needs one before another waits for the first to be done.
+/// A disk operation for the shell to execute. Operations may run concurrently and in any order. A store that
+/// needs ordering waits for each completion before it submits the next operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskOrder {
-    /// Comes back with what was done.
+    /// Token that is returned in [`DiskDone`].
     pub token: DiskToken,
-    /// What to do.
     pub kind: DiskOrderKind,
 }
 
-/// What the shell is to do with a disk. Offsets and lengths are multiples of [`crate::BLOCK_BYTES`].
+/// The kind of a disk operation. Offsets and lengths are multiples of [`crate::BLOCK_BYTES`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskOrderKind {
-    /// Write the pieces one after the other.
+    /// Writes the buffers contiguously.
     Write {
-        /// Where, in bytes.
+        /// Offset in bytes.
         offset: u64,
-        /// What. Each piece's length is a multiple of a block; its memory need not be aligned.
+        /// Buffers whose lengths are multiples of the block size. Their memory need not be aligned.
         data: Vec<Bytes>,
-        /// Whether this, and nothing else, must be on stable storage when it is done.
+        /// True if this write must be on stable storage when it completes. Other writes are not affected.
         durable: bool,
     },
-    /// Read.
     Read {
-        /// Where, in bytes.
+        /// Offset in bytes.
         offset: u64,
-        /// How many bytes.
+        /// Length in bytes.
         len: usize,
     },
-    /// All writes that were done before this was ordered must be on stable storage when it is done.
+    /// Makes durable all writes that completed before this flush was submitted.
     Flush,
 }
 
-/// What came of a [`DiskOrder`].
+/// The completion of a [`DiskOrder`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskDone {
-    /// The order's.
     pub token: DiskToken,
-    /// For a read, its data; for the others, empty.
+    /// The data for a read, or an empty buffer for other operations.
     pub result: Result<Bytes, DiskFault>,
 }
 
-/// How a disk failed an order.
+/// The error of a failed disk operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DiskFault {
     /// The device reported an error.

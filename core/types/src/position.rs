@@ -1,39 +1,37 @@
-//! Positions in a segment's log. A record is named by its LSN; two logs agree up to a record when the
-//! (epoch, LSN) pair of that record is the same in both (replication.md I4).
+//! Positions in a segment's log. An LSN identifies a record. Two logs are equal up to a record if that record
+//! has the same (epoch, LSN) pair in both (replication.md I4).
 
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// A generation of a segment's ownership and membership, granted by control, strictly increasing.
-/// Zero is "before the first grant".
+/// A generation of a segment's ownership and membership. The control plane grants epochs in strictly
+/// increasing order. Zero means "before the first grant".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch(pub u64);
 
-/// A record's place in its segment's write order. The first record has LSN 1; zero is "nothing".
+/// Log sequence number: a record's position in its segment's write order. The first record has LSN 1, and
+/// zero means "no record".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Lsn(pub u64);
 
 impl Lsn {
-    /// The LSN after this one.
     pub const fn next(self) -> Lsn {
         Lsn(self.0 + 1)
     }
 }
 
-/// A record's epoch and LSN. Ordered as the tail of a log is chosen: by epoch first, then by LSN
-/// (replication.md §1, activation step 3).
+/// A record's epoch and LSN. Positions compare by epoch first and then by LSN. A new owner adopts the log
+/// whose last record has the highest position (replication.md §1, activation step 3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// The epoch in which the record was ordered.
+    /// The epoch in which the record was created.
     pub epoch: Epoch,
-    /// Its place in the order.
     pub lsn: Lsn,
 }
 
 impl LogPosition {
     /// The position before every record.
     pub const ZERO: LogPosition = LogPosition { epoch: Epoch(0), lsn: Lsn(0) };
-    /// The position of record `lsn` of `epoch`.
     pub const fn new(epoch: Epoch, lsn: Lsn) -> Self {
         Self { epoch, lsn }
     }

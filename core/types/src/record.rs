@@ -1,42 +1,39 @@
-//! Records: what a segment's log is made of. The owner makes them, the journal keeps them, every copy applies
-//! them in LSN order once they are committed.
+//! The records of a segment's log. The owner creates records and the journal stores them. Every copy applies
+//! committed records in LSN order.
 //!
-//! A record's effect is on whole blocks: the owner merges what an initiator wrote in sectors. The state of a
-//! block is thus decided by the highest LSN that touched it, which is what lets a resync mix images and
-//! records in any order.
+//! A record always affects whole blocks, because the owner merges sector writes into blocks. The highest LSN
+//! that touched a block therefore determines its state. During a resync, a learner can thus apply copied
+//! blocks and new records in any order.
 
 use crate::{BlockRange, GatewayId, LogPosition, SessionId};
 use alloc::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One entry of a segment's log. Cheap to clone: the data is shared.
+/// An entry in a segment's log. Cheap to clone because the data is shared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its epoch and LSN.
     pub position: LogPosition,
-    /// What it does.
     pub body: RecordBody,
-    /// The request that it answers, kept so that a repeat is answered and not applied again
-    /// (replication.md H12). None for records of the owner's own.
+    /// The request that produced this record, stored so that a retry is not applied twice (replication.md
+    /// H12). `None` for records that the owner creates itself.
     pub request: Option<RequestTag>,
 }
 
-/// What a record does.
+/// The operation that a record performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordBody {
     /// The first record of an epoch (replication.md H2).
     Start,
     /// New content for whole blocks.
     Write(WriteData),
-    /// The blocks become absent: they read as zeros and hold no space where the whole extent is absent.
-    /// Discard, write zeroes, and zeros written by WRITE SAME.
+    /// Makes the blocks absent, so that they read as zeros. A fully absent extent uses no space. Used for
+    /// discard, write zeroes, and WRITE SAME with zeros.
     Zero(BlockRange),
-    /// Requests of this gateway (of one session, when given) that are not in the log are refused from here on.
+    /// Rejects all requests of a gateway or session that are not already in the log.
     Fence {
-        /// Whose requests.
         gateway: GatewayId,
-        /// Of one session only.
+        /// The session to fence. `None` fences the whole gateway.
         session: Option<SessionId>,
     },
 }
@@ -44,29 +41,27 @@ pub enum RecordBody {
 /// New content for whole blocks, with the checksum of each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteData {
-    /// Which blocks.
     pub range: BlockRange,
-    /// Their content, `range.bytes()` long.
+    /// Block contents, `range.bytes()` long.
     pub data: Bytes,
-    /// crc32c of each block, `range.count` of them.
+    /// The crc32c of each of the `range.count` blocks.
     pub crcs: Arc<[u32]>,
 }
 
-/// The request that a record answers.
+/// The identity of the request that produced a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestTag {
-    /// Who asked.
     pub gateway: GatewayId,
-    /// Through which session.
     pub session: SessionId,
-    /// The gateway's number for the request, per segment.
+    /// Sequence number that the gateway assigns per segment.
     pub seq: u64,
-    /// Every request of this gateway below this number has been answered to it and will not be repeated.
+    /// Low-water mark. The gateway has received the replies to all requests with a lower sequence number, and
+    /// will not retry them.
     pub low: u64,
 }
 
 impl Record {
-    /// The blocks that the record changes, if any.
+    /// Returns the blocks that the record changes, if any.
     pub fn range(&self) -> Option<BlockRange> {
         match &self.body {
             RecordBody::Write(w) => Some(w.range),
@@ -74,7 +69,7 @@ impl Record {
             RecordBody::Start | RecordBody::Fence { .. } => None,
         }
     }
-    /// How many bytes of data it carries.
+    /// Returns the payload size in bytes.
     pub fn data_bytes(&self) -> usize {
         match &self.body {
             RecordBody::Write(w) => w.data.len(),

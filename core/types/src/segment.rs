@@ -1,119 +1,115 @@
-//! A segment as control knows it, and what may be proposed to control about it. Two configurations suffice:
-//! the last one that was activated, and the one granted since (replication.md §1).
+//! The control plane's state for a segment, and the commands that change it. Two configurations suffice: the
+//! last activated and the last granted (replication.md §1).
 
 use crate::{Epoch, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentKey};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
-/// The configuration that was last activated. It decides until the next one is.
+/// The most recently activated configuration. It is authoritative until the next activation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveConfig {
-    /// Its epoch; zero for a new segment, whose copies are empty.
+    /// The active epoch. Zero for a new segment, whose copies are empty.
     pub epoch: Epoch,
-    /// S: the copies whose acknowledgements count.
+    /// The in-sync set S: the copies whose acknowledgements count.
     pub set: Vec<ReplicaRef>,
-    /// The position of its START record.
+    /// Position of the epoch's START record.
     pub tail: LogPosition,
 }
 
-/// The configuration that was last granted. One that is never activated acknowledged nothing.
+/// The most recently granted configuration. No write is acknowledged under a grant before it is activated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Its epoch.
     pub epoch: Epoch,
-    /// The node that may order writes in it.
+    /// The node that may sequence writes in this epoch.
     pub owner: NodeId,
-    /// In this run of its daemon only: a restarted owner needs a new epoch (replication.md H4).
+    /// The only daemon incarnation that may use this grant. A restarted owner needs a new epoch
+    /// (replication.md H4).
     pub owner_incarnation: ProcessIncarnation,
-    /// S', which holds a copy on the owner's node.
+    /// The in-sync set of the granted epoch, called S' in replication.md. It always includes a copy on the
+    /// owner's node.
     pub set: Vec<ReplicaRef>,
 }
 
-/// Everything that control keeps of a segment.
+/// The control plane's complete state for a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentInfo {
-    /// Which segment, in which incarnation.
     pub key: SegmentKey,
-    /// The configuration that decides.
     pub active: ActiveConfig,
-    /// The configuration granted last; equal to `active` in epoch when it was activated.
+    /// The latest grant. Once activated, it has the same epoch as `active`.
     pub granted: Grant,
-    /// Every copy, learners included: those that are not in S are to be resynced.
+    /// All copies, including learners. Copies outside the in-sync set S need a resync.
     pub members: Vec<ReplicaRef>,
-    /// With fewer copies in S than this, reads go on and writes wait.
+    /// Minimum size of the in-sync set S for writes. Below it, reads continue and writes wait.
     pub min_copies: u8,
 }
 
-/// How many of S make a write quorum: 3 of 5, 2 of 3, 2 of 2, 1 of 1.
+/// Returns the write quorum for a set of `set` copies: 3 of 5, 2 of 3, 2 of 2, 1 of 1.
 pub const fn write_quorum(set: usize) -> usize {
     set / 2 + 1
 }
 
-/// How many of S make a seal quorum, which meets every write quorum: 2 of 3, 1 of 2, 1 of 1.
+/// Returns how many of `set` copies a new owner must seal: 2 of 3, 1 of 2, 1 of 1. This quorum intersects
+/// every write quorum, so at least one sealed copy holds each committed record.
 pub const fn seal_quorum(set: usize) -> usize {
     set - write_quorum(set) + 1
 }
 
-/// What may be proposed to control about a segment. Each is a compare-and-set on the granted epoch.
+/// A segment command for the control plane. Each command is a compare-and-set on the granted epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SegmentCommand {
-    /// Grant epoch `expect` + 1.
+    /// Grants epoch `expect` + 1.
     Grant {
-        /// Which segment.
         segment: SegmentKey,
-        /// The granted epoch that this follows; refused when another one came between.
+        /// The expected granted epoch. The command is refused if another epoch has been granted since.
         expect: Epoch,
         /// The new owner.
         owner: NodeId,
-        /// The run of its daemon.
+        /// The new owner's daemon incarnation.
         owner_incarnation: ProcessIncarnation,
-        /// The new S.
+        /// The new in-sync set S.
         set: Vec<ReplicaRef>,
-        /// Why, for the event log.
+        /// The reason to show in the event log.
         reason: GrantReason,
     },
-    /// Record that the granted configuration is active.
+    /// Records that the granted configuration is active.
     Activated {
-        /// Which segment.
         segment: SegmentKey,
-        /// The epoch; refused when it is not the granted one.
+        /// The epoch to activate. The command is refused unless this is the granted epoch.
         epoch: Epoch,
-        /// The position of its START record.
+        /// Position of the epoch's START record.
         tail: LogPosition,
     },
 }
 
-/// Why a configuration is granted.
+/// The reason for a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantReason {
     /// The segment is new.
     Create,
-    /// The owner's node or process is gone.
+    /// The owner's node is down or its process has exited.
     Takeover,
-    /// A copy fell behind or its node is gone.
+    /// A copy fell behind or its node is down.
     Drop,
     /// A copy was resynced.
     Add,
-    /// The I/O comes from another node.
+    /// Ownership moves to the node that issues the I/O.
     FollowIo,
-    /// The owner's node is to stop.
+    /// The owner's node is about to stop.
     Handover,
     /// The owner's disk is slow, and another copy's is not.
     SlowDisk,
 }
 
-/// What control answered.
+/// The control plane's response to a [`SegmentCommand`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SegmentCommandResult {
-    /// It is so.
     Done,
-    /// The granted epoch is another one by now.
+    /// Another epoch has been granted in the meantime.
     Stale {
-        /// The granted epoch.
         granted: Epoch,
     },
-    /// It breaks a rule, or the segment does not exist in that incarnation.
+    /// The command violates a rule, or the segment does not exist in that incarnation.
     Refused,
-    /// No answer: it may have happened or not. Ask again.
+    /// No response arrived, so the command may or may not have been applied. The caller should retry.
     Unknown,
 }

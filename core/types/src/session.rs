@@ -1,72 +1,67 @@
-//! What a front end's session asks of the engine around it. iSCSI and NBD sessions speak in the same orders,
-//! so that the engine and the shell carry both alike.
+//! The interface from a front-end session to the engine. iSCSI and NBD sessions produce the same outputs, so
+//! the engine and the shell handle both alike.
 //!
-//! A session names each request that it submits by a tag of its own, never used twice in the session; the
-//! engine hands the result back under the same tag, once, however long that takes.
+//! A session gives each request a tag that is unique within the session. The engine returns the result with
+//! that tag exactly once, with no time limit.
 
 use crate::{BlockRequest, ProcessId, VolumeId};
 use alloc::string::String;
 use bytes::Bytes;
 use core::fmt;
 
-/// An order from a session. Orders take effect in the order given.
+/// An action that a session requests from the engine. Actions take effect in the order emitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionOutput {
-    /// Bytes for the peer.
+    /// Sends bytes to the peer.
     Send(Bytes),
-    /// A request to a volume. Its result comes back under the same tag.
+    /// Submits a request to a volume. The result is returned with the same tag.
     Submit {
-        /// The session's name for the request, never used twice in it.
+        /// Request ID, unique within the session.
         tag: u64,
-        /// Which volume.
         volume: VolumeId,
-        /// What to do.
         request: BlockRequest,
     },
-    /// The peer gave a request up, and may repeat it over another path: what of a write has not reached the volume must
-    /// not any more. The result still comes, once the volume serves.
-    Abandon {
-        /// The request.
-        tag: u64,
-    },
-    /// The peer asks for something [`crate::Sought`], and waits until the session is told that somebody looked for a map as new as
-    /// the question.
+    /// The peer abandoned a request and may retry it over another path. Any part of a write that has not
+    /// reached the volume yet must never reach it. The result is still delivered once the volume is
+    /// available.
+    Abandon { tag: u64 },
+    /// Requests a newer cluster map, because the local map may be too old to answer the peer's
+    /// [`crate::ExportQuery`]. The session waits until the engine has tried to fetch a map that is at least
+    /// as recent as the query.
     RefreshExports,
-    /// The peer has logged in: an older session of the same nexus is to be closed. In iSCSI what tells the peer so
-    /// comes after this, and may be held back.
+    /// The peer has logged in, so any older session of the same nexus must be closed. An iSCSI session emits
+    /// its login response after this output, and the engine may delay that response.
     LoggedIn(SessionLogin),
-    /// Close the connection once everything before this was sent. The session is over.
+    /// Ends the session and closes the connection after all earlier output has been sent.
     Close(CloseReason),
 }
 
-/// Who logged in, and to what.
+/// The initiator and the target of a login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionLogin {
-    /// The initiator's name as it gave it; empty for NBD.
+    /// The name that the initiator presented. Empty for NBD.
     pub initiator: String,
-    /// The same for the same initiator port on every gateway: iSCSI initiator name and ISID; empty for NBD,
-    /// which has no such notion.
+    /// The iSCSI initiator name and ISID, which identify an initiator port on every gateway. Empty for NBD,
+    /// which has no equivalent.
     pub nexus: String,
-    /// The volume of the session; none in a discovery session.
+    /// The session's volume, or `None` for a discovery session.
     pub volume: Option<VolumeId>,
-    /// The process of a virtual machine that it is, as it says in the export's name; only in NBD.
+    /// The VM process that the client specified in the export name. NBD only.
     pub process: Option<ProcessId>,
 }
 
-/// Why a session ends.
+/// The reason why a session ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The peer said goodbye.
     Logout,
-    /// The peer broke the protocol; what it did.
+    /// The peer violated the protocol. The string describes the violation.
     Protocol(&'static str),
-    /// The peer did not prove who it is.
     AuthenticationFailed,
-    /// Peers must prove who they are, and there is no secret to prove it with.
+    /// Authentication is required, but no secret is configured.
     NoSecret,
     /// The peer asked for a volume that does not exist.
     NoSuchTarget,
-    /// The node does not know yet what there is to serve.
+    /// The node does not know its exports yet.
     NotReady,
     /// The peer did not finish its login in time.
     Timeout,

@@ -1,10 +1,10 @@
-//! Time as a value: nanoseconds of a clock that also runs while the host sleeps (CLOCK_BOOTTIME). The core
-//! never asks for the time; it is told with each input.
+//! Time values, in nanoseconds of CLOCK_BOOTTIME, which keeps running while the host is suspended. The core
+//! never reads the clock; it receives the current time with each input.
 
 use core::ops::{Add, AddAssign, Sub};
 use serde::{Deserialize, Serialize};
 
-/// A moment on this host's boot clock, in nanoseconds. Never compared between hosts.
+/// An instant on this host's boot clock, in nanoseconds. Never compared between hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Time(pub u64);
 
@@ -13,38 +13,33 @@ pub struct Time(pub u64);
 pub struct Duration(pub u64);
 
 impl Time {
-    /// A moment that never comes.
+    /// A deadline that never expires.
     pub const NEVER: Time = Time(u64::MAX);
-    /// How long after `earlier` this is; zero when it is not after.
+    /// Returns the time elapsed since `earlier`, saturating at zero.
     pub const fn since(self, earlier: Time) -> Duration {
         Duration(self.0.saturating_sub(earlier.0))
     }
 }
 
 impl Duration {
-    /// No time at all.
     pub const ZERO: Duration = Duration(0);
-    /// `n` seconds.
     pub const fn from_secs(n: u64) -> Self {
         Self(n * 1_000_000_000)
     }
-    /// `n` milliseconds.
     pub const fn from_millis(n: u64) -> Self {
         Self(n * 1_000_000)
     }
-    /// `n` microseconds.
     pub const fn from_micros(n: u64) -> Self {
         Self(n * 1_000)
     }
-    /// Whole milliseconds, cut.
+    /// Returns whole milliseconds, rounded down.
     pub const fn as_millis(self) -> u64 {
         self.0 / 1_000_000
     }
-    /// Whole microseconds, cut.
+    /// Returns whole microseconds, rounded down.
     pub const fn as_micros(self) -> u64 {
         self.0 / 1_000
     }
-    /// Seconds, with their fraction.
     pub fn as_secs_f64(self) -> f64 {
         self.0 as f64 / 1e9
     }
@@ -73,12 +68,12 @@ impl Sub for Duration {
         Duration(self.0.saturating_sub(d.0))
     }
 }
-/// Seconds since 1970 by the proposer's clock. Only for what people read and for the expiry of tokens.
+/// Seconds since 1970, by the clock of the node that proposed the control plane command. Used only for
+/// display and for token expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnixSeconds(pub u64);
 
 impl UnixSeconds {
-    /// The same moment in milliseconds since 1970.
     pub const fn as_millis(self) -> u64 {
         self.0 * 1000
     }

@@ -1,7 +1,8 @@
-//! A [`Launch`] as QEMU's arguments.
+//! Builds QEMU's arguments from a [`Launch`].
 //!
-//! The same launch gives the same hardware at the same addresses on every host, which migration needs, and a device
-//! that comes or goes moves no other. Sockets and files are named as they lie in the process's own working folder.
+//! The same launch yields the same hardware at the same addresses on every host, as migration requires.
+//! Adding or removing a device never moves another. Paths of sockets and files are relative to the working
+//! directory of the process.
 //!
 //! Source: qemu(1), docs/pcie.txt and qapi/block-core.json of QEMU 7.2.
 
@@ -16,35 +17,38 @@ use serde_json::{Value, json};
 
 /// The socket of QEMU's monitor.
 pub const MONITOR: &str = "qmp.sock";
-/// The socket of a second monitor, for who ends the machine with its host: a socket serves one client, and the daemon has the first.
+/// The socket of a second monitor, used to stop the VM at host shutdown. A monitor serves only one client,
+/// and the daemon occupies [`MONITOR`].
 pub const HOST_MONITOR: &str = "host.sock";
 /// The socket of the guest's first serial port.
 pub const CONSOLE: &str = "console.sock";
-/// What the guest wrote to its first serial port.
+/// The log of the guest's output on its first serial port.
 pub const CONSOLE_LOG: &str = "console.log";
-/// The socket of the guest's screen, which speaks VNC.
+/// The VNC socket of the guest's screen.
 pub const SCREEN: &str = "vnc.sock";
-/// The variables of the guest's UEFI.
+/// The file that holds the guest's UEFI variables.
 pub const VARIABLES: &str = "variables.fd";
-/// The socket of the agent in the guest.
+/// The socket of the guest agent.
 pub const AGENT: &str = "agent.sock";
 
-/// The folder, beside those of the processes, with the socket at which all of them have their disks.
+/// The directory that contains the [`DISKS`] socket. It is a sibling of the working directories of the QEMU
+/// processes.
 pub const DISKS_DIR: &str = "disks";
-/// That socket, which speaks NBD.
+/// The NBD socket through which all QEMU processes access their disks.
 pub const DISKS: &str = "nbd.sock";
 
-/// How long QEMU waits for a disk that does not answer, at its start and later: for good. A guest is not told of an
-/// outage of its storage, it waits.
+/// QEMU's open and reconnect timeout for disks, in effect infinite. During a storage outage the guest waits
+/// and sees no errors.
 const DISK_TIMEOUT_SECONDS: u32 = 10 * 365 * 24 * 3600;
-/// Places for disks that can be plugged in while the guest runs.
+/// Number of hot-plug ports for disks.
 const DISK_PORTS: u8 = 16;
-/// The same for network interfaces.
+/// Number of hot-plug ports for network interfaces.
 const INTERFACE_PORTS: u8 = 8;
-/// The device on the root bus that holds the first ports, eight to a device. What is below is on the board for good.
+/// First device number on the PCIe root bus that is used for hot-plug ports. Each device number holds eight
+/// ports. Lower numbers belong to the devices that every VM has.
 const FIRST_PORT_DEVICE: u8 = 0x10;
 
-/// QEMU's arguments, without its name.
+/// Returns QEMU's arguments, without the program name.
 pub fn command_line(launch: &Launch) -> Vec<String> {
     let mut line = Arguments(Vec::new());
     line.board(launch);
@@ -69,17 +73,17 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
     line.0
 }
 
-/// QEMU's name of a disk.
+/// Returns QEMU's block node name for a disk.
 pub fn node_name(disk: &LaunchDisk) -> String {
     format!("{}{}", if disk.cdrom { "cdrom" } else { "disk" }, disk.slot)
 }
 
-/// QEMU's name of a disk's connection: the disk has another one each time that it has grown.
+/// Returns the block node name of a disk's NBD connection. A disk gets a new connection each time it grows.
 pub fn connection_name(disk: &LaunchDisk, number: u64) -> String {
     format!("{}-nbd{number}", node_name(disk))
 }
 
-/// The connection of a disk, as `blockdev-add` takes it.
+/// Returns the `blockdev-add` arguments for a disk's NBD connection.
 pub fn connection_node(disk: &LaunchDisk, name: &str) -> Value {
     json!({
         "driver": "nbd",
@@ -93,8 +97,8 @@ pub fn connection_node(disk: &LaunchDisk, name: &str) -> Value {
     })
 }
 
-/// A disk over that connection, as `blockdev-add` and `blockdev-reopen` take it. QEMU knows the size that its connection found; a disk
-/// that grows gets another connection.
+/// Returns the `blockdev-add` or `blockdev-reopen` arguments for a disk on top of `connection`. QEMU reads
+/// the size only when it connects, so a disk that grows needs a new connection.
 pub fn disk_node(disk: &LaunchDisk, connection: &str) -> Value {
     json!({
         "driver": "raw",
@@ -105,7 +109,7 @@ pub fn disk_node(disk: &LaunchDisk, connection: &str) -> Value {
     })
 }
 
-/// A disk's device, as `device_add` takes it.
+/// Returns the `device_add` arguments for a disk.
 pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     let (slot, node) = (disk.slot, node_name(disk));
     let (driver, bus) = match (disk.cdrom, disk.sata) {
@@ -128,17 +132,17 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     device
 }
 
-/// QEMU's name of a disk's device.
+/// Returns QEMU's device ID for a disk.
 pub fn disk_id(disk: &LaunchDisk) -> String {
     format!("drive-{}", node_name(disk))
 }
 
-/// QEMU's name of an interface's device.
+/// Returns QEMU's device ID for a network interface.
 pub fn interface_id(interface: &LaunchInterface) -> String {
     format!("interface{}", interface.slot)
 }
 
-/// What an interface is connected with, as `netdev_add` takes it.
+/// Returns the `netdev_add` arguments for an interface's network backend.
 pub fn netdev(interface: &LaunchInterface) -> Value {
     let id = netdev_id(interface);
     match &interface.network {
@@ -149,12 +153,12 @@ pub fn netdev(interface: &LaunchInterface) -> Value {
     }
 }
 
-/// QEMU's name of that.
+/// Returns QEMU's ID for an interface's network backend.
 pub fn netdev_id(interface: &LaunchInterface) -> String {
     format!("net{}", interface.slot)
 }
 
-/// An interface's device, as `device_add` takes it.
+/// Returns the `device_add` arguments for a network interface.
 pub fn interface_device(interface: &LaunchInterface, boot_index: Option<usize>) -> Value {
     let mut device = json!({
         "driver": if interface.e1000e { "e1000e" } else { "virtio-net-pci" },
@@ -165,13 +169,13 @@ pub fn interface_device(interface: &LaunchInterface, boot_index: Option<usize>) 
     });
     match boot_index {
         Some(index) => device["bootindex"] = index.into(),
-        // A program to boot over the network is there only for who does.
+        // Only interfaces in the boot order get a network boot ROM.
         None => device["romfile"] = "".into(),
     }
     device
 }
 
-/// Flat options in the old way of writing them, for those of QEMU's options that take no JSON.
+/// Formats `options` as `kind,key=value,...`, for QEMU options that do not accept JSON.
 fn key_value_options(kind: &str, options: &Value) -> String {
     let options = options.as_object().into_iter().flatten().filter(|(key, _)| *key != "type");
     let text = |given: &Value| match given {
@@ -182,7 +186,7 @@ fn key_value_options(kind: &str, options: &Value) -> String {
     options.fold(kind.to_owned(), |all, (key, given)| format!("{all},{key}={}", text(given)))
 }
 
-/// When something is booted from, counted from 1.
+/// Returns the 1-based position of `device` in the boot order.
 fn boot_index(launch: &Launch, device: Boot) -> Option<usize> {
     match device {
         Boot::Disk(position) if launch.boot.is_empty() => Some(position + 1),
@@ -190,7 +194,7 @@ fn boot_index(launch: &Launch, device: Boot) -> Option<usize> {
     }
 }
 
-/// A text as a value within one of QEMU's options, where a comma ends a value unless it stands twice.
+/// Escapes `text` for use as a QEMU option value, where a literal comma must be doubled.
 fn escape_commas(text: &str) -> String {
     text.replace(',', ",,")
 }
@@ -211,7 +215,7 @@ impl Arguments {
         self.add("-device", device);
     }
 
-    /// Processors, memory, firmware, and what the process may do on the host.
+    /// Adds the options for CPUs, memory, firmware and the sandbox.
     fn board(&mut self, launch: &Launch) {
         let name = escape_commas(&launch.name);
         self.add("-msg", "timestamp=on");
@@ -234,12 +238,12 @@ impl Arguments {
             self.add("-cpu", "host");
         } else {
             self.add("-accel", "tcg,thread=multi");
-            // Emulated page tables of five levels cost time and help nobody.
+            // Turn off five-level page tables (`la57`): emulating them is slow and has no benefit.
             self.add("-cpu", "max,la57=off");
         }
         self.add("-smp", format!("{}", launch.cpus));
-        // Before version 9.0, QEMU loses writes of emulated processors in a migration, unless memory is no multiple of 256 KiB (its
-        // commit 03bfc2188f06).
+        // Without KVM, add 8 KiB so that the memory size is not a multiple of 256 KiB. At those sizes, QEMU
+        // before 9.0 loses writes by emulated CPUs during migration (see QEMU commit 03bfc2188f06).
         self.add(
             "-m",
             match launch.kvm {
@@ -249,7 +253,8 @@ impl Arguments {
         );
         self.add("-rtc", "base=utc,driftfix=slew");
         self.add("-boot", "menu=off,strict=on");
-        // A guest that ended stays until somebody saw how, also when nobody listened at that time.
+        // Make QEMU pause instead of exiting when the guest powers off or panics. A daemon that was not
+        // connected at the time can then still learn why the guest stopped.
         self.add("-action", "shutdown=pause,panic=pause");
         self.add("-fw_cfg", format!("name=opt/io.holdfast/name,string={name}"));
         self.add("-fw_cfg", format!("name=opt/io.holdfast/generation,string={}", launch.generation));
@@ -269,11 +274,12 @@ impl Arguments {
         self.add("-chardev", format!("socket,id=agent,path={AGENT},server=on,wait=off"));
     }
 
-    /// What every machine has, at addresses that stay.
+    /// Adds the devices that every VM has, at fixed addresses.
     fn fixed_devices(&mut self) {
         self.device("VGA,id=screen,bus=pcie.0,addr=0x1");
         self.device("qemu-xhci,id=usb,bus=pcie.0,addr=0x2");
-        // A mouse that knows where it is: without it a screen in a browser has two pointers.
+        // Add a tablet, which reports absolute positions. Without one, the VM's screen in a browser shows two
+        // mouse pointers.
         self.device("usb-tablet,id=tablet,bus=usb.0,port=1");
         self.device("virtio-serial-pci,id=serial,bus=pcie.0,addr=0x3");
         self.device("virtserialport,bus=serial.0,nr=1,chardev=agent,name=org.qemu.guest_agent.0");
@@ -284,7 +290,7 @@ impl Arguments {
         self.device("pvpanic,id=panic");
     }
 
-    /// A place for one device that can be plugged in. It reserves no I/O ports, of which a PC has too few.
+    /// Adds a hot-plug port for one device. The port reserves no I/O port space, which is scarce on a PC.
     fn port(&mut self, kind: &str, number: u8, place: u8) {
         let (device, function) = (FIRST_PORT_DEVICE + place / 8, place % 8);
         self.device(format!(

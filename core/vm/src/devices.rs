@@ -1,23 +1,24 @@
-//! What of a process's disks and interfaces is not as it is to be. They come and go while the guest runs, one after the other.
+//! Compares a process's disks and interfaces with the desired ones. Devices are hot-plugged and unplugged one
+//! at a time.
 
 use crate::{Launch, LaunchDisk, LaunchInterface};
 
-/// The next thing to do.
+/// A hot-plug or unplug step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeviceChange {
-    /// A disk comes.
     AddDisk(LaunchDisk),
-    /// A disk goes, if the guest lets it.
+    /// Unplugs a disk. The guest must cooperate.
     RemoveDisk(LaunchDisk),
-    /// An interface comes.
     AddInterface(LaunchInterface),
-    /// An interface goes, if the guest lets it.
+    /// Unplugs an interface. The guest must cooperate.
     RemoveInterface(LaunchInterface),
 }
 
 impl DeviceChange {
-    /// What has to be done first so that a process which has these devices gets those. None: it has them. What goes is first, since what
-    /// comes may have its place. SATA disks and CD-ROMs stay for as long as the process does.
+    /// Returns the next step from the devices of `has` towards those of `wanted`, or `None` if they match.
+    ///
+    /// Removals come first, because a new device may need the freed slot. SATA disks and CD-ROMs are fixed
+    /// for the lifetime of the process.
     pub fn next(has: &Launch, wanted: &Launch) -> Option<Self> {
         let disk_in = |launch: &Launch, disk: &LaunchDisk| launch.disks.iter().any(|d| is_same_disk(d, disk));
         let interface_in = |launch: &Launch, interface: &LaunchInterface| {
@@ -36,7 +37,7 @@ impl DeviceChange {
             .or_else(|| lacks(has, wanted).map(Self::AddInterface))
     }
 
-    /// Takes note of it among a process's devices.
+    /// Records this change in the device lists of `launch`.
     pub fn apply(&self, launch: &mut Launch) {
         match self.clone() {
             Self::AddDisk(disk) => launch.disks.push(disk),
@@ -47,7 +48,7 @@ impl DeviceChange {
     }
 }
 
-/// Whether both are the same disk at the same place.
+/// Returns true if `a` and `b` are the same disk in the same slot.
 fn is_same_disk(a: &LaunchDisk, b: &LaunchDisk) -> bool {
     (a.slot, &a.serial, a.cdrom) == (b.slot, &b.serial, b.cdrom)
 }

@@ -1,58 +1,55 @@
-//! What QEMU says unasked: the events that something is made of, each with a type, and the others as they came.
+//! Asynchronous QEMU events. Events that Holdfast uses are parsed; all others are passed on unchanged.
 //!
 //! Source: qapi/run-state.json, qapi/block-core.json and qapi/migration.json of QEMU 7.2.
 
 use alloc::{borrow::ToOwned, string::String};
 use serde_json::Value;
 
-/// An event of QEMU.
+/// An asynchronous event from QEMU's monitor.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// The machine was switched off.
+    /// The VM was powered off.
     Shutdown {
-        /// Whether the guest did it.
+        /// True if the guest initiated the shutdown.
         guest: bool,
-        /// QEMU's word for why.
+        /// QEMU's shutdown cause, such as `host-qmp-quit`.
         reason: String,
     },
-    /// The guest's processors stand still.
+    /// The guest's CPUs were paused.
     Stop,
-    /// They go on.
+    /// The guest's CPUs were resumed.
     Resume,
-    /// The machine began anew.
+    /// The VM was reset.
     Reset {
-        /// Whether the guest did it.
+        /// True if the guest initiated the reset.
         guest: bool,
     },
-    /// The guest was asked to switch itself off.
+    /// The guest was asked to shut down.
     PowerDown,
-    /// The guest's kernel gave up.
     GuestPanicked,
-    /// A disk failed a request.
+    /// A disk request failed.
     BlockIoError {
-        /// QEMU's name of the disk.
+        /// The disk's block node name.
         node: String,
-        /// What the disk said.
+        /// The error message.
         reason: String,
-        /// Whether the guest stands still until the request is tried again.
+        /// True if the guest is paused until the request is retried.
         stops: bool,
     },
-    /// A migration came further.
+    /// The status of a migration changed.
     Migration {
-        /// QEMU's word for where it is.
+        /// QEMU's migration status, such as `completed`.
         status: String,
     },
-    /// Any other.
+    /// Any other event.
     Other {
-        /// Its name.
         name: String,
-        /// What came with it.
         data: Value,
     },
 }
 
 impl Event {
-    /// An event by its name and its data. What QEMU left out counts as empty or false.
+    /// Parses an event. Missing fields default to empty or false.
     pub(crate) fn new(name: &str, data: Value) -> Self {
         let text = |field: &str| data[field].as_str().unwrap_or_default().to_owned();
         let flag = |field: &str| data[field].as_bool().unwrap_or_default();

@@ -1,29 +1,31 @@
-//! A file system of a few files, as the bytes of a disk: FAT12 with long names.
+//! Builds a disk image that holds a few files, in FAT12 with long file names.
 //!
-//! Everything in it is one block of 4096 bytes: a sector, a cluster, each of the two tables, the root folder. Linux
-//! mounts a FAT only if its sectors are not smaller than those of the device, so this one can be a disk of any kind and
-//! a CD-ROM as well. The same files always give the same bytes. It is written once, and has no subfolders.
+//! A sector, a cluster, each of the two FATs and the root directory are all 4096 bytes long. Linux mounts FAT
+//! only if its sectors are at least as large as those of the device. This size therefore works on any kind of
+//! disk and on a CD-ROM. The same files always yield the same bytes. The image is written once and has no
+//! subdirectories.
 //!
 //! Source: Microsoft FAT Specification, 30 August 2005.
 
 use alloc::{format, vec, vec::Vec};
 
-/// The size of everything.
+/// Size of a sector, a cluster, a FAT and the root directory.
 const BLOCK: usize = 4096;
-/// Blocks before the first cluster: the boot sector, two tables, the root folder.
+/// Number of blocks before the first cluster: the boot sector, two FATs and the root directory.
 const HEADER_BLOCKS: usize = 4;
 /// The first cluster's number.
 const FIRST_CLUSTER: usize = 2;
-/// Clusters that a table of one block has entries for, of 12 bits each.
+/// Number of clusters that a one-block FAT with 12-bit entries can describe.
 const CLUSTERS_MAX: usize = BLOCK * 8 / 12 - FIRST_CLUSTER;
-/// The last cluster of a file, as the table has it.
+/// The FAT entry that marks the last cluster of a file.
 const END_OF_CHAIN: usize = 0xfff;
-/// Where a part of a long name has its characters.
+/// Byte offsets of the characters in a long-name directory entry.
 const CHARACTERS_AT: [usize; 13] = [1, 3, 5, 7, 9, 14, 16, 18, 20, 22, 24, 28, 30];
-/// 1 January 1980, the first day there is.
+/// 1 January 1980, the earliest date in FAT.
 const DATE: u16 = 1 << 5 | 1;
 
-/// The disk, or nothing if the files are too large for it. Each name has at least six characters, and no dot.
+/// Builds the image, or returns `None` if the files do not fit. Each name must have at least six characters
+/// and no dot.
 pub(crate) fn disk(label: &[u8; 11], files: &[(&str, &[u8])]) -> Option<Vec<u8>> {
     let clusters: usize = files.iter().map(|(_, content)| content.len().div_ceil(BLOCK)).sum();
     if clusters > CLUSTERS_MAX {
@@ -61,24 +63,25 @@ fn boot_sector(label: &[u8; 11], blocks: usize) -> Vec<u8> {
     put(0, &[0xeb, 0x3c, 0x90]);
     put(3, b"HOLDFAST");
     put(11, &(BLOCK as u16).to_le_bytes());
-    // Sectors in a cluster, sectors before the tables, tables.
+    // Sectors per cluster, reserved sectors, number of FATs.
     put(13, &[1, 1, 0, 2]);
     put(17, &(BLOCK as u16 / 32).to_le_bytes());
     put(19, &(blocks as u16).to_le_bytes());
-    // A fixed disk; sectors in a table, sectors in a track, heads.
+    // Media type (fixed disk), sectors per FAT, sectors per track, number of heads.
     put(21, &[0xf8, 1, 0, 1, 0, 1, 0]);
-    // The disk's number for the BIOS, and that a serial number, a label and a type follow.
+    // BIOS drive number, a reserved byte, and the signature which says that a serial number, label and file
+    // system type follow.
     put(36, &[0x80, 0, 0x29]);
     put(39, b"seed");
     put(43, label);
     put(54, b"FAT12   ");
-    // Who boots from it is sent on to the next device (int 18h), and stops there if there is none.
+    // Boot code: try the next boot device (int 18h), and halt if there is none.
     put(62, &[0xcd, 0x18, 0xf4, 0xeb, 0xfd]);
     put(510, &[0x55, 0xaa]);
     sector
 }
 
-/// Two entries of a table share three bytes.
+/// Sets the FAT entry of `cluster`. Two entries share three bytes.
 fn set(table: &mut [u8], cluster: usize, next: usize) {
     let at = cluster * 3 / 2;
     let shift = cluster % 2 * 4;
@@ -86,7 +89,7 @@ fn set(table: &mut [u8], cluster: usize, next: usize) {
     table[at + 1] |= (next << shift >> 8) as u8;
 }
 
-/// One entry of a folder.
+/// Builds a directory entry.
 fn entry(name: &[u8], attributes: u8, cluster: usize, bytes: usize) -> [u8; 32] {
     let mut entry = [0; 32];
     entry[..11].copy_from_slice(name);
@@ -99,7 +102,7 @@ fn entry(name: &[u8], attributes: u8, cluster: usize, bytes: usize) -> [u8; 32] 
     entry
 }
 
-/// The entries that go before the one with the short name, the end of the name first.
+/// Builds the long-name entries that precede the short-name entry. The last part of the name comes first.
 fn long_name(name: &str, short: &[u8]) -> Vec<u8> {
     let sum = short.iter().fold(0u8, |sum, byte| sum.rotate_right(1).wrapping_add(*byte));
     let characters: Vec<u16> = name.encode_utf16().collect();

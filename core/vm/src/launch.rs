@@ -1,70 +1,67 @@
-//! Everything that one QEMU process is started with. It is written beside the process, so that who finds the process
-//! later knows what it is.
+//! The launch parameters of a QEMU process. They are stored in the process's directory, so that a restarted
+//! daemon can identify the process.
 
 use alloc::{format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
-/// One start of a virtual machine.
+/// The parameters for one start of a VM.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
-    /// The machine's name, which the guest can read.
+    /// The VM's name, visible to the guest.
     pub name: String,
-    /// What the guest sees as its hardware's UUID: the same at each start.
+    /// The hardware UUID that the guest sees. It stays the same across restarts.
     #[serde(with = "as_text")]
     pub uuid: u128,
-    /// The process: a number that no other start of any machine has.
+    /// The ID of this start, unique among all starts of all VMs. This is not a PID.
     pub process: u64,
-    /// The generation of the machine's writer that this process was started as.
+    /// A number that lets the guest tell its starts apart, passed to it through `fw_cfg`. The daemon sets it
+    /// to the ID of the process.
     pub generation: u64,
-    /// Processors.
     pub cpus: u16,
-    /// Memory.
     pub memory_mib: u32,
-    /// What the guest boots with.
     pub firmware: Firmware,
-    /// QEMU's machine type, such as `pc-q35-7.2`. Empty: the newest that this QEMU has.
+    /// QEMU's machine type, such as `pc-q35-7.2`. Empty selects the newest type that this QEMU supports.
     pub machine: String,
     /// Disks and CD-ROMs.
     pub disks: Vec<LaunchDisk>,
-    /// Network interfaces.
     pub interfaces: Vec<LaunchInterface>,
-    /// What is booted from, the first first. Empty: the disks in their order.
+    /// The boot order. If empty, the disks are tried in list order.
     pub boot: Vec<Boot>,
-    /// The process is the target of a migration: it has no guest before one comes, and then runs when it is told to.
+    /// True if the process is a migration target. It waits for the guest's state and stays paused until
+    /// resumed.
     pub incoming: bool,
-    /// Whether the host's processor runs the guest, or QEMU emulates one.
+    /// True for hardware virtualisation, false for CPU emulation.
     pub kvm: bool,
 }
 
-/// What a guest boots with.
+/// The firmware that a guest boots with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Firmware {
-    /// SeaBIOS, which every QEMU brings along.
+    /// SeaBIOS, which ships with QEMU.
     Bios,
-    /// UEFI, from files of the host.
+    /// UEFI, loaded from files on the host.
     Uefi {
-        /// Its code, never written to.
+        /// Path of the read-only firmware code.
         code: String,
-        /// The export that keeps its variables, which are this machine's alone.
+        /// The NBD export that stores this VM's own UEFI variables.
         variables: String,
     },
 }
 
-/// A disk: an export at the socket [`crate::DISKS`].
+/// A disk, backed by an NBD export on the socket [`crate::DISKS`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchDisk {
-    /// Where it is plugged in, counted from 0: 16 places for disks, and 6 others for SATA disks and CD-ROMs. A guest may know a
-    /// disk by its place, so it keeps it when others come and go.
+    /// The 0-based slot. There are 16 slots for virtio disks and 6 separate slots for SATA disks and CD-ROMs.
+    /// A guest may identify a disk by its slot, so adding or removing other disks does not change it.
     pub slot: u8,
-    /// The name of the export.
+    /// The name of the NBD export.
     pub export: String,
-    /// What the guest sees as its serial number, at most 20 bytes.
+    /// The serial number that the guest sees, at most 20 bytes.
     pub serial: String,
-    /// Whether the guest cannot write to it.
     pub read_only: bool,
-    /// Whether the guest sees a CD-ROM.
+    /// True if the guest sees a CD-ROM.
     pub cdrom: bool,
-    /// Whether the guest sees a SATA disk, for which it needs no driver of virtio's.
+    /// True if the guest sees a SATA disk, which needs no virtio driver.
     #[serde(default)]
     pub sata: bool,
 }
@@ -72,35 +69,33 @@ pub struct LaunchDisk {
 /// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchInterface {
-    /// Where it is plugged in, counted from 0: 8 places. Guests name their interfaces after it.
+    /// The slot, from 0 to 7. Guests derive interface names from it.
     pub slot: u8,
-    /// Its address.
     pub mac: [u8; 6],
-    /// What it is connected with.
     pub network: LaunchNetwork,
-    /// Whether the guest sees an Intel 82574, for which it needs no driver of virtio's.
+    /// True if the guest sees an Intel 82574, which needs no virtio driver.
     #[serde(default)]
     pub e1000e: bool,
 }
 
-/// What an interface is connected with.
+/// The network backend of an interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LaunchNetwork {
-    /// QEMU's own network: the guest has an address, and nobody reaches it.
+    /// QEMU's user-mode network. The guest gets an address but is not reachable from outside.
     User {
-        /// It reaches whatever its process does. Else nobody: the process may reach what listens on the host's loopback.
+        /// True if the guest can reach everything that its QEMU process can, including services on the host's
+        /// loopback. If false, the guest is isolated.
         is_open: bool,
     },
     /// A tap device on a bridge of the host.
     Tap {
-        /// Its name.
         name: String,
-        /// The bridge that it belongs to.
+        /// The bridge that the tap is attached to.
         bridge: String,
     },
 }
 
-/// Something to boot from.
+/// A boot device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Boot {
     /// The disk or CD-ROM at this position of [`Launch::disks`].
@@ -109,25 +104,25 @@ pub enum Boot {
     Interface(usize),
 }
 
-/// The name of a tap, which no other process's interface has. A device's name has room for 15 bytes.
+/// Returns a tap name that is unique across processes. Device names are limited to 15 bytes.
 pub fn tap_name(process: u64, slot: u8) -> String {
     format!("hft{process:x}-{slot:x}")
 }
 
-/// A UUID as people write it.
+/// Formats a UUID in the usual hyphenated form.
 pub fn uuid_text(uuid: u128) -> String {
     let [a, b, c, d, e] =
         [uuid >> 96, uuid >> 80 & 0xffff, uuid >> 64 & 0xffff, uuid >> 48 & 0xffff, uuid & 0xffff_ffff_ffff];
     format!("{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}")
 }
 
-/// An interface's address as people write it.
+/// Formats a MAC address as colon-separated hex.
 pub fn mac_text(mac: [u8; 6]) -> String {
     let [a, b, c, d, e, f] = mac;
     format!("{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{f:02x}")
 }
 
-/// A number of 128 bits is more than JSON's readers expect of one.
+/// Serialises a UUID as a string, because JSON parsers do not expect 128-bit numbers.
 mod as_text {
     use alloc::string::String;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};

@@ -1,9 +1,15 @@
-//! One virtual machine's QEMU, without a process, a socket or a clock.
+//! The logic for running one VM under QEMU, without any process, socket or clock.
 //!
-//! [`command_line`] makes QEMU's arguments of a [`Launch`]; [`Qmp`] speaks the client's side of its monitor; [`Life`]
-//! is what is known of the process; [`Seed`] makes the disk that tells a new guest who it is. They promise that the
-//! same launch always gives the same machine, that no answer of QEMU makes them panic or take unbounded memory, and that
-//! how a process ended is known as exactly as QEMU said it. What runs where, and why, is decided elsewhere.
+//! [`command_line`] builds QEMU's arguments from a [`Launch`]. [`Qmp`] implements the client side of the
+//! monitor protocol. [`Lifecycle`] tracks the lifecycle of the process. [`Seed`] builds the cloud-init disk
+//! for a new guest.
+//!
+//! Guarantees:
+//! - The same launch always yields the same virtual hardware.
+//! - No output from QEMU causes a panic or unbounded memory use.
+//! - The exit reason of a process is as precise as QEMU reported it.
+//!
+//! VM placement is decided elsewhere.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

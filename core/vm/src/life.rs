@@ -1,12 +1,13 @@
-//! What is known of one process, from its first moment to its end.
+//! The lifecycle of a QEMU process.
 //!
 //! ```text
 //! Starting > Running <> Paused > Stopping > Ended
 //! ```
 //!
-//! A guest that switched itself off, or whose kernel gave up, leaves its process behind paused (`-action` in the command
-//! line): that is [`Life::Stopping`], which nothing leads back from. Whoever sees it ends the process. So it is known how a
-//! guest ended even if nobody listened at that time; a process that is gone without that has crashed.
+//! When a guest powers off or panics, its process pauses instead of exiting (`-action` on the command line).
+//! This is the irreversible state [`Lifecycle::Stopping`]. The daemon terminates the process when it sees
+//! that state. It therefore learns why a guest stopped even if it was not connected at the time. A process
+//! that exits without reaching that state has crashed.
 //!
 //! Source: RunState and the events in qapi/run-state.json of QEMU 7.2.
 
@@ -15,83 +16,80 @@ use alloc::string::String;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
-/// The state of one process.
+/// The lifecycle state of a QEMU process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lifecycle {
-    /// It has not said anything: it waits for its disks, or has just begun.
+    /// The process has not reported a status yet. It has just started or is waiting for its disks.
     Starting,
-    /// The guest runs. One that starts itself anew goes on running.
+    /// The guest is running. A reboot does not leave this state.
     Running,
-    /// The guest stands still and can go on.
+    /// The guest is paused and can be resumed.
     Paused(PauseReason),
-    /// The guest will not go on: its process is to end, if it does not do so by itself.
+    /// The guest will not resume. The process must be terminated unless it exits on its own.
     Stopping(ExitReason),
-    /// There is no process any more.
+    /// The process has exited.
     Ended(ExitReason),
 }
 
-/// Why a guest stands still.
+/// The reason why a guest is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseReason {
-    /// Somebody said so.
+    /// A monitor command paused the guest.
     ByUs,
-    /// A disk failed a request, which is tried again when the guest goes on.
+    /// A disk request failed. QEMU retries it when the guest resumes.
     IoError,
-    /// Its memory is to come from another host.
+    /// The guest is migrating in from another host.
     Incoming,
-    /// Its memory goes, or went, to another host.
+    /// The guest is migrating, or has migrated, to another host.
     Outgoing,
-    /// It sleeps, by its own wish.
+    /// The guest suspended itself.
     Asleep,
-    /// QEMU is at something else.
+    /// Any other QEMU run state.
     Other,
 }
 
-/// How a process ended.
+/// The reason why a QEMU process exited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExitReason {
-    /// The guest switched itself off.
     ShutDownByGuest,
-    /// It was stopped by us.
+    /// Holdfast stopped the process.
     Stopped,
-    /// The guest's kernel gave up.
     GuestPanicked,
-    /// Neither the guest nor we wanted that.
+    /// Neither the guest nor Holdfast requested the exit.
     Crashed {
-        /// What is known of it, for people.
+        /// A human-readable description of the crash.
         how: String,
     },
 }
 
-/// QEMU's answer to the question how the guest is.
+/// The guest's state as reported by `query-status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunState {
-    /// It was never let run.
+    /// The guest has not run yet.
     Prelaunch,
-    /// It runs.
     Running,
-    /// It was stopped by a command.
+    /// The guest was paused by a command.
     Paused,
-    /// It was stopped by a disk.
+    /// The guest was paused by a disk error.
     IoError,
-    /// It waits for a migration.
+    /// The process is waiting for an incoming migration.
     Incoming,
-    /// It is stopped for a migration away, or is away.
+    /// The guest is paused for an outgoing migration, or has already migrated.
     Outgoing,
-    /// It sleeps.
+    /// The guest is suspended.
     Asleep,
-    /// It switched itself off.
+    /// The guest powered itself off.
     Shutdown,
-    /// Its kernel gave up.
+    /// The guest's kernel panicked.
     Panicked,
-    /// The host's processor refused to run it any further.
+    /// The host CPU cannot continue to run the guest (`internal-error`).
     Broken,
-    /// Any other.
+    /// Any other state.
     Other,
 }
 
 impl RunState {
-    /// The state in an answer to `query-status`.
+    /// Parses a response to `query-status`.
     pub fn from_response(status: &serde_json::Value) -> Self {
         match status["status"].as_str().unwrap_or_default() {
             "prelaunch" => Self::Prelaunch,
@@ -109,31 +107,32 @@ impl RunState {
     }
 }
 
-/// Something that became known of a process.
+/// An input to the state machine of a process.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProcessInput<'a> {
-    /// It said how its guest is.
+    /// QEMU reported the guest's run state.
     Status(RunState),
-    /// It told of an event.
+    /// QEMU sent an event.
     Event(&'a Event),
-    /// We are about to end it.
+    /// The daemon is about to terminate the process.
     StopAsked,
-    /// It is gone.
+    /// The process has exited.
     Gone {
-        /// What the system and its log say of its end.
+        /// A description of the exit, from the operating system and QEMU's log.
         how: &'a str,
     },
-    /// It is gone, and its host goes down: whatever the guest said, it was not its own wish.
+    /// The process exited during host shutdown. This counts as [`ExitReason::Stopped`], even if the guest
+    /// powered itself off.
     GoneWithHost,
 }
 
-/// Whether QEMU has to be asked how the guest is after an event, since the event alone does not say why.
+/// Returns true if `event` must be followed by `query-status`, because the event does not give its cause.
 pub fn needs_status_query(event: &Event) -> bool {
     matches!(event, Event::Stop | Event::Resume | Event::Migration { .. })
 }
 
 impl Lifecycle {
-    /// What is known after a fact: the one table of transitions.
+    /// Returns the state after `fact`. All transitions are defined here.
     pub fn after(self, fact: &ProcessInput<'_>) -> Self {
         match (self, fact) {
             (Self::Ended(ending), _) => Self::Ended(ending),
@@ -173,8 +172,11 @@ impl Lifecycle {
             (_, Event::Shutdown { reason, .. }) if reason == "host-qmp-quit" => {
                 Self::Stopping(ExitReason::Stopped)
             }
-            // Any other shutdown comes from the host, and the process ends by itself: its log says who it was.
-            // The error comes before the stop that it is the reason of.
+            // Any other `Shutdown` event comes from the host and leaves the state unchanged. The process then
+            // exits on its own and logs the cause.
+            //
+            // An I/O error event arrives before the `Stop` event that it causes, so the pause is attributed
+            // to the error.
             (_, Event::BlockIoError { stops: true, .. }) => Self::Paused(PauseReason::IoError),
             (Self::Running, Event::Stop) => Self::Paused(PauseReason::ByUs),
             (Self::Paused(_), Event::Resume) => Self::Running,
@@ -182,12 +184,12 @@ impl Lifecycle {
         }
     }
 
-    /// Whether there is a guest that could run or go on.
+    /// Returns true if the guest is running or could still run.
     pub fn is_alive(&self) -> bool {
         !matches!(self, Self::Stopping(_) | Self::Ended(_))
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit reason if the process has exited.
     pub fn exit_reason(&self) -> Option<&ExitReason> {
         match self {
             Self::Ended(ending) => Some(ending),

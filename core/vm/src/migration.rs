@@ -1,29 +1,29 @@
-//! What QEMU is told, and what it says, when a guest's memory goes from one process to another.
+//! QMP arguments and responses for live migration.
 //!
-//! The source stops before the last of it (`pre-switchover`): the guest stands still and its disks have done all that it asked of
-//! them. There the disks change hands. The target has loaded everything before its guest goes on, and goes on only when told.
+//! The source pauses before it sends the last of the memory (`pre-switchover`). At that point all of the
+//! guest's disk requests have completed, and the disks are handed over to the target. The target loads the
+//! complete state and resumes the guest only on command.
 //!
 //! Source: qapi/migration.json of QEMU 7.2.
 
 use alloc::{borrow::ToOwned, string::String, vec::Vec};
 use serde_json::{Value, json};
 
-/// The end of a move that a process is.
+/// The role of a process in a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationSide {
-    /// It has the guest.
     Source,
-    /// It gets the guest.
     Target,
 }
 
-/// How long a guest should stand still for the last of its memory, in ms. What it writes faster than the network takes it keeps it
-/// from coming down to that; its processors are slowed down then, more and more.
+/// Target for the guest's pause while the last of its memory is sent. If the guest dirties memory too fast to
+/// meet it, QEMU progressively throttles the guest's CPUs.
 const DOWNTIME_MS: u64 = 100;
-/// Bytes a second: more than any network has, for it is not QEMU that has to share it.
+/// Bandwidth limit in bytes per second. It is in effect unlimited, because sharing the network is not QEMU's
+/// job.
 const BANDWIDTH: u64 = 100 << 30;
 
-/// The arguments of `migrate-set-capabilities`.
+/// Returns the arguments of `migrate-set-capabilities`.
 pub fn capabilities(end: MigrationSide) -> Value {
     let common = ["events", "return-path"];
     let own: &[&str] = match end {
@@ -34,31 +34,31 @@ pub fn capabilities(end: MigrationSide) -> Value {
     json!({ "capabilities": common.iter().chain(own).map(one).collect::<Vec<_>>() })
 }
 
-/// The arguments of `migrate-set-parameters` for the source.
+/// Returns the arguments of `migrate-set-parameters` for the source.
 pub fn parameters() -> Value {
     json!({ "max-bandwidth": BANDWIDTH, "downtime-limit": DOWNTIME_MS })
 }
 
-/// How far the memory is.
+/// The progress of a migration's memory transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemoryTransfer {
-    /// It goes over while the guest runs.
+    /// Memory is being copied while the guest runs.
     Copying {
-        /// Bytes that are there.
+        /// Bytes that are up to date on the target.
         done: u64,
-        /// Of so many. What the guest writes meanwhile goes again.
+        /// Total memory in bytes. Pages that the guest modifies in the meantime are sent again.
         total: u64,
     },
-    /// The guest stands still until the source is told to go on.
+    /// The guest is paused until the source is told to continue the migration.
     PreSwitchover,
-    /// The target has all of it.
+    /// The target has received all memory.
     Done,
-    /// It came to nothing: the guest goes on where it is.
+    /// The migration failed or was cancelled. The guest continues on the source.
     Failed(String),
 }
 
 impl MemoryTransfer {
-    /// The state in an answer to `query-migrate`.
+    /// Parses a response to `query-migrate`.
     pub fn from_response(answer: &Value) -> Self {
         let number = |field: &str| answer["ram"][field].as_u64().unwrap_or(0);
         match answer["status"].as_str().unwrap_or_default() {

@@ -1,8 +1,8 @@
-//! The client's side of QEMU's monitor protocol, QMP: bytes in; answers and events out.
+//! The client side of QMP, QEMU's monitor protocol. Turns received bytes into responses and events.
 //!
-//! A [`Qmp`] is one connection. It agrees on what both can do, gives each command a number, and hands its answer out under
-//! that number, in whatever order answers come. It promises that no bytes make it panic, and that it keeps no more than one
-//! line. It has no clock: how long to wait for an answer is for its caller to say.
+//! A [`Qmp`] represents one connection. It negotiates capabilities, assigns an ID to each command, and
+//! matches responses by ID in any order. It never panics on any input and buffers at most one line. It has no
+//! clock, so timeouts are up to the caller.
 //!
 //! Source: docs/interop/qmp-spec.txt of QEMU 7.2.
 
@@ -12,21 +12,19 @@ use core::fmt;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-/// The longest line that is read: QEMU's description of itself, by far its longest answer, has a fifteenth of it.
+/// Maximum length of a received line. This is about 15 times the size of QEMU's schema, by far its longest
+/// response.
 pub const MAX_LINE_BYTES: usize = 4 << 20;
 
-/// The number of a command on its connection.
+/// The ID of a command, unique within its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommandId(u64);
 
 /// QEMU's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
-    /// The first number.
     pub major: u16,
-    /// The second.
     pub minor: u16,
-    /// The third.
     pub micro: u16,
 }
 
@@ -36,52 +34,49 @@ impl fmt::Display for Version {
     }
 }
 
-/// Why QEMU did not do a command.
+/// QEMU's error response to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("QEMU refused: {description}")]
 pub struct QmpRefusal {
-    /// Its kind of the error, mostly `GenericError`.
+    /// The QMP error class, usually `GenericError`.
     pub class: String,
-    /// What it says to people.
+    /// The human-readable error message.
     pub description: String,
 }
 
-/// Why a connection cannot be used any longer: what came was not of QMP.
+/// A violation of QMP that makes the connection unusable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum QmpProtocolError {
-    /// A line does not end.
+    /// A line exceeds [`MAX_LINE_BYTES`].
     #[error("a line of the monitor is longer than {MAX_LINE_BYTES} bytes")]
     TooLong,
     /// A line is not JSON.
     #[error("the monitor sent what is not JSON: {0}")]
     NotJson(String),
-    /// A line is JSON, and neither a greeting nor an answer nor an event where it could be one.
+    /// A line is valid JSON, but not a greeting, response or event that is allowed at this point.
     #[error("the monitor sent what is no answer and no event: {0}")]
     Unexpected(String),
 }
 
-/// What comes out of a connection.
+/// An output of a [`Qmp`] connection.
 #[derive(Clone, Debug, PartialEq)]
 pub enum QmpOutput {
-    /// To be sent to QEMU.
+    /// Bytes to send to QEMU.
     Send(Vec<u8>),
-    /// Commands may be given from now on.
+    /// Negotiation is complete, and commands may be sent.
     Ready(Version),
-    /// What a command came to.
+    /// The response to a command.
     Answer {
-        /// The command.
         id: CommandId,
-        /// What it gave.
         result: Result<Value, QmpRefusal>,
     },
-    /// Something happened.
     Event(Event),
 }
 
-/// One connection with QEMU's monitor.
+/// A connection to QEMU's monitor.
 #[derive(Debug, Default)]
 pub struct Qmp {
-    /// The line that has not ended.
+    /// The partially received line.
     line: Vec<u8>,
     phase: Phase,
     last: u64,
@@ -90,31 +85,30 @@ pub struct Qmp {
 
 #[derive(Debug, Default)]
 enum Phase {
-    /// QEMU has not said what it is.
     #[default]
     AwaitingGreeting,
-    /// It has not agreed on what both can do.
+    /// Waiting for the response to `qmp_capabilities`.
     Negotiating(CommandId, Version),
     Ready,
 }
 
 impl Qmp {
-    /// A connection that was just made.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether [`Qmp::urgent`] is understood.
+    /// Returns true if QEMU supports [`Qmp::out_of_band_command`].
     pub fn has_out_of_band(&self) -> bool {
         self.out_of_band
     }
 
-    /// A command, as bytes to be sent. To be used from [`QmpOutput::Ready`] on.
+    /// Encodes a command and returns its ID and the bytes to send. Call this only after [`QmpOutput::Ready`].
     pub fn command(&mut self, name: &str, arguments: Value) -> (CommandId, Vec<u8>) {
         self.encode("execute", name, arguments)
     }
 
-    /// A command that QEMU takes also while another one keeps it busy: few can be given so, such as `yank`.
+    /// Encodes a command that QEMU executes even while it is busy with another. Only a few commands allow
+    /// this, such as `yank`.
     pub fn out_of_band_command(&mut self, name: &str, arguments: Value) -> (CommandId, Vec<u8>) {
         self.encode("exec-oob", name, arguments)
     }
@@ -131,7 +125,7 @@ impl Qmp {
         (CommandId(self.last), bytes)
     }
 
-    /// Bytes came from QEMU. After an error the connection is of no use.
+    /// Processes bytes received from QEMU. After an error the connection is unusable.
     pub fn received(&mut self, mut bytes: &[u8], out: &mut Vec<QmpOutput>) -> Result<(), QmpProtocolError> {
         while let Some(end) = bytes.iter().position(|b| *b == b'\n') {
             self.buffer(&bytes[..end])?;
@@ -164,7 +158,8 @@ impl Qmp {
             self.negotiate(version, &message["QMP"]["capabilities"], out);
             return Ok(());
         }
-        // An answer without a number is to a line that QEMU could not read.
+        // Treat a missing or unknown ID as a protocol error. QEMU omits the ID if it could not parse the
+        // command.
         let id = message["id"].as_u64().filter(|id| (1..=self.last).contains(id));
         let id = id.map(CommandId).ok_or_else(|| QmpProtocolError::Unexpected(excerpt(line)))?;
         let result = if message.get("return").is_some() {
@@ -186,7 +181,7 @@ impl Qmp {
         Ok(())
     }
 
-    /// Takes what QEMU offers and is of use here.
+    /// Sends `qmp_capabilities`, enabling out-of-band commands if QEMU offers them.
     fn negotiate(&mut self, version: Version, offered: &Value, out: &mut Vec<QmpOutput>) {
         self.out_of_band = offered.as_array().is_some_and(|o| o.iter().any(|c| c == "oob"));
         let arguments = if self.out_of_band { json!({ "enable": ["oob"] }) } else { Value::Null };
@@ -202,7 +197,7 @@ fn version(greeting: &Value) -> Option<Version> {
     Some(Version { major: number("major")?, minor: number("minor")?, micro: number("micro")? })
 }
 
-/// So much of a line as a person wants to read of it.
+/// Returns the start of `line` for use in error messages.
 fn excerpt(line: &[u8]) -> String {
     String::from_utf8_lossy(&line[..line.len().min(80)]).trim().to_owned()
 }

@@ -1,7 +1,8 @@
-//! What a new machine's guest is told when it boots first: its name, its user, its addresses.
+//! The first-boot configuration of a new guest: host name, user and addresses.
 //!
-//! A [`Seed`] becomes a small disk that cloud-init in the guest finds by its label. The same seed always gives the same
-//! bytes. What people typed is checked, and written as JSON, which is YAML as well: no value can become anything else.
+//! A [`Seed`] becomes a small disk that cloud-init in the guest finds by its label. The same seed always
+//! yields the same bytes. User input is validated and written as JSON, which is also valid YAML. A value
+//! therefore cannot inject other settings.
 //!
 //! Source: cloud-init's reference, "NoCloud", "Users and groups" and "Networking config version 2".
 
@@ -11,118 +12,106 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// What the guest is told.
+/// The cloud-init configuration of a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
-    /// The guest takes a new one for a new machine, and sets itself up again.
+    /// The cloud-init instance ID. If it changes, the guest repeats its first-boot setup.
     pub instance_id: String,
-    /// Its name, with or without a domain.
+    /// The guest's host name, with or without a domain.
     pub hostname: String,
-    /// Who may log in.
+    /// The login account to create.
     pub user: Option<SeedUser>,
-    /// The operator's own user-data as it is: `#cloud-config`, a script or MIME. It takes the place of `user`.
+    /// User-data from the operator, passed on unchanged: `#cloud-config`, a script or MIME. Overrides `user`.
     pub user_data: Option<String>,
-    /// The network interfaces, in the order of their names: `eth0`, `eth1`. Empty: the guest asks for an address by DHCP
-    /// on its first.
+    /// The network interfaces, named `eth0`, `eth1` and so on. If empty, the guest uses DHCP on its first
+    /// interface.
     pub network: Vec<SeedInterface>,
 }
 
-/// A user, who has the rights, groups and shell that the image gives to its own first user.
+/// A user account. It gets the privileges, groups and shell of the image's default user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedUser {
-    /// The name to log in with.
     pub name: String,
-    /// The password as crypt(5) has it. Without one there is no login with a password.
+    /// The password hash in crypt(5) format. `None` disables password login.
     pub password_hash: Option<String>,
-    /// Public keys, each as its `.pub` file has it, without the end of the line.
+    /// Public keys in `.pub` file format, without the trailing newline.
     pub ssh_keys: Vec<String>,
 }
 
-/// One network interface.
+/// The configuration of a guest's network interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedInterface {
-    /// Its address on the wire, by which the guest finds it.
+    /// The MAC address, by which the guest identifies the interface.
     pub mac: [u8; 6],
-    /// Its address.
     pub address: SeedAddress,
-    /// Whom the guest asks for names, besides those that DHCP tells it.
+    /// DNS servers, in addition to any provided by DHCP.
     pub nameservers: Vec<IpAddr>,
 }
 
-/// Where an interface has its address from.
+/// The IP address configuration of an interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeedAddress {
-    /// It asks.
     Dhcp,
-    /// It is told here.
     Static {
-        /// The address.
         address: IpAddr,
-        /// How many bits of it are the network's.
+        /// The prefix length in bits.
         prefix: u8,
-        /// The way out of the network.
+        /// The default gateway.
         gateway: Option<IpAddr>,
     },
 }
 
-/// Why there is no disk: something was typed that cannot be.
+/// Invalid input in a [`Seed`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SeedError {
-    /// The instance's id.
     #[error("{0:?} cannot be the id of an instance: it has 1 to 64 letters, digits and hyphens")]
     InstanceId(String),
-    /// The host's name.
     #[error(
         "{0:?} cannot be a host name: it has letters, digits and hyphens, at most 63 between two dots and 253 in all, and no \
          hyphen at either end"
     )]
     Hostname(String),
-    /// The user's name.
     #[error(
         "{0:?} cannot be a user name: it has 1 to 32 small letters, digits, hyphens and underscores, and begins with a letter \
          or an underscore"
     )]
     UserName(String),
-    /// The password's hash, which is not shown: it may be the password.
+    /// An invalid password hash. The value is not shown, because it may be the plaintext password.
     #[error("the password is not hashed: `openssl passwd -6` makes a hash, which begins with $6$")]
     PasswordHash,
-    /// An SSH key, by its place, counted from 1. It is not shown: it may be the private one.
+    /// An invalid SSH key, given by its 1-based position. The value is not shown, because it may be a private
+    /// key.
     #[error("SSH key {0} is no public key: it is one line, such as \"ssh-ed25519 AAAAC3... name\"")]
     SshKey(usize),
-    /// A network's size.
+    /// A prefix length that is too large for the address family.
     #[error("{address}/{prefix} cannot be an address: the network has at most {max} bits", max = bits(address))]
-    Prefix {
-        /// The address.
-        address: IpAddr,
-        /// The size that it cannot have.
-        prefix: u8,
-    },
-    /// A gateway that the guest would not reach.
+    Prefix { address: IpAddr, prefix: u8 },
+    /// A gateway outside the guest's subnet, which the guest cannot reach.
     #[error("the gateway {gateway} is not in the network of {address}/{prefix}")]
     Gateway {
         /// The guest's address.
         address: IpAddr,
-        /// Its network's size.
         prefix: u8,
-        /// The gateway.
         gateway: IpAddr,
     },
-    /// More than fits.
+    /// The files do not fit on the seed disk.
     #[error("user-data, keys and addresses take more than 10 MiB together")]
     TooLarge,
 }
 
 impl Seed {
-    /// The disk: a multiple of 4096 bytes, and as small as its files allow.
+    /// Builds the smallest disk image that holds the seed's cloud-init files. Its size is a multiple of 4096
+    /// bytes.
     ///
-    /// It is best plugged in as a disk: Debian's kernel for clouds has no driver for the CD-ROMs of a q35.
+    /// Prefer to attach the image as a disk rather than a CD-ROM. Debian's cloud kernel has no driver for the
+    /// CD-ROMs of QEMU's q35 machine.
     pub fn image(&self) -> Result<Vec<u8>, SeedError> {
         let files = self.files()?;
         let files: Vec<(&str, &[u8])> = files.iter().map(|(name, text)| (*name, text.as_bytes())).collect();
         fat::disk(b"cidata     ", &files).ok_or(SeedError::TooLarge)
     }
 
-    /// The files by their names.
+    /// Returns the name and content of each file.
     pub(crate) fn files(&self) -> Result<Vec<(&'static str, String)>, SeedError> {
         let mut files = Vec::from([("meta-data", self.meta_data()?), ("user-data", self.user_data()?)]);
         if !self.network.is_empty() {
@@ -188,7 +177,7 @@ impl SeedUser {
         let mut config =
             json!({ "lock_passwd": password_hash.is_none(), "name": name, "ssh_authorized_keys": ssh_keys });
         if let Some(hash) = password_hash {
-            // Not "passwd", which a user who is in the image already does not get.
+            // Do not use `passwd`: cloud-init ignores it for users that already exist in the image.
             config["hashed_passwd"] = json!(hash);
         }
         Ok(config)
@@ -197,7 +186,8 @@ impl SeedUser {
 
 impl SeedInterface {
     fn config(&self, name: &str) -> Result<Value, SeedError> {
-        // Without a name to set, guests that have no netplan look for an interface that is called as its entry is.
+        // Rename the interface to `name` with `set-name`. Guests that lack netplan otherwise look for an
+        // existing interface of that name.
         let mut config = json!({ "match": { "macaddress": mac_text(self.mac) }, "set-name": name });
         match self.address {
             SeedAddress::Dhcp => config["dhcp4"] = json!(true),
@@ -210,7 +200,8 @@ impl SeedInterface {
                     if !is_on_link(gateway, address, prefix) {
                         return Err(SeedError::Gateway { address, prefix, gateway });
                     }
-                    // Older guests do not know "default".
+                    // Write the default route as a `/0` network, because older guests do not support the
+                    // keyword `default`.
                     let everywhere = if gateway.is_ipv4() { "0.0.0.0/0" } else { "::/0" };
                     config["routes"] = json!([{ "to": everywhere, "via": gateway }]);
                 }
@@ -223,7 +214,7 @@ impl SeedInterface {
     }
 }
 
-/// A file's text, for people too.
+/// Pretty-prints `value` as file content.
 fn text(value: &Value) -> String {
     format!("{value:#}\n")
 }
@@ -232,7 +223,8 @@ fn is_label_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'-'
 }
 
-/// Whether it is `$METHOD$...` of crypt(5), and no password that somebody forgot to hash.
+/// Returns true if `hash` has the crypt(5) form `$METHOD$...`. This catches passwords left unhashed by
+/// mistake.
 fn is_hash(hash: &str) -> bool {
     let is_of_a_hash = |byte: u8| byte.is_ascii_graphic() && !b":;*!\\".contains(&byte);
     hash.bytes().all(is_of_a_hash)
@@ -241,13 +233,15 @@ fn is_hash(hash: &str) -> bool {
             .is_some_and(|rest| rest.split('$').filter(|part| !part.is_empty()).count() >= 3)
 }
 
-/// Whether it is `TYPE KEY COMMENT`, in characters that YAML may have and that end no line.
+/// Returns true if `key` has the form `TYPE KEY COMMENT`, with no line breaks and no characters that YAML
+/// forbids.
 fn is_public_key(key: &str) -> bool {
     let is_of_a_line =
         |c: char| c == ' ' || !(c.is_control() || c.is_whitespace() || matches!(c, '\u{fffe}' | '\u{ffff}'));
     let mut words = key.split(' ');
     let kind = words.next().unwrap_or_default();
-    // Every key begins with the length of its type's name, which is below 256: three bytes of zeros.
+    // Every key begins with the 32-bit length of its type name. The length is below 256, so the first three
+    // bytes are zero (`AAAA` in Base64).
     let is_key = |word: &str| {
         word.starts_with("AAAA") && word.bytes().all(|b| b.is_ascii_alphanumeric() || b"+/=".contains(&b))
     };
@@ -256,12 +250,12 @@ fn is_public_key(key: &str) -> bool {
         && key.chars().all(is_of_a_line)
 }
 
-/// How many bits such an address has.
+/// Returns the length of `address` in bits.
 fn bits(address: &IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// Whether a gateway is on the network of an address, or on every network.
+/// Returns true if `gateway` is in the subnet of `address` or is an IPv6 link-local address.
 fn is_on_link(gateway: IpAddr, address: IpAddr, prefix: u8) -> bool {
     let host_bits = u32::from(bits(&address) - prefix);
     match (gateway, address) {

@@ -1,4 +1,4 @@
-//! Golden command lines, each state with each fact, and garbage on the monitor's socket.
+//! Tests of golden command lines, every state transition, and invalid monitor input.
 
 use crate::*;
 use alloc::{format, string::String, vec, vec::Vec};
@@ -28,7 +28,7 @@ fn disk(slot: u8, export: &str) -> LaunchDisk {
     LaunchDisk { slot, export: export.into(), serial, read_only: false, cdrom: false, sata: false }
 }
 
-/// A machine with one of everything, and names that mean something to QEMU.
+/// Returns a VM with every kind of device, and with names that need escaping for QEMU.
 fn large() -> Launch {
     let uefi =
         Firmware::Uefi { code: "/usr/share/OVMF/CODE,4M.fd".into(), variables: "web-uefi@web.7".into() };
@@ -57,7 +57,7 @@ fn large() -> Launch {
     }
 }
 
-/// One option on each line.
+/// Formats the command line with one option per line.
 fn lines(launch: &Launch) -> String {
     command_line(launch).join(" ").replace(" -", "\n-")
 }
@@ -86,7 +86,7 @@ fn a_disk_that_goes_moves_no_other() {
 #[test]
 fn device_changes_converge_one_step_at_a_time() {
     let (mut has, mut wanted) = (large(), large());
-    // Another disk at the place of one that goes.
+    // Replace a disk with another in the same slot.
     wanted.disks[1] = LaunchDisk { serial: "another".into(), ..disk(9, "another@web.7") };
     wanted.disks.remove(3);
     wanted.interfaces[1].mac = [2; 6];
@@ -163,7 +163,7 @@ fn every_state_meets_every_fact() {
 
 const GREETING: &[u8] = br#"{"QMP": {"version": {"qemu": {"micro": 22, "minor": 2, "major": 7}, "package": "Debian"}, "capabilities": ["oob"]}}"#;
 
-/// A connection that is ready for commands.
+/// Returns a connection that is ready for commands.
 fn ready() -> Qmp {
     let (mut qmp, mut out) = (Qmp::new(), Vec::new());
     qmp.received(&[GREETING, b"\r\n"].concat(), &mut out).unwrap();

@@ -1,9 +1,10 @@
-//! Seeds as others read them: the tools of FAT find the label, the names and every byte, and nothing to mend.
+//! Checks seed images with third-party FAT tools. They must find the label, file names and contents, and no
+//! errors.
 
 use holdfast_vm::Seed;
 use std::process::Command;
 
-/// What a program says, if it ends well. `./x test` installs them all.
+/// Runs a program, asserts that it succeeds, and returns its stdout. `./x test` installs the programs.
 fn run(line: &[&str]) -> String {
     let output = Command::new(line[0]).args(&line[1..]).output();
     let output = output.unwrap_or_else(|e| panic!("{} of mtools, dosfstools or util-linux: {e}", line[0]));
@@ -16,7 +17,7 @@ fn run(line: &[&str]) -> String {
 fn the_tools_of_fat_read_a_seed_and_find_nothing_wrong() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let image = file.path().to_str().expect("text");
-    // No cluster, a part of one, exactly one, then two, five, and nearly all that there are.
+    // Sizes in clusters: zero, less than one, exactly one, two, five, and almost the maximum.
     for bytes in [0, 4095, 4096, 4097, 20_000, 10 << 20] {
         let own: String =
             (0..).flat_map(|n| format!("{n}\n").into_bytes()).take(bytes).map(char::from).collect();

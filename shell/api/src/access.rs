@@ -1,4 +1,4 @@
-//! Who may ask the API: its tokens, and what their holders may do.
+//! API access control: tokens and their roles.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -9,62 +9,59 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A token of the API, without its secret.
+/// An API token, without its secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApiToken {
-    /// Its name: events have it as who did something.
+    /// Token name. The event log attributes actions taken with the token to this name.
     pub name: String,
-    /// What its holder may do.
+    /// Role that the token grants.
     pub role: Role,
-    /// When it was made.
+    /// Creation time.
     pub created_ms: u64,
-    /// It is not taken from then on.
+    /// Expiry time; null if the token never expires.
     pub expires_ms: Option<u64>,
-    /// When it was used last, to the hour.
+    /// Time of last use, accurate to one hour; null if no use has been recorded.
     pub used_ms: Option<u64>,
 }
 
-/// A request for a token.
+/// A request to create an API token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateApiToken {
-    /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens.
+    /// Token name: 1 to 63 characters from a-z, 0-9 and inner hyphens.
     pub name: String,
-    /// What its holder may do; to look when not given.
+    /// Role that the token grants. Defaults to `viewer`.
     #[serde(default)]
     pub role: Role,
-    /// After so many days it is not taken any more; never when not given.
+    /// Lifetime in days. If omitted, the token never expires.
     #[serde(default)]
     pub days: Option<u32>,
 }
 
-/// A token as it was made. Its secret is told this once.
+/// A newly created API token. The secret is returned only once.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NewApiToken {
-    /// What requests give as `Authorization: Bearer …`.
+    /// The secret, to be sent as `Authorization: Bearer …`.
     pub token: String,
-    /// The rest of it.
+    /// The token's metadata.
     #[serde(flatten)]
     pub about: ApiToken,
 }
 
 const TOKENS: Endpoint<(), ListQuery, Empty, List<ApiToken>> =
-    Endpoint::get("/v1/api-tokens", "Every token of the API, by name, without their secrets")
-        .require_role(Role::Admin);
+    Endpoint::get("/v1/api-tokens", "List API tokens, without their secrets").require_role(Role::Admin);
 const CREATE: Endpoint<(), Empty, CreateApiToken, NewApiToken> =
-    Endpoint::post("/v1/api-tokens", Role::Admin, "Make a token of the API");
+    Endpoint::post("/v1/api-tokens", Role::Admin, "Create an API token");
 const DELETE: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/api-tokens/{token}", Role::Admin, "Take a token no more");
+    Endpoint::delete("/v1/api-tokens/{token}", Role::Admin, "Revoke an API token");
 const ROTATE: Endpoint<(), Empty, Empty, Empty> =
     Endpoint::post("/v1/admin-token", Role::Admin, "Replace the admin token on every node");
 
-/// What a node can be asked about tokens of the API.
+/// Operations on API tokens.
 pub trait Access {
-    /// Every token with a name.
+    /// Lists the API tokens, except the cluster's built-in admin token.
     fn api_tokens(&self, query: ListQuery) -> Answer<'_, List<ApiToken>>;
-    /// Makes one.
     fn create_api_token(&self, request: CreateApiToken) -> Answer<'_, NewApiToken>;
-    /// Takes it no more.
     fn delete_api_token(&self, name: String) -> Answer<'_, ()>;
     /// Replaces the admin token on every node.
     fn rotate_admin_token(&self) -> Answer<'_, ()>;
@@ -79,7 +76,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Access::api_tokens`]; all pages.
+    /// Fetches all pages of [`Access::api_tokens`].
     pub async fn api_tokens(&self) -> Result<Vec<ApiToken>, ApiError> {
         self.all_pages(&TOKENS).await
     }
@@ -91,7 +88,7 @@ impl Client {
     pub async fn delete_api_token(&self, name: &str) -> Result<Empty, ApiError> {
         self.ask(&DELETE, name.into()).await
     }
-    /// See [`Access::rotate_admin_token`]: this client's own is void if it has that one.
+    /// See [`Access::rotate_admin_token`]. If this client uses the admin token, it loses access.
     pub async fn rotate_admin_token(&self) -> Result<Empty, ApiError> {
         self.ask(&ROTATE, ()).await
     }

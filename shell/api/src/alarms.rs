@@ -1,4 +1,4 @@
-//! Alarms: problems that last, whoever has taken them up, what is muted, and who is told.
+//! Alarms (persistent problems), with their acknowledgements, mutes and notification targets.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -11,125 +11,126 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An alarm.
+/// An alarm: a problem that has persisted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Alarm {
-    /// Its number.
+    /// Alarm ID.
     pub id: u64,
-    /// What kind of problem; `/docs/problems/CODE` on each node says more.
+    /// Problem code. Every node serves an explanation at `/docs/problems/CODE`.
     pub code: Code,
-    /// How grave it is.
+    /// Severity of the problem.
     pub severity: Severity,
-    /// What it is about.
+    /// The affected object.
     pub subject: Subject,
-    /// What is wrong.
+    /// Short description of the problem.
     pub summary: String,
-    /// What it means for machines and data.
+    /// Impact on virtual machines and data.
     pub impact: String,
-    /// What to do.
+    /// Recommended action.
     pub advice: String,
-    /// Since when it is so.
+    /// Time when the problem began.
     pub since_ms: u64,
-    /// When it was over. None: it is so still.
+    /// Time when the problem ended; null while the alarm is active.
     pub ended_ms: Option<u64>,
-    /// Who has taken it up.
+    /// The acknowledgement, if there is one.
     pub acknowledged: Option<Acknowledged>,
-    /// Until when nobody is told of it.
+    /// Time until which notifications for this alarm are muted; null if they are not muted.
     pub muted_until_ms: Option<u64>,
-    /// When somebody was told of it last.
+    /// Time of the last notification about this alarm; null if none has been sent.
     pub told_ms: Option<u64>,
 }
 
-/// That somebody has taken an alarm up.
+/// The acknowledgement of an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Acknowledged {
-    /// Who.
+    /// The user who acknowledged the alarm.
     pub who: String,
-    /// When.
+    /// Time of the acknowledgement.
     pub at_ms: u64,
 }
 
-/// Alarms that nobody is told of for a while.
+/// A rule that temporarily suppresses notifications for matching alarms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Mute {
-    /// Its number.
+    /// Mute ID.
     pub id: u64,
-    /// Of this kind; any when not given.
+    /// Alarm code to mute; null matches all codes.
     pub code: Option<Code>,
-    /// About this; anything when not given.
+    /// Object whose alarms are muted; null matches all objects.
     pub subject: Option<Subject>,
-    /// Until then.
+    /// Expiry time.
     pub until_ms: u64,
-    /// Why.
+    /// The reason for the mute.
     pub reason: String,
-    /// Who wants it so.
+    /// The user who created the mute.
     pub who: String,
 }
 
-/// A request to tell nobody of some alarms for a while.
+/// A request to suppress notifications for matching alarms temporarily.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateMute {
-    /// Of this kind; any when not given.
+    /// Alarm code to mute. If omitted, all codes match.
     #[serde(default)]
     pub code: Option<Code>,
-    /// About this; anything when not given.
+    /// Object whose alarms are muted. If omitted, all objects match.
     #[serde(default)]
     pub subject: Option<Subject>,
-    /// For so long: 1 second to 30 days.
+    /// Duration of the mute: 1 second to 30 days.
     pub seconds: u64,
-    /// Why. Whoever comes after you reads it.
+    /// The reason for the mute, shown to other operators.
     pub reason: String,
 }
 
-/// Somebody, or something, that is told of alarms.
+/// A recipient of alarm notifications.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlarmTarget {
-    /// Its name.
+    /// Target name.
     pub name: String,
-    /// `mail`, `webhook`, `chat` or `alertmanager`.
+    /// Delivery method: `mail`, `webhook`, `chat` or `alertmanager`.
     pub kind: String,
-    /// Where to, without what is secret.
+    /// Destination address, with secrets removed.
     pub to: String,
-    /// Only of alarms that are at least so grave.
+    /// Minimum severity of the alarms sent to this target.
     pub least: Severity,
 }
 
-/// How somebody is told.
+/// Delivery method for alarm notifications.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Via {
-    /// By e-mail.
+    /// Delivery by e-mail.
     Mail {
-        /// `smtp://HOST:PORT`, or `smtps://HOST:PORT` where TLS begins at once.
+        /// Mail server: `smtp://HOST:PORT`, or `smtps://HOST:PORT` for implicit TLS.
         server: String,
-        /// Its user, if it asks for one. The password is sent over TLS only.
+        /// User name, if the server requires authentication. The password is sent only over TLS.
         #[serde(default)]
         user: String,
         /// The user's password.
         #[serde(default)]
         password: String,
-        /// Who sends it.
+        /// Sender address.
         from: String,
-        /// Who gets it.
+        /// Recipient addresses.
         to: Vec<String>,
     },
-    /// By a POST of JSON: `{about, cluster, node, alarms: [Alarm], effects: [Alarm]}`.
+    /// Delivery by HTTP POST with the JSON body `{about, cluster, node, alarms: [Alarm], effects: [Alarm]}`.
     Webhook {
-        /// Where to.
+        /// URL of the webhook.
         url: String,
-        /// Signs it: the header `X-Holdfast-Signature` is `sha256=` and the HMAC of the body under this.
+        /// Key for signing webhook requests. The `X-Holdfast-Signature` header of each request is `sha256=`
+        /// followed by the HMAC of the body under this key.
         #[serde(default)]
         secret: String,
     },
-    /// To a chat that takes `{"text": …}`: Slack, Mattermost, Rocket.Chat, Teams.
+    /// Delivery to a chat service that accepts `{"text": …}`: Slack, Mattermost, Rocket.Chat or Teams.
     Chat {
-        /// Its incoming webhook.
+        /// URL of the chat service's incoming webhook.
         url: String,
     },
-    /// To an Alertmanager, which groups and routes by itself.
+    /// Delivery to an Alertmanager, which does its own grouping and routing.
     Alertmanager {
-        /// `http://HOST:9093`
+        /// URL of the Alertmanager, such as `http://HOST:9093`.
         url: String,
     },
 }
@@ -140,65 +141,61 @@ impl fmt::Debug for Via {
     }
 }
 
-/// A request to tell somebody, or in another way.
+/// A request to create or replace a notification target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetTarget {
-    /// How.
+    /// Delivery method.
     pub via: Via,
-    /// Only of alarms that are at least so grave; warnings when not given.
+    /// Minimum severity of the alarms to send. Defaults to `warning`.
     #[serde(default)]
     pub least: Option<Severity>,
 }
 
 const ALARMS: Endpoint<(), ListQuery, Empty, List<Alarm>> = Endpoint::get(
     "/v1/alarms",
-    "Every alarm of the last 90 days, the newest first; `ended_ms=null` are those that are so still",
+    "List the alarms of the last 90 days, newest first; `ended_ms=null` selects active alarms",
 );
-const ALARM: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::get("/v1/alarms/{alarm}", "One alarm");
+const ALARM: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::get("/v1/alarms/{alarm}", "Get an alarm");
 const ACKNOWLEDGE: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::post(
     "/v1/alarms/{alarm}/acknowledge",
     Role::Operator,
-    "Take an alarm up: nobody is reminded of it any more",
+    "Acknowledge an alarm, which stops its reminders",
 );
-const MUTES: Endpoint<(), ListQuery, Empty, List<Mute>> = Endpoint::get("/v1/mutes", "What is muted");
+const MUTES: Endpoint<(), ListQuery, Empty, List<Mute>> = Endpoint::get("/v1/mutes", "List mutes");
 const MUTE: Endpoint<(), Empty, CreateMute, Empty> =
-    Endpoint::post("/v1/mutes", Role::Operator, "Tell nobody of some alarms for a while");
+    Endpoint::post("/v1/mutes", Role::Operator, "Mute matching alarms for a while");
 const UNMUTE: Endpoint<u64, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Tell of them again");
+    Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Remove a mute");
 const TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
-    Endpoint::get("/v1/alarm-targets", "Who is told of alarms");
+    Endpoint::get("/v1/alarm-targets", "List alarm targets");
 const SET_TARGET: Endpoint<String, Empty, SetTarget, Empty> =
-    Endpoint::put("/v1/alarm-targets/{target}", Role::Admin, "Tell somebody, or in another way");
+    Endpoint::put("/v1/alarm-targets/{target}", Role::Admin, "Add or replace an alarm target");
 const DELETE_TARGET: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/alarm-targets/{target}", Role::Admin, "Tell somebody no more");
+    Endpoint::delete("/v1/alarm-targets/{target}", Role::Admin, "Remove an alarm target");
 const TEST_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/alarm-targets/{target}/test",
     Role::Operator,
-    "Send a message that says that it is a test; an error says why it did not arrive",
+    "Send a test message; an error explains why delivery failed",
 );
 
-/// What a node can be asked about alarms.
+/// Operations on alarms, mutes and notification targets.
 pub trait Alarms {
-    /// Every alarm that is kept, the newest first.
+    /// Lists all retained alarms, newest first.
     fn alarms(&self, query: ListQuery) -> Answer<'_, List<Alarm>>;
-    /// One alarm.
     fn alarm(&self, id: u64) -> Answer<'_, Alarm>;
-    /// Takes it up.
+    /// Acknowledges an alarm, which stops its reminders.
     fn acknowledge_alarm(&self, id: u64) -> Answer<'_, Alarm>;
-    /// What is muted.
     fn mutes(&self, query: ListQuery) -> Answer<'_, List<Mute>>;
-    /// Tells nobody of some alarms for a while.
+    /// Temporarily suppresses notifications for matching alarms.
     fn mute(&self, request: CreateMute) -> Answer<'_, ()>;
-    /// Tells of them again.
+    /// Deletes the mute with this ID.
     fn unmute(&self, id: u64) -> Answer<'_, ()>;
-    /// Who is told.
     fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<AlarmTarget>>;
-    /// Tells somebody, or in another way.
+    /// Creates or replaces a notification target.
     fn set_alarm_target(&self, name: String, request: SetTarget) -> Answer<'_, ()>;
-    /// Tells somebody no more.
     fn delete_alarm_target(&self, name: String) -> Answer<'_, ()>;
-    /// Sends a message that says that it is a test.
+    /// Sends a test notification to the target.
     fn test_alarm_target(&self, name: String) -> Answer<'_, ()>;
 }
 
@@ -217,7 +214,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Alarms::alarms`]; all pages.
+    /// Fetches all pages of [`Alarms::alarms`].
     pub async fn alarms(&self) -> Result<Vec<Alarm>, ApiError> {
         self.all_pages(&ALARMS).await
     }
@@ -229,7 +226,7 @@ impl Client {
     pub async fn acknowledge_alarm(&self, id: u64) -> Result<Alarm, ApiError> {
         self.ask(&ACKNOWLEDGE, id).await
     }
-    /// See [`Alarms::mutes`]; all pages.
+    /// Fetches all pages of [`Alarms::mutes`].
     pub async fn mutes(&self) -> Result<Vec<Mute>, ApiError> {
         self.all_pages(&MUTES).await
     }
@@ -241,7 +238,7 @@ impl Client {
     pub async fn unmute(&self, id: u64) -> Result<Empty, ApiError> {
         self.ask(&UNMUTE, id).await
     }
-    /// See [`Alarms::alarm_targets`]; all pages.
+    /// Fetches all pages of [`Alarms::alarm_targets`].
     pub async fn alarm_targets(&self) -> Result<Vec<AlarmTarget>, ApiError> {
         self.all_pages(&TARGETS).await
     }

@@ -1,5 +1,5 @@
-//! What a node can be asked. The node implements it; the server calls it; tests give a fake one. Every call
-//! may come to any node: where the leader has to decide, the backend forwards.
+//! The interface between the API server and the node. The node implements it, and tests use a fake. Any node
+//! may receive any call; the backend forwards calls that the leader must decide.
 
 use crate::access::Access;
 use crate::alarms::Alarms;
@@ -29,12 +29,12 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use std::sync::Arc;
 
-/// Events as they happen.
+/// A live stream of events.
 pub type EventStream = BoxStream<'static, Event>;
-/// What a call comes to.
+/// The future returned by a backend call.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, ApiError>>;
 
-/// What a node can be asked: a trait for each noun.
+/// All API operations of a node, combined from one trait per resource.
 pub trait Backend:
     Clusters
     + Nodes
@@ -62,6 +62,6 @@ pub trait Backend:
     + Sync
     + 'static
 {
-    /// The same node, asked by this one.
+    /// Returns a backend for the same node that acts on behalf of `caller`.
     fn with_caller(&self, caller: Caller) -> Arc<dyn Backend>;
 }

@@ -1,4 +1,4 @@
-//! The account that initiators log in with over iSCSI.
+//! The CHAP account that iSCSI initiators log in with.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -8,13 +8,13 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The order that an iSCSI login must pass CHAP; the secret goes in and never out.
+/// A request to require CHAP for iSCSI logins. The API never returns the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetChap {
-    /// The name that initiators give.
+    /// User name that initiators log in with.
     pub user: String,
-    /// 12 to 255 printable characters.
+    /// CHAP secret: 12 to 255 printable characters.
     pub secret: String,
 }
 
@@ -25,13 +25,13 @@ impl std::fmt::Debug for SetChap {
 }
 
 const SET: Endpoint<(), Empty, SetChap, Empty> =
-    Endpoint::put("/v1/chap", Role::Admin, "Ask every iSCSI login for CHAP");
+    Endpoint::put("/v1/chap", Role::Admin, "Require CHAP for all iSCSI logins");
 const CLEAR: Endpoint<(), Empty, Empty, Empty> =
-    Endpoint::delete("/v1/chap", Role::Admin, "Ask no iSCSI login for CHAP");
+    Endpoint::delete("/v1/chap", Role::Admin, "Stop requiring CHAP for iSCSI logins");
 
-/// What a node can be asked about logins.
+/// Operations on iSCSI authentication.
 pub trait Logins {
-    /// Asks every iSCSI login for CHAP, or none when not given.
+    /// Requires CHAP for every iSCSI login. `None` disables CHAP.
     fn set_chap(&self, chap: Option<SetChap>) -> Answer<'_, ()>;
 }
 
@@ -42,11 +42,11 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// Asks every iSCSI login for CHAP.
+    /// Requires CHAP for every iSCSI login.
     pub async fn set_chap(&self, chap: &SetChap) -> Result<Empty, ApiError> {
         self.send(&SET, (), chap).await
     }
-    /// Asks no iSCSI login for CHAP.
+    /// Disables CHAP for iSCSI logins.
     pub async fn clear_chap(&self) -> Result<Empty, ApiError> {
         self.ask(&CLEAR, ()).await
     }

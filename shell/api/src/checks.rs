@@ -1,44 +1,44 @@
-//! What the check of a volume found: the result of its task.
+//! The report of `holdfast volume check`, which compares all copies of a volume.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a check found.
+/// The result of a volume check, which compares all copies of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckReport {
-    /// The volume.
+    /// Volume name.
     pub volume: String,
-    /// Segments compared.
+    /// Number of segments compared.
     pub segments: u32,
-    /// Bytes compared, of one copy.
+    /// Number of bytes compared per copy.
     pub bytes: u64,
     /// Copies that could not be compared, and why.
     pub skipped: Vec<String>,
-    /// Blocks that were written too often to be compared.
+    /// Number of blocks that could not be compared, because they changed during every attempt.
     #[serde(default)]
     pub unsettled: u64,
-    /// What differs.
+    /// The differences found.
     pub findings: Vec<CheckFinding>,
-    /// Blocks that differ, too, and are not among the findings: of a segment the first thousand are.
+    /// Number of differing blocks omitted from `findings`, which lists only the first thousand per segment.
     #[serde(default)]
     pub unlisted: u64,
 }
 
-/// Blocks that are not as they should be.
+/// A range of corrupt or inconsistent blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckFinding {
-    /// The segment.
+    /// Segment index.
     pub segment: u32,
-    /// Where in the volume, in bytes.
+    /// Offset in the volume, in bytes.
     pub offset: u64,
-    /// How many bytes.
+    /// Length in bytes.
     pub len: u64,
-    /// The node with the copy that differs.
+    /// The node that holds the differing copy.
     pub node: u16,
-    /// Its disk.
+    /// The disk that holds the differing copy.
     pub disk: String,
-    /// What is wrong: `wrong checksum`, `differs from the other copies`, ….
+    /// Description of the fault, such as `wrong checksum` or `differs from the other copies`.
     pub what: String,
-    /// Whether it was healed.
+    /// True if the blocks were repaired.
     pub healed: bool,
 }

@@ -1,5 +1,6 @@
-//! The client of the API: over the Unix socket of a node on this host, or over TLS to any node, which it
-//! knows by the hash of the cluster's authority. One connection per request; answers are bounded.
+//! The API client. It connects to a local node over a Unix socket, or to any node over TLS. TLS servers are
+//! verified against the hash of the cluster's certificate authority. Each request uses its own connection,
+//! and response sizes are limited.
 
 use crate::console::Console;
 use crate::endpoint::{Empty, Endpoint, PathParams, Verb};
@@ -28,16 +29,15 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long an answer may take: longer than the node itself waits for a leader or for a handover.
+/// Timeout for an API response. It is longer than the node's own timeouts for finding a leader or handing
+/// over segments.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest answer that is read.
 const MAX_ANSWER_BYTES: usize = 64 << 20;
-/// The longest line of a stream.
+/// Maximum length of a line in a streamed response.
 const MAX_LINE_BYTES: usize = 4 << 20;
 
-/// Where the API is asked.
+/// A client for the API of one node.
 #[derive(Clone, Debug)]
 pub struct Client {
     to: Target,
@@ -54,26 +54,27 @@ impl Client {
     fn to(to: Target) -> Self {
         Self { to, is_dry_run: false }
     }
-    /// Over the socket at `path`.
+    /// Creates a client that connects to the Unix socket at `path`.
     pub fn unix(path: &Path) -> Self {
         Self::to(Target::Socket(path.into()))
     }
-    /// Over TLS, as the holder of `token`.
+    /// Creates a TLS client that authenticates with `token`.
     pub fn tls(address: SocketAddr, token: AdminToken) -> Self {
         Self::to(Target::Tls { address, pin: token.pin, token: Some(token) })
     }
-    /// Over TLS, with no right but to join.
+    /// Creates a TLS client for a host that wants to join the cluster. The client has no API token, so the
+    /// server rejects all its other requests.
     pub fn for_join(address: SocketAddr, pin: CaPin) -> Self {
         Self::to(Target::Tls { address, pin, token: None })
     }
 
-    /// The same client, which has everything only tried out: nothing is done.
+    /// Makes every modifying request of this client a dry run.
     pub fn dry_run(mut self) -> Self {
         self.is_dry_run = true;
         self
     }
 
-    /// Asks an endpoint that needs no more than its path.
+    /// Calls an endpoint that takes neither a query nor a body.
     pub(crate) async fn ask<P: PathParams, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Empty, Empty, A>,
@@ -81,7 +82,7 @@ impl Client {
     ) -> Result<A, ApiError> {
         self.call(endpoint, path, &Empty {}, &Empty {}).await
     }
-    /// Asks one that takes a body.
+    /// Calls an endpoint that takes a body.
     pub(crate) async fn send<P: PathParams, B: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Empty, B, A>,
@@ -90,7 +91,7 @@ impl Client {
     ) -> Result<A, ApiError> {
         self.call(endpoint, path, &Empty {}, body).await
     }
-    /// Asks one that takes a query.
+    /// Calls an endpoint that takes a query.
     pub(crate) async fn query<P: PathParams, Q: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Q, Empty, A>,
@@ -99,7 +100,7 @@ impl Client {
     ) -> Result<A, ApiError> {
         self.call(endpoint, path, query, &Empty {}).await
     }
-    /// All pages of a list.
+    /// Fetches all pages of a list.
     pub(crate) async fn all_pages<A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<(), ListQuery, Empty, List<A>>,
@@ -125,7 +126,7 @@ impl Client {
         })?
     }
 
-    /// The lines of a stream.
+    /// Calls a streaming endpoint and parses each line of the response as JSON.
     pub(crate) async fn lines<P: PathParams, Q: Serialize, A: DeserializeOwned + Send + 'static>(
         &self,
         endpoint: &Endpoint<P, Q, Empty, A>,
@@ -148,7 +149,8 @@ impl Client {
         Ok(stream.boxed())
     }
 
-    /// Sends a request and returns the answer's head, or the error that the answer is.
+    /// Sends a request and returns the response with its body unread. An error response becomes an
+    /// `ApiError`.
     async fn request<P: PathParams, Q: Serialize, B: Serialize, A>(
         &self,
         endpoint: &Endpoint<P, Q, B, A>,
@@ -165,7 +167,8 @@ impl Client {
             Verb::Delete => Method::DELETE,
         };
         let mut query = serde_urlencoded::to_string(query).map_err(|e| internal(e.to_string()))?;
-        // What has none is refused: it is never done by mistake.
+        // Request a dry run for every modifying call. An endpoint without dry-run support rejects the
+        // parameter, so nothing is executed by mistake.
         if self.is_dry_run && endpoint.verb != Verb::Get {
             query = format!("{query}{}dry_run=true", if query.is_empty() { "" } else { "&" });
         }
@@ -198,16 +201,16 @@ impl Client {
         start(self.connect().await?).await
     }
 
-    /// The token, where there is one.
+    /// Returns the `Authorization` header, if the client has a token.
     pub(crate) fn authorization(&self) -> Option<(HeaderName, HeaderValue)> {
         let Target::Tls { token: Some(token), .. } = &self.to else { return None };
-        // Letters and digits.
+        // The conversion cannot fail, because a token contains only characters that are valid in a header.
         let mut value = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
         value.set_sensitive(true);
         Some((header::AUTHORIZATION, value))
     }
 
-    /// A connection on which nothing was said yet.
+    /// Opens a raw connection without sending a request.
     pub(crate) async fn connect(&self) -> Result<Console, ApiError> {
         let attempt = async {
             match &self.to {
@@ -234,7 +237,7 @@ impl Client {
     }
 }
 
-/// The task that drives a connection; it ends with its user.
+/// Handle to the task that drives a connection. Dropping it aborts the task.
 struct Connection(AbortHandle);
 
 impl Drop for Connection {
@@ -250,7 +253,7 @@ where
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (sender, connection) = handshake.await.map_err(|e| lost(&e))?;
     let task = tokio::spawn(async move {
-        // Its error shows at the request, too.
+        // Ignore a connection error here, because the pending request fails too and reports it to the caller.
         let _ = connection.await;
     });
     Ok((sender, Connection(task.abort_handle())))
@@ -266,7 +269,7 @@ async fn collect(body: Incoming) -> Result<Bytes, ApiError> {
     })
 }
 
-/// The next line, without its end.
+/// Returns the next line, without its newline.
 async fn next_line(body: &mut Incoming, buffer: &mut Vec<u8>) -> Result<Option<Vec<u8>>, ApiError> {
     loop {
         if let Some(end) = buffer.iter().position(|b| *b == b'\n') {
@@ -322,7 +325,7 @@ fn not_understood(error: &serde_json::Error) -> ApiError {
         .hint("command and daemon may be of different versions")
 }
 
-/// The path of an endpoint with its names in place.
+/// Substitutes the parameters into an endpoint's path template.
 pub(crate) fn path_text(path: &str, names: &impl PathParams) -> String {
     let mut names = names.parts().into_iter();
     let part = |part: &str| match part.starts_with('{') {
@@ -332,7 +335,7 @@ pub(crate) fn path_text(path: &str, names: &impl PathParams) -> String {
     path.split('/').map(part).collect::<Vec<_>>().join("/")
 }
 
-/// Text as one segment of a path (RFC 3986 2.1).
+/// Percent-encodes `text` as one path segment (RFC 3986 2.1).
 fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

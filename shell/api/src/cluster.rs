@@ -1,4 +1,4 @@
-//! The cluster as a whole.
+//! Cluster-wide status.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -13,71 +13,73 @@ pub use holdfast_health::Health;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The state of the cluster as the node sees it that answers.
+/// The state of the cluster as seen by the responding node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
-    /// The cluster's id.
+    /// Cluster ID.
     pub cluster: String,
-    /// Its name.
+    /// Cluster name.
     pub name: String,
-    /// The node that answers.
+    /// ID of the responding node.
     pub answered_by: u16,
-    /// The version of the daemon that answers.
+    /// Software version of the responding node.
     pub version: String,
-    /// The node that leads the control plane, when one does.
+    /// ID of the control plane's leader; null if there is none.
     pub leader: Option<u16>,
-    /// Whether the control plane has a majority as far as this node knows. I/O goes on without.
+    /// True if the control plane has a quorum, as far as this node knows. I/O continues without a quorum.
     pub control_quorum: bool,
-    /// How many commands the map has seen.
+    /// Version of the cluster map: the number of commands applied to it.
     pub map_version: u64,
-    /// Without a majority: for how long no majority has been heard, in milliseconds. What else is said here is at
-    /// least that old, except which nodes are silent. None with a majority, and when none was heard since this
-    /// daemon started.
+    /// Milliseconds since the responding node last had contact with a control plane quorum. The rest of this
+    /// status, except `silent`, is at least this old. Null while there is a quorum, or if there has been none
+    /// since the node's daemon started.
     pub map_age_ms: Option<u64>,
-    /// Without a majority: the nodes that this node does not hear now.
+    /// IDs of the nodes from which the responding node currently receives no messages. Empty while the
+    /// control plane has a quorum.
     pub silent: Vec<u16>,
-    /// In one word.
+    /// Overall health.
     pub health: Health,
-    /// What is wrong, the gravest first.
+    /// Current problems, most severe first.
     pub problems: Vec<Problem>,
-    /// How many segments are in which state.
+    /// Number of segments in each state.
     pub segments: SegmentCounts,
 }
 
-/// How many segments are in which state.
+/// Number of segments in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SegmentCounts {
-    /// All.
+    /// Total number of segments.
     pub total: u64,
-    /// With every copy in the write set and an active owner.
+    /// Segments with all copies in sync and an active owner.
     pub healthy: u64,
-    /// Served with copies missing.
+    /// Segments that still serve I/O, but have fewer available in-sync copies than configured.
     pub degraded: u64,
-    /// With copies that are being brought up to date.
+    /// Segments with copies that are being resynchronised.
     pub resyncing: u64,
-    /// Whose writes wait.
+    /// Segments whose writes are blocked.
     pub stalled: u64,
 }
 
-/// The state of the cluster, with everything that storage is made of.
+/// The state of the cluster, including its nodes, pools and volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
-    /// The whole.
+    /// Cluster-wide state.
     #[serde(flatten)]
     pub whole: Cluster,
-    /// Every node.
+    /// All nodes.
     pub nodes: Vec<Node>,
-    /// Every pool.
+    /// All pools.
     pub pools: Vec<Pool>,
-    /// Every volume.
+    /// All volumes.
     pub volumes: Vec<Volume>,
 }
 
-const STATUS: Endpoint<(), Empty, Empty, Status> = Endpoint::get("/v1/status", "The state of the cluster");
+const STATUS: Endpoint<(), Empty, Empty, Status> =
+    Endpoint::get("/v1/status", "Get the state of the cluster");
 
-/// What a node can be asked about the cluster.
+/// Operations on the cluster as a whole.
 pub trait Clusters {
-    /// The state of the cluster.
+    /// Returns the state of the cluster.
     fn status(&self) -> Answer<'_, Status>;
 }
 

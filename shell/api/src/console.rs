@@ -1,5 +1,5 @@
-//! Consoles: bytes in both directions, over a WebSocket (RFC 6455) so that a browser can open them, too. Messages are binary; where one ends
-//! says nothing.
+//! Transport for the serial console and screen of a VM. Each is a bidirectional byte stream over a WebSocket
+//! (RFC 6455), so that browsers can open it too. Messages are binary, and their boundaries have no meaning.
 
 use crate::client::{Client, path_text};
 use crate::endpoint::{Empty, Endpoint, PathParams};
@@ -11,17 +11,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tokio_tungstenite::tungstenite::{self, client::IntoClientRequest};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-/// So much is read at a time, and may wait between two parts.
+/// Size of a single read, and of the buffer between the WebSocket and the caller.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// What a console is on either end.
+/// Either end of a console connection.
 pub type Console = Box<dyn Bytestream>;
 
-/// Bytes in both directions.
+/// A bidirectional byte stream.
 pub trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for S {}
 
-/// Carries a console over the server's end of a WebSocket, until one of both ends.
+/// Relays bytes between a console and the server end of a WebSocket until either closes.
 pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut output, mut input) = tokio::io::split(console);
@@ -33,7 +33,7 @@ pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
                 return;
             }
         }
-        // Who has gone already needs no goodbye.
+        // The client may have disconnected; ignore the error.
         let _ = to_client.send(Message::Close(None)).await;
     };
     let receiving = async {
@@ -56,7 +56,7 @@ pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
 }
 
 impl Client {
-    /// Opens an endpoint that goes on as a WebSocket.
+    /// Opens a WebSocket endpoint.
     pub(crate) async fn socket<P: PathParams>(
         &self,
         endpoint: &Endpoint<P, Empty, Empty, Empty>,
@@ -64,7 +64,7 @@ impl Client {
     ) -> Result<Console, ApiError> {
         let stream = self.connect().await?;
         let failed = |e: tungstenite::Error| match e {
-            // The answer is an error of the API.
+            // The server rejected the WebSocket upgrade. Parse the API error from the response body.
             tungstenite::Error::Http(response) => {
                 let body = response.body().as_deref().unwrap_or_default();
                 serde_json::from_slice(body).unwrap_or_else(|_| {
@@ -87,7 +87,7 @@ impl Client {
     }
 }
 
-/// Carries the client's end of a WebSocket to a stream of bytes.
+/// Relays bytes between the client end of a WebSocket and a byte stream.
 async fn relay_client_end<S: AsyncRead + AsyncWrite + Unpin>(socket: WebSocketStream<S>, user: DuplexStream) {
     let (mut to_node, mut from_node) = socket.split();
     let (mut typed, mut shown) = tokio::io::split(user);

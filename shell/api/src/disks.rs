@@ -1,4 +1,4 @@
-//! Disks.
+//! API types and endpoints for disks.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -17,91 +17,92 @@ pub enum DiskState {
     /// In use.
     #[default]
     Ok,
-    /// In use, and without room for new data: it takes overwrites and discards.
+    /// In use, but without space for new data. Overwrites and discards are still accepted.
     Full,
-    /// In use, with little room left: it takes no new volumes.
+    /// In use, with little free space. No new volumes are placed on the disk.
     NearlyFull,
-    /// A flush or its metadata failed; not in use.
+    /// Not in use, because of a failed flush or a metadata error.
     Failed,
-    /// Not there, or its node is down.
+    /// The disk is absent, or its node is down.
     Missing,
-    /// There, and it does not answer its node.
+    /// The disk is present but does not respond.
     Silent,
-    /// In use, and it takes too long to answer.
+    /// In use, but responding too slowly.
     Slow,
-    /// Its node writes it once before anything counts on it. It has neither id nor size yet.
+    /// The node is initialising the disk before its first use. The disk has no ID or size yet.
     Preparing,
 }
 
 /// A disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Disk {
-    /// Its id; empty while it is being prepared.
+    /// Disk ID; empty while the disk is being prepared.
     pub id: String,
-    /// The node that carries it.
+    /// ID of the node that has the disk.
     pub node: u16,
-    /// Where, on that node.
+    /// Path of the disk on its node.
     pub path: String,
-    /// Its state.
+    /// Current state.
     pub state: DiskState,
-    /// The generation of its content.
+    /// Incarnation number of the disk's contents. It increases when the old contents can no longer be
+    /// trusted, for example after a wipe or a failed flush.
     pub incarnation: u32,
-    /// The pool that it belongs to.
+    /// The pool that the disk belongs to.
     pub pool: String,
-    /// Its size.
+    /// Size in bytes.
     pub size: u64,
-    /// What is free, as last reported.
+    /// Free space in bytes, as last reported.
     pub free: u64,
-    /// How many segments' copies it holds.
+    /// Number of segment copies on the disk.
     pub copies: u64,
 }
 
-/// The order to take a disk into use.
+/// A request to add a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddDisk {
-    /// A block device or a file on the node that is asked.
+    /// Path of a block device or file on the node that receives the request.
     pub path: String,
-    /// For a file that does not exist yet: how large to make it.
+    /// Size in bytes of the file to create at `path`, if no file exists there yet.
     #[serde(default)]
     pub size: Option<u64>,
-    /// The pool; `default` when not given.
+    /// The pool to add the disk to. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Overwrite what is on it.
+    /// Overwrite any existing data on the disk.
     #[serde(default)]
     pub wipe: bool,
 }
 
 const DISKS: Endpoint<(), ListQuery, Empty, List<Disk>> =
-    Endpoint::get("/v1/disks", "Every disk, by node and path");
+    Endpoint::get("/v1/disks", "List disks, sorted by node and path");
 const DISK: Endpoint<String, Empty, Empty, Disk> =
-    Endpoint::get("/v1/disks/{disk}", "One disk, by its id, the start of it, or its path");
+    Endpoint::get("/v1/disks/{disk}", "Get a disk by ID, ID prefix or path");
 const ADD: Endpoint<(), Empty, AddDisk, Disk> =
-    Endpoint::post("/v1/disks", Role::Admin, "Take a disk of the node that is asked into use");
+    Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the node that receives the request");
 const LOSE: Endpoint<String, Empty, Lose, Empty> = Endpoint::post(
     "/v1/disks/{disk}/lost",
     Role::Admin,
-    "Say of a disk that does not serve that it is gone for good",
+    "Declare a disk that is out of service permanently lost",
 )
 .dry_run();
 const REMOVE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/disks/{disk}",
     Role::Admin,
-    "Remove a disk for good that does not serve and carries no copies",
+    "Permanently remove a disk that is out of service and holds no copies",
 );
 
-/// What a node can be asked about disks.
+/// Operations on disks.
 pub trait Disks {
-    /// Every disk.
     fn disks(&self, query: ListQuery) -> Answer<'_, List<Disk>>;
-    /// One disk, by id, the start of one that is no other's, or path.
+    /// Returns a disk by ID, unique ID prefix or path.
     fn disk(&self, disk: String) -> Answer<'_, Disk>;
-    /// Takes a disk of the node that is asked into use.
+    /// Adds a disk on the node that receives the request.
     fn add_disk(&self, request: AddDisk) -> Answer<'_, Disk>;
-    /// Says of a disk that does not serve that it is gone for good. Named as for [`Disks::disk`].
+    /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
     fn lose_disk(&self, disk: String, request: Lose) -> Answer<'_, ()>;
-    /// Removes a disk for good that does not serve and carries no copies. Named as for [`Disks::disk`].
+    /// Permanently removes an out-of-service disk that holds no copies. `disk` is resolved as in
+    /// [`Disks::disk`].
     fn remove_disk(&self, disk: String) -> Answer<'_, ()>;
 }
 
@@ -115,7 +116,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Disks::disks`]; all pages.
+    /// Fetches all pages of [`Disks::disks`].
     pub async fn disks(&self) -> Result<Vec<Disk>, ApiError> {
         self.all_pages(&DISKS).await
     }

@@ -1,5 +1,5 @@
-//! Endpoints: each is declared once, with the types that go over it. The server, the client and the OpenAPI document are made from that, so that
-//! none of them can say something else.
+//! Endpoint declarations. Each endpoint is declared once, with its request and response types. The server,
+//! the client and the OpenAPI document all derive from that declaration, so they cannot disagree.
 
 use crate::tasks::Task;
 pub use holdfast_cluster::Role;
@@ -8,12 +8,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;
 
-/// Nothing: there is no query, no body, or no more to say than "done".
+/// An empty query, request body or success response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Empty {}
 
-/// How an endpoint is asked.
+/// The HTTP method of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     Get,
@@ -23,11 +23,11 @@ pub(crate) enum Verb {
     Delete,
 }
 
-/// What an endpoint's path names: nothing, a name, a number, or two names.
+/// The path parameters of an endpoint: none, a name, a number or two names.
 pub(crate) trait PathParams: DeserializeOwned + Send + 'static {
-    /// In the order of the path.
+    /// Returns the parameter values in path order.
     fn parts(&self) -> Vec<String>;
-    /// Whether they are numbers.
+    /// True if the parameters are numeric.
     const IS_NUMBER: bool = false;
 }
 
@@ -53,19 +53,22 @@ impl PathParams for (String, String) {
     }
 }
 
-/// An endpoint. `P` is what its path names, `Q` its query, `B` the body of the request, `A` the answer: one value, or one line of a stream.
+/// An endpoint with path parameters `P`, query `Q`, request body `B` and response `A`. For a stream, `A` is
+/// the type of one line.
 pub(crate) struct Endpoint<P, Q, B, A> {
     pub(crate) verb: Verb,
     pub(crate) path: &'static str,
-    /// What it does, for people.
+    /// Human-readable description for the OpenAPI document.
     pub(crate) summary: &'static str,
-    /// Who may ask it. None: anybody, as the request has a secret of its own.
+    /// Minimum role that the caller must have. `None` means that no API token is needed, because the request
+    /// body contains its own secret, as in a join request.
     pub(crate) role: Option<Role>,
-    /// With `?dry_run=true` it says what it would do, and does nothing.
+    /// True if `?dry_run=true` is supported, which reports the outcome without changing anything.
     pub(crate) has_dry_run: bool,
-    /// With `If-Match` it changes only what is as it was seen.
+    /// True if `If-Match` is supported, which makes a change conditional on the object's revision.
     pub(crate) has_if_match: bool,
-    /// Where to find the task that it begins.
+    /// Function that builds the `Location` header, the path of the new task, from the response. `None` if the
+    /// endpoint does not start a task.
     pub(crate) location: Option<fn(&A) -> String>,
     types: PhantomData<fn(P, Q, B) -> A>,
 }
@@ -75,42 +78,39 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
         let (has_dry_run, has_if_match, location, types) = (false, false, None, PhantomData);
         Self { verb, path, summary: what, role: Some(role), has_dry_run, has_if_match, location, types }
     }
-    /// One that only looks.
+    /// Declares a read-only endpoint, open to viewers.
     pub(crate) const fn get(path: &'static str, what: &'static str) -> Self {
         Self::new(Verb::Get, path, Role::Viewer, what)
     }
-    /// One that makes or does something.
     pub(crate) const fn post(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Post, path, role, what)
     }
-    /// One that sets something.
     pub(crate) const fn put(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Put, path, role, what)
     }
-    /// One that changes what is given, and leaves the rest.
     pub(crate) const fn patch(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Patch, path, role, what)
     }
-    /// One that removes something.
     pub(crate) const fn delete(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Delete, path, role, what)
     }
-    /// The same for others than viewers.
+    /// Sets the minimum required role.
     pub(crate) const fn require_role(mut self, role: Role) -> Self {
         self.role = Some(role);
         self
     }
-    /// The same for who has no token: the request has a secret of its own.
+    /// Allows requests without an API token. The handler must instead check a secret in the request body, as
+    /// it does for a join request.
     pub(crate) const fn without_token(mut self) -> Self {
         self.role = None;
         self
     }
-    /// The same, which also takes `?dry_run=true`.
+    /// Enables support for `?dry_run=true`.
     pub(crate) const fn dry_run(mut self) -> Self {
         self.has_dry_run = true;
         self
     }
-    /// The same, which also takes `If-Match`.
+    /// Enables support for `If-Match`.
     pub(crate) const fn if_match(mut self) -> Self {
         self.has_if_match = true;
         self
@@ -118,40 +118,42 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
 }
 
 impl<P, Q, B> Endpoint<P, Q, B, Task> {
-    /// The same, which answers with a task that it has begun.
+    /// Marks the endpoint as starting a task, which it returns in the response.
     pub(crate) const fn starts_task(mut self) -> Self {
         self.location = Some(|task| format!("/v1/tasks/{}", task.id));
         self
     }
 }
 
-/// Who asks, and how.
+/// The identity of an API caller and the options of its request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
-    /// Who, as events have it: `operator` at the socket, `admin` with the admin token, the name of a token, or `console (NAME)`.
+    /// The caller's name in the event log. It is `operator` on the Unix socket, `admin` for the admin token,
+    /// the token's name for other tokens, and `console (NAME)` for a web console session.
     pub who: String,
-    /// What that one may do.
     pub role: Role,
-    /// The name of its token, if it has one of its own: what it was given ends with that.
+    /// Name of the caller's API token; `None` for the admin token and on the Unix socket. Web console
+    /// sessions created with a named token end when it expires or is revoked.
     pub token: Option<String>,
-    /// When its session of the web console ends, if it asks from there: in seconds since 1970.
+    /// Expiry time of the caller's web console session, if any, in seconds since 1970.
     pub session_until: Option<u64>,
-    /// The address that it comes from; none at the socket.
+    /// Source address; `None` on the Unix socket.
     pub from: Option<std::net::IpAddr>,
-    /// Nothing is to be done: only what would be is asked for.
+    /// True if the request must only report its outcome and change nothing.
     pub dry_run: bool,
-    /// Only what has this revision is to be changed.
+    /// Revision from the `If-Match` header, if any. The request is rejected unless the object that it
+    /// modifies still has this revision.
     pub if_match: Option<String>,
 }
 
 impl Caller {
-    /// Whoever can open the socket.
+    /// Returns the caller for the Unix socket. Anyone who can open the socket is an admin.
     pub fn at_socket() -> Self {
         Self { who: "operator".into(), role: Role::Admin, ..Self::default() }
     }
 }
 
-/// Says that it is done.
+/// Converts `()` into the empty success response.
 pub(crate) fn done((): ()) -> Empty {
     Empty {}
 }

@@ -1,5 +1,5 @@
-//! Why a request was not carried out, as it goes over the wire (RFC 9457): a kind that programs match on, one line that
-//! says what, one that says what next. The kind decides the HTTP status and the exit code of the command.
+//! API errors and their wire format (RFC 9457). An error has a machine-readable kind, a one-line message and
+//! a one-line hint. The kind determines the HTTP status and the command's exit code.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,40 +8,39 @@ use std::fmt;
 /// The content type of an error.
 pub(crate) const CONTENT_TYPE: &str = "application/problem+json";
 
-/// The kinds of errors.
+/// The category of an API error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
-    /// The request itself is wrong: a bad name, size or field.
+    /// The request is invalid: a bad name, size or field.
     Invalid,
-    /// What the request names does not exist.
+    /// The requested object does not exist.
     NotFound,
-    /// What the request would make exists already, or is in use.
+    /// The object already exists or is in use.
     Conflict,
-    /// What was to be changed is not as it was seen any more.
+    /// The object has changed since the client read it: its revision no longer matches `If-Match`.
     Changed,
-    /// The cluster cannot do it as it is: no space, too few disks.
+    /// The cluster cannot execute the request in its current state, for example for lack of space or disks.
     Refused,
-    /// No token, or a wrong one.
+    /// The token is missing or invalid.
     Unauthorized,
-    /// The token's holder may not do this.
+    /// The token's role does not permit this operation.
     Forbidden,
-    /// A join token was used, is too old, or was never given out.
+    /// The join token has already been used.
     TokenUsed,
-    /// A join token is past its time.
+    /// The join token has expired.
     TokenExpired,
-    /// The control plane has no majority now; the request was not carried out.
+    /// The control plane has no quorum. The request was not executed.
     Unavailable,
-    /// The outcome is not known: it may have been carried out. Look before repeating.
+    /// The request may or may not have been executed. Check before retrying.
     Unknown,
-    /// Nobody answers at the socket or address.
+    /// No daemon responds at the socket or address.
     Unreachable,
-    /// A fault of ours.
+    /// An internal error in Holdfast.
     Internal,
 }
 
 impl ErrorKind {
-    /// Every kind.
     pub const ALL: [ErrorKind; 13] = [
         ErrorKind::Invalid,
         ErrorKind::NotFound,
@@ -58,7 +57,7 @@ impl ErrorKind {
         ErrorKind::Internal,
     ];
 
-    /// The HTTP status that carries it.
+    /// Returns the HTTP status code.
     pub const fn status(self) -> u16 {
         match self {
             ErrorKind::Invalid => 400,
@@ -76,7 +75,7 @@ impl ErrorKind {
         }
     }
 
-    /// What all errors of the kind have in common, for people.
+    /// Returns the human-readable title shared by all errors of this kind.
     pub const fn title(self) -> &'static str {
         match self {
             ErrorKind::Invalid => "The request is wrong",
@@ -95,7 +94,7 @@ impl ErrorKind {
         }
     }
 
-    /// The exit code of a command that ends with it: 2 when the input was wrong, 1 otherwise.
+    /// Returns the exit code for a command that fails with this error: 2 for invalid input, otherwise 1.
     pub const fn exit_code(self) -> u8 {
         match self {
             ErrorKind::Invalid => 2,
@@ -104,46 +103,46 @@ impl ErrorKind {
     }
 }
 
-/// An error of the API.
+/// An API error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "Written", into = "Written")]
 pub struct ApiError {
-    /// What kind.
+    /// Error category.
     pub kind: ErrorKind,
-    /// One line: what is wrong.
+    /// A one-line description of the error.
     pub message: String,
-    /// One line: what to do about it, when there is something.
+    /// A one-line suggestion for resolving the error.
     pub hint: Option<String>,
-    /// The field of the request that is wrong, if it is one: `size`, `disks[0].bus`.
+    /// The invalid request field, if any, such as `size` or `disks[0].bus`.
     pub field: Option<String>,
-    /// Where the API has more: the path of what is concerned, or of the list that it is not in.
+    /// API path of the affected object, or of the list in which it was not found.
     pub see: Option<String>,
 }
 
-/// An error as it is written.
+/// The body of an error response.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Error")]
 struct Written {
-    /// A page about errors of this kind, on each node.
+    /// Path of the documentation page for this kind of error, served by every node.
     #[serde(default, rename = "type")]
     page: String,
-    /// What errors of this kind have in common.
+    /// Title shared by all errors of this kind.
     #[serde(default)]
     title: String,
     /// The HTTP status.
     #[serde(default)]
     status: u16,
-    /// What kind.
+    /// Error category.
     kind: ErrorKind,
-    /// What is wrong, in one line.
+    /// A one-line description of the error.
     detail: String,
-    /// What to do about it, in one line.
+    /// A one-line suggestion for resolving the error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hint: Option<String>,
-    /// The field of the request that is wrong: `size`, `disks[0].bus`.
+    /// The invalid request field, such as `size` or `disks[0].bus`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     field: Option<String>,
-    /// Where the API has more.
+    /// API path with more information.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     see: Option<String>,
 }
@@ -165,29 +164,28 @@ impl From<Written> for ApiError {
 }
 
 impl ApiError {
-    /// An error of that kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), hint: None, field: None, see: None }
     }
-    /// The same with what to do about it.
+    /// Adds a suggestion for resolving the error.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
-    /// The same with the field of the request that is wrong.
+    /// Adds the name of the invalid request field.
     #[must_use]
     pub fn field(mut self, field: impl Into<String>) -> Self {
         self.field = Some(field.into());
         self
     }
-    /// The same with where the API has more.
+    /// Adds an API path with more information.
     #[must_use]
     pub fn see(mut self, path: impl Into<String>) -> Self {
         self.see = Some(path.into());
         self
     }
-    /// A volume, node, disk or pool that does not exist.
+    /// Returns the error for a missing object, such as a volume, node, disk or pool.
     pub fn not_found(what: &str, name: &str) -> Self {
         Self::new(ErrorKind::NotFound, format!("{what} {name:?} does not exist"))
             .hint(crate::refusal::list_hint(what))
@@ -233,7 +231,8 @@ mod tests {
         assert_eq!(written["type"], "/docs/errors/not-found");
         assert_eq!((&written["status"], &written["see"]), (&404.into(), &"/v1/vms".into()));
         assert_eq!(serde_json::from_value::<ApiError>(written).unwrap(), error);
-        // What an earlier build or a proxy leaves out.
+        // An error with only `kind` and `detail` must parse too, because an older version or a proxy may omit
+        // the other fields.
         let short = serde_json::json!({"kind": "refused", "detail": "no"});
         assert_eq!(
             serde_json::from_value::<ApiError>(short).unwrap(),

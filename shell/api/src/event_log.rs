@@ -1,11 +1,14 @@
-//! The event log: what happened to the cluster as this node saw it, kept across restarts. Lines of
-//! `<crc32c> <json>` in files of about a megabyte, of which the newest few are kept, so that its size is
-//! bounded whatever happens.
+//! The event log: cluster events as seen by this node, persisted across restarts. Events are stored as
+//! `<crc32c> <json>` lines in files of about one megabyte. Only the newest few files are kept, so the size is
+//! always bounded.
 //!
-//! Promises: an event once appended has a number that no other event of this node has; a torn last line, left
-//! by a crash, is cut; a line that fails its checksum is passed over and counted, never shown. Nobody waits for the disk: a
-//! thread writes, at once, and events that matter (warning, error) are flushed then; others reach stable storage with the
-//! next such event or file. What a disk that fails or hangs does not take is in memory, with the newest events.
+//! Guarantees:
+//! - Every appended event has a sequence number that is unique on this node.
+//! - A torn last line left by a crash is truncated.
+//! - A line with a bad checksum is counted and skipped.
+//! - Appending never waits for the disk. A background thread writes each event immediately and flushes
+//!   warnings and errors. Other events become durable with the next flush or file rotation.
+//! - If the disk fails or hangs, unwritten events stay in memory with the most recent ones.
 
 mod files;
 mod writer;
@@ -23,50 +26,48 @@ use tokio::sync::watch;
 
 pub use files::{KEPT_FILES, MAX_FILE_BYTES};
 
-/// The newest events, kept in memory for those who follow.
+/// Number of recent events kept in memory for subscribers.
 const RECENT: usize = 1024;
-/// The longest text in an event; more is cut.
+/// Maximum length of a text field of an event, in bytes. Longer text is truncated.
 const MAX_TEXT: usize = 2048;
-/// Events that one query answers at most.
+/// Maximum number of events that one query returns.
 pub const MAX_QUERY_EVENTS: usize = 10_000;
 
-/// Why the log could not be opened or written.
+/// A failure to open or write the event log.
 #[derive(Debug, Error)]
 #[error("event log {path}: {source}")]
 pub struct EventLogError {
-    /// The file or folder.
+    /// The affected file or directory.
     pub path: PathBuf,
-    /// What the file system said.
     pub source: io::Error,
 }
 
-/// Which events of the log are asked for.
+/// A filter for reading the event log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogQuery {
-    /// Only those with a greater number.
+    /// Exclusive lower bound on the sequence number.
     pub since: Option<u64>,
-    /// At most so many, the newest.
+    /// Maximum number of events; the newest are returned.
     pub last: Option<usize>,
 }
 
-/// What to log.
+/// An event to append to the log.
 #[derive(Clone, Debug, Default)]
 pub struct NewEvent {
-    /// How much it matters.
     pub level: EventLevel,
-    /// Who did it.
+    /// The actor that caused the event.
     pub who: String,
-    /// What kind, for programs.
+    /// Machine-readable event type.
     pub kind: &'static str,
-    /// What, for people.
+    /// Human-readable description.
     pub what: String,
-    /// Why.
+    /// The reason for the event.
     pub why: String,
     /// See [`Event::about`].
     pub about: BTreeMap<String, String>,
 }
 
-/// The log of one node. Cheap to clone.
+/// The event log of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct EventLog(Arc<Shared>);
 
@@ -74,7 +75,7 @@ struct Shared {
     node: u16,
     inner: Mutex<Inner>,
     last: watch::Sender<u64>,
-    /// What was written before.
+    /// Read access to the events already on disk.
     written: files::LogReader,
     damaged: u64,
 }
@@ -86,7 +87,8 @@ struct Inner {
 }
 
 impl Inner {
-    /// What is not in the files yet is kept for longer than the newest are.
+    /// Drops the oldest events from memory until `RECENT` remain. Keeps up to `MAX_QUEUED` more if they have
+    /// not been written to a file yet.
     fn trim_recent(&mut self) {
         let written = self.writer.written_to();
         while let Some(oldest) = self.recent.front().filter(|_| self.recent.len() > RECENT) {
@@ -99,7 +101,7 @@ impl Inner {
 }
 
 impl EventLog {
-    /// Opens the log in `folder`, making it if needed.
+    /// Opens the log in `folder`, creating the directory if needed.
     pub fn open(folder: &Path, node: u16) -> Result<Self, EventLogError> {
         let (files, newest) = files::Files::open(folder, RECENT)?;
         let next_seq = files.next_seq().max(newest.back().map_or(1, |e| e.seq + 1));
@@ -109,13 +111,13 @@ impl EventLog {
         Ok(Self(Arc::new(Shared { node, inner: Mutex::new(inner), last, written, damaged })))
     }
 
-    /// Logs an event now. Its number.
+    /// Appends an event with the current time and returns its sequence number.
     pub fn append(&self, event: NewEvent) -> u64 {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         self.append_at(event, now.as_millis() as u64)
     }
 
-    /// The same at a time of the caller's.
+    /// Appends an event with the given time and returns its sequence number.
     pub fn append_at(&self, event: NewEvent, time_ms: u64) -> u64 {
         let mut inner = self.lock();
         let seq = inner.next_seq;
@@ -131,12 +133,14 @@ impl EventLog {
             why: truncate_text(event.why),
             about: event.about,
         };
-        // In the order of their numbers: nobody else has one meanwhile.
+        // Queue the event while still holding the lock, so that the writer thread receives events in sequence
+        // order.
         inner.writer.write(event.clone());
         inner.recent.push_back(event);
         inner.trim_recent();
         drop(inner);
-        // Two that append at once may arrive here in the other order; the number only rises.
+        // Notify subscribers only if `seq` is the highest number so far. The lock has been released, so
+        // concurrent appends may arrive here out of order.
         self.0.last.send_if_modified(|last| {
             let rises = seq > *last;
             *last = seq.max(*last);
@@ -145,13 +149,13 @@ impl EventLog {
         seq
     }
 
-    /// Waits, for a while, until what was appended is on stable storage. False: it is not, and may never be.
+    /// Waits until all appended events are durable. Returns false on timeout or failure.
     pub fn flush(&self) -> bool {
         let flushed = self.lock().writer.flush();
         flushed.recv_timeout(writer::FLUSH_TIMEOUT).is_ok()
     }
 
-    /// Events that the query asks for, oldest first.
+    /// Returns the events that match `query`, oldest first.
     pub fn tail(&self, query: LogQuery) -> Result<Vec<Event>, EventLogError> {
         let since = query.since.unwrap_or(0);
         let last = query.last.unwrap_or(MAX_QUERY_EVENTS).min(MAX_QUERY_EVENTS);
@@ -160,7 +164,8 @@ impl EventLog {
         let enough = since + 1 >= oldest || inner.recent.len() >= last;
         let newest: Vec<Event> = inner.recent.iter().filter(|e| e.seq > since).cloned().collect();
         drop(inner);
-        // The newest may not be in the files yet.
+        // Read the files only for events older than those in memory. The newest events come from memory,
+        // because they may not be in the files yet.
         let mut events = if enough { Vec::new() } else { self.0.written.read(since)? };
         events.retain(|e| e.seq < oldest);
         events.extend(newest);
@@ -169,7 +174,7 @@ impl EventLog {
         Ok(events)
     }
 
-    /// What the query asks for and then every event as it happens.
+    /// Streams the events that match `query`, followed by each new event.
     pub fn follow(&self, query: LogQuery) -> Result<BoxStream<'static, Event>, EventLogError> {
         let watch = self.0.last.subscribe();
         let first = self.tail(query)?;
@@ -189,18 +194,18 @@ impl EventLog {
         Ok(stream::iter(first).chain(later.flatten()).boxed())
     }
 
-    /// The number of the last event, as it changes.
+    /// Returns a receiver that tracks the sequence number of the latest event.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.last.subscribe()
     }
 
-    /// How many lines failed their checksum when the log was opened.
+    /// Returns the number of lines that failed their checksum when the log was opened.
     pub fn damaged_lines(&self) -> u64 {
         self.0.damaged
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Nothing in here is left half-done by a panic that matters more than the log going on.
+        // Ignore poisoning: continuing to log matters more than any update that a panic interrupted.
         self.0.inner.lock().unwrap_or_else(|e| e.into_inner())
     }
 }

@@ -1,4 +1,4 @@
-//! Events of the cluster: what each node has in its log, as one list.
+//! Cluster events: the event logs of all nodes, merged into one list.
 
 use crate::backend::{Answer, EventStream};
 use crate::client::Client;
@@ -11,79 +11,82 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What happened: who, what, when, why.
+/// An entry in a node's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
-    /// Counts up on each node; never used twice there.
+    /// Sequence number, increasing and unique per node.
     pub seq: u64,
-    /// When, in milliseconds since 1970, UTC.
+    /// Time of the event, in milliseconds since 1970, UTC.
     pub time_ms: u64,
-    /// The node that saw it.
+    /// The node that recorded the event.
     pub node: u16,
-    /// How much it matters.
+    /// Severity level.
     pub level: EventLevel,
-    /// Who did it: `operator`, `control`, `node 2`, `iqn.…`.
+    /// The user or component that caused the event, such as `operator`, `control` (the control plane),
+    /// `node 2` or an iSCSI initiator's `iqn.…`.
     pub who: String,
-    /// What kind, for programs: `volume-created`, `node-down`.
+    /// Machine-readable event type, such as `volume-created` or `node-down`.
     pub kind: String,
-    /// What, for people, one line.
+    /// Human-readable description, in one line.
     pub what: String,
-    /// Why, when something is known.
+    /// The reason for the event, if known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
-    /// What it is about, for programs: `vm` and its name, `node` and its number.
+    /// Machine-readable references to the affected objects. Each key is an object type, such as `vm` or
+    /// `node`, and its value is the object's name or ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub about: BTreeMap<String, String>,
 }
 
-/// How much an event matters.
+/// The severity level of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum EventLevel {
-    /// As it should be.
+    /// Normal operation.
     #[default]
     Info,
-    /// Something is missing.
+    /// Part of the cluster is missing or degraded.
     Warning,
-    /// Someone has to act.
+    /// An operator must act.
     Error,
 }
 
-/// Which events are asked for.
+/// A filter for events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EventQuery {
-    /// Only those after these: what `next` said.
+    /// Return only events after this cursor, taken from `next` in an earlier response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// Only those of this time and later, in milliseconds since 1970.
+    /// Return only events at or after this time, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// At most so many, the newest.
+    /// Maximum number of events; the newest are returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<usize>,
-    /// Only those of this node, by its number.
+    /// Return only events of the node with this ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u16>,
 }
 
-/// Events of several nodes, the oldest first.
+/// Events from several nodes, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Events {
     /// The events.
     pub items: Vec<Event>,
-    /// What to give as `after` for those that come next.
+    /// Cursor to pass as `after` to get later events.
     pub next: String,
-    /// Nodes that did not answer: what they saw is not among these.
+    /// Nodes that did not respond. The list lacks their events.
     pub silent: Vec<u16>,
 }
 
-/// How far the events of each node were read: by node, the number of the last one. As text `1.512,3.40`.
+/// A position in the event logs: the last sequence number read from each node. The text form is a list of
+/// `NODE.SEQ` pairs, such as `1.512,3.40`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventCursor(pub BTreeMap<u16, u64>);
 
 impl EventCursor {
-    /// From its text. None: that is none.
+    /// Parses the text form. Returns `None` if it is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         let one = |part: &str| {
             let (node, seq) = part.split_once('.')?;
@@ -91,7 +94,7 @@ impl EventCursor {
         };
         text.split(',').filter(|part| !part.is_empty()).map(one).collect::<Option<_>>().map(Self)
     }
-    /// Takes note of an event.
+    /// Advances the cursor past `event`. The cursor never moves backwards.
     pub fn advance(&mut self, event: &Event) {
         let seq = self.0.entry(event.node).or_default();
         *seq = event.seq.max(*seq);
@@ -106,15 +109,15 @@ impl fmt::Display for EventCursor {
 }
 
 const EVENTS: Endpoint<(), EventQuery, Empty, Events> =
-    Endpoint::get("/v1/events", "What happened, as every node has it in its log");
+    Endpoint::get("/v1/events", "List events from the logs of all nodes");
 const FOLLOW: Endpoint<(), EventQuery, Empty, Event> =
-    Endpoint::get("/v1/events/follow", "What happened, and then what happens");
+    Endpoint::get("/v1/events/follow", "Stream past events, then new ones");
 
-/// What a node can be asked about events.
+/// Operations for reading the events of all nodes.
 pub trait EventsOfNodes {
-    /// Events of the logs of all nodes that answer, oldest first.
+    /// Returns events from all responding nodes, oldest first.
     fn events(&self, query: EventQuery) -> Answer<'_, Events>;
-    /// The same, and then those that happen, until the stream is dropped.
+    /// Streams past events and then new events, until the stream is dropped.
     fn follow_events(&self, query: EventQuery) -> Answer<'_, EventStream>;
 }
 

@@ -1,6 +1,5 @@
-//! A made-up cluster of two nodes behind the API, for tests of the server, the client and the command. It keeps
-//! volumes and tokens in memory, answers everything else with fixed values, and is wrong about nothing that a
-//! test could not see.
+//! A fake two-node cluster behind the API, for testing the server, the client and the command line. It keeps
+//! volumes and tokens in memory and returns fixed values for everything else.
 
 mod alarms;
 mod networks;
@@ -37,19 +36,18 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// The number of the task that checks a volume.
+/// Task ID that the fake cluster gives to every volume check.
 const CHECK: u64 = 8;
-/// What the fake pool has.
+/// Capacity of the fake pool.
 const POOL_BYTES: u64 = 10 << 30;
-/// A moment that is the same in every run: 2026-01-02 03:04:05 UTC.
+/// A fixed timestamp for reproducible output: 2026-01-02 03:04:05 UTC.
 const FIXED_TIME_MS: u64 = 1_767_323_045_000;
 
-/// The made-up cluster.
+/// A fake cluster that implements [`Backend`].
 #[derive(Clone)]
 pub struct Fake {
-    /// Its authority.
+    /// The cluster's certificate authority.
     pub authority: Arc<Authority>,
-    /// The token of its API.
     pub admin_token: AdminToken,
     events: EventLog,
     api: SocketAddr,
@@ -58,29 +56,30 @@ pub struct Fake {
     caller: Caller,
 }
 
-/// The status and body of an answer, once there is one.
+/// The status and body of a response; `None` while the request is in progress.
 type StoredResponse = Option<(u16, Vec<u8>)>;
 
 #[derive(Default)]
 struct State {
     volumes: BTreeMap<String, Volume>,
-    /// By hash of the secret: whether it was used.
+    /// Join tokens by the hash of their secret. The value is true once the token has been used.
     tokens: BTreeMap<[u8; 32], bool>,
     joined: u16,
     chap: Option<SetChap>,
     stopped: Vec<String>,
     removed: Vec<String>,
     callers: Vec<Caller>,
-    /// The last check of a volume.
+    /// The most recent volume check.
     checked: Task,
-    /// By their keys, the answers to requests that may be repeated.
+    /// Request hash and stored response for each idempotency key.
     requests: BTreeMap<[u8; 32], (u64, StoredResponse)>,
 }
 
 impl Fake {
-    /// A cluster whose API is said to listen at `api`.
+    /// Creates a cluster that reports `api` as its API address.
     pub fn new(events: EventLog, api: SocketAddr) -> Self {
-        // The kernel's random bytes and the library's defaults do not fail.
+        // Creating the certificate authority cannot fail, because it needs only kernel randomness and default
+        // parameters.
         let authority = Authority::create(ClusterId(0xfa4e)).expect("an authority can be made");
         let admin_token =
             AdminToken { pin: CaPin::from_certificate(authority.certificate()), secret: Secret::generate() };
@@ -89,20 +88,20 @@ impl Fake {
         Self { authority, admin_token, events, api, state, links, caller }
     }
 
-    /// The name and secret that were last set.
+    /// Returns the CHAP credentials that were set last.
     pub fn chap(&self) -> Option<SetChap> {
         self.state().chap.clone()
     }
-    /// The nodes that were stopped.
+    /// Returns the nodes that were stopped.
     pub fn stopped(&self) -> Vec<String> {
         self.state().stopped.clone()
     }
-    /// The nodes and disks that were removed.
+    /// Returns one entry for each request so far that removed an object, declared it lost or salvaged it.
     pub fn removed(&self) -> Vec<String> {
         self.state().removed.clone()
     }
 
-    /// Who asked for a change, in that order.
+    /// Returns the callers of all requests so far, oldest first.
     pub fn callers(&self) -> Vec<Caller> {
         self.state().callers.clone()
     }

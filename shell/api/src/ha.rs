@@ -1,4 +1,4 @@
-//! High availability of virtual machines: whether it is armed, and what it could do if a host died.
+//! High availability of VMs: whether it is armed, and where VMs could restart after a host failure.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -9,45 +9,49 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What high availability could do now.
+/// The current state of high availability.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HaStatus {
-    /// Until then the machines of a host that dies are started nowhere else.
+    /// Time until which high availability is disarmed; null if it is armed. While it is disarmed, the virtual
+    /// machines of a failed host are not restarted elsewhere.
     pub disarmed_until_ms: Option<u64>,
-    /// The virtual machines that would find no place, by the host whose death that would be.
+    /// Virtual machines that could not be restarted elsewhere if their host failed, grouped by host.
     pub without_a_place: Vec<HostLoss>,
 }
 
-/// What the death of a host would mean.
+/// The predicted effect of a host failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostLoss {
-    /// The node.
+    /// ID of the node that is assumed to fail.
     pub node: u16,
-    /// Its virtual machines, and where they would start.
+    /// The node's virtual machines, and where each would restart if the node failed.
     pub vms: Vec<VmRelocation>,
 }
 
 /// A request to disarm high availability, or to arm it again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Disarm {
-    /// For so long; 0: it is armed from now on.
+    /// Number of seconds to disarm high availability for. 0 arms it immediately.
     pub seconds: u64,
 }
 
 const SHOW: Endpoint<(), Empty, Empty, HaStatus> =
-    Endpoint::get("/v1/ha", "Whether all machines would find a place if a host died");
-const WHAT_IF: Endpoint<String, Empty, Empty, HostLoss> =
-    Endpoint::get("/v1/ha/what-if/{node}", "What would become of the machines of a node if it died now");
+    Endpoint::get("/v1/ha", "Check whether all virtual machines could restart after a host failure");
+const WHAT_IF: Endpoint<String, Empty, Empty, HostLoss> = Endpoint::get(
+    "/v1/ha/what-if/{node}",
+    "Show where a node's virtual machines would restart if it failed now",
+);
 const DISARM: Endpoint<(), Empty, Disarm, HaStatus> =
-    Endpoint::put("/v1/ha/disarmed", Role::Operator, "Disarm it for a while, or arm it").dry_run();
+    Endpoint::put("/v1/ha/disarmed", Role::Operator, "Disarm high availability for a while, or arm it again")
+        .dry_run();
 
-/// What a node can be asked about high availability.
+/// Operations on high availability.
 pub trait HighAvailability {
-    /// Whether all machines would find a place if a host died.
+    /// Reports whether all VMs could be restarted after the failure of any one host.
     fn ha(&self) -> Answer<'_, HaStatus>;
-    /// What would become of the machines of a node, by number or name, if it died now.
+    /// Predicts what would happen to the VMs of a node if it failed. `node` is an ID or a name.
     fn what_if(&self, node: String) -> Answer<'_, HostLoss>;
-    /// Disarms it for a while, or arms it.
+    /// Disarms high availability temporarily, or arms it again.
     fn disarm(&self, request: Disarm) -> Answer<'_, HaStatus>;
 }
 

@@ -1,5 +1,5 @@
-//! Requests that their clients may repeat. Who sends a POST with `Idempotency-Key: …` and hears nothing sends it again under the same
-//! key: it is carried out once, and both get the same answer, from whichever node, for a day.
+//! Idempotent requests. A client that gets no response to a POST with `Idempotency-Key: …` can retry with the
+//! same key. The request is executed once, and for one day every node returns the same response to retries.
 
 use crate::backend::Answer;
 use crate::error::{ApiError, ErrorKind};
@@ -8,63 +8,61 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use holdfast_net::pin::sha256;
 
-/// The header that has the key.
+/// Name of the request header with the idempotency key.
 pub(crate) const KEY: &str = "idempotency-key";
-/// Marks an answer that was given before.
+/// Name of the header that marks a replayed response.
 const REPLAYED: &str = "idempotency-replayed";
-/// The longest key.
+/// Maximum key length in bytes.
 const MAX_KEY_LEN: usize = 255;
 
-/// What became of a request when it was made before.
+/// The result of looking up an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdempotencyLookup {
-    /// It was not: this attempt is to be carried out.
+    /// The request has not been executed; this attempt must execute it.
     New {
-        /// Its number.
+        /// ID of this attempt, to be passed to `end_request`.
         attempt: u64,
     },
-    /// It was answered.
-    Answered {
-        /// With this status.
-        status: u16,
-        /// And this body.
-        body: Vec<u8>,
-    },
+    /// An earlier attempt completed with this HTTP response.
+    Answered { status: u16, body: Vec<u8> },
 }
 
-/// What a node is asked to remember of requests.
+/// Storage for idempotency keys and their responses.
 pub trait IdempotencyStore {
-    /// Begins a request, by the hashes of its key and of what it asks for.
+    /// Registers an attempt to execute a request, or returns the stored response of an earlier attempt. `key`
+    /// is the hash of the idempotency key, and `asked` is the hash of the path, query and body.
     fn begin_request(&self, key: [u8; 32], asked: u64) -> Answer<'_, IdempotencyLookup>;
-    /// Its answer. None: it was not carried out, and may be tried anew.
+    /// Stores the HTTP status and body of a finished attempt, for replay to retries. If `answer` is `None`,
+    /// the request was not executed, and a retry may execute it.
     fn end_request(&self, key: [u8; 32], attempt: u64, answer: Option<(u16, Vec<u8>)>) -> Answer<'_, ()>;
 }
 
-/// The hash of the key that a client gave, if it gave one.
+/// Returns the hash of the request's idempotency key, if it has one.
 pub(crate) fn key(headers: &HeaderMap, who: &str) -> Result<Option<[u8; 32]>, ApiError> {
     let Some(given) = headers.get(KEY) else { return Ok(None) };
     if given.is_empty() || given.len() > MAX_KEY_LEN {
         let what = format!("an Idempotency-Key has 1 to {MAX_KEY_LEN} characters, not {}", given.len());
         return Err(ApiError::new(ErrorKind::Invalid, what).hint("a random UUID is a good one"));
     }
-    // One client's keys are nothing to another one.
+    // Include the caller's name, so that keys of different callers never collide.
     Ok(Some(sha256(&[who.as_bytes(), b"\0", given.as_bytes()].concat())))
 }
 
-/// The hash of what is asked for.
+/// Hashes the path, query and body of a request.
 pub(crate) fn request_hash(path_and_query: &str, body: &[u8]) -> u64 {
     let hash = sha256(&[path_and_query.as_bytes(), b"\0", body].concat());
     u64::from_le_bytes(std::array::from_fn(|i| hash[i]))
 }
 
-/// An answer that was given before.
+/// Rebuilds a stored response and marks it as replayed.
 pub(crate) fn replay_response(status: u16, body: Vec<u8>) -> Response {
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
     let kind = if status.is_success() { "application/json" } else { crate::error::CONTENT_TYPE };
     (status, [(header::CONTENT_TYPE.as_str(), kind), (REPLAYED, "true")], Body::from(body)).into_response()
 }
 
-/// Whether a request that ended like this was not carried out.
+/// Returns true if the error means that the request could not be delivered and was not executed. A retry with
+/// the same key must then execute the request instead of replaying the error.
 pub(crate) fn is_retryable(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::Unavailable | ErrorKind::Unreachable)
 }

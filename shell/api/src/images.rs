@@ -1,4 +1,4 @@
-//! Images: what virtual machines are made from.
+//! Disk images from which VMs are created.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -10,65 +10,69 @@ use crate::tasks::Task;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An image.
+/// A disk image from which virtual machines can be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Image {
-    /// Its name.
+    /// Image name.
     pub name: String,
-    /// The size of the disk that it is, in bytes.
+    /// Virtual disk size in bytes.
     pub size: u64,
-    /// The volume that has its content.
+    /// The volume that stores the image.
     pub volume: String,
-    /// The file or URL that it was made from.
+    /// The file or URL that the image was imported from.
     pub source: String,
-    /// What that sums to, as it was found: `sha256:` or `sha512:` and hexadecimal digits. None: nobody said what it should be.
+    /// Verified checksum of the source: `sha256:` or `sha512:` followed by hexadecimal digits. Null if no
+    /// checksum was given.
     pub checksum: Option<String>,
-    /// The task that still makes it.
+    /// ID of the import task, while it is running.
     pub task: Option<u64>,
-    /// When it was added.
+    /// Time when the image was added.
     pub created_ms: u64,
 }
 
-/// A request for an image.
+/// A request to import an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddImage {
-    /// Its name.
+    /// Image name.
     pub name: String,
-    /// A file on the host of the node that is asked (raw, qcow2, vmdk or vhdx), or a URL (raw or qcow2). Where it is not given, the name is that of a
-    /// distribution's own image.
+    /// A file on the node that receives the request (raw, qcow2, vmdk or vhdx), or a URL (raw or qcow2). If
+    /// omitted, `name` selects the official image of a Linux distribution to download, such as `debian-13`.
     #[serde(default)]
     pub source: Option<String>,
-    /// What that has to sum to, as `sha256:` or `sha512:` and hexadecimal digits.
+    /// Expected checksum of the source: `sha256:` or `sha512:` followed by hexadecimal digits.
     #[serde(default)]
     pub checksum: Option<String>,
-    /// The URL of a list of checksums that has it, as `sha256sum` writes them.
+    /// URL of a checksum file in `sha256sum` format. The image is verified against its entry in this file.
     #[serde(default)]
     pub checksums: Option<String>,
-    /// The pool; `default` when not given.
+    /// The pool to store the image in. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
 }
 
-/// Whether a source is a URL, and no file.
+/// Returns true if `source` is a URL rather than a file path.
 pub fn is_url(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
 }
 
 const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
-    Endpoint::get("/v1/images", "Every image, by name");
+    Endpoint::get("/v1/images", "List images, sorted by name");
 const ADD: Endpoint<(), Empty, AddImage, Task> =
-    Endpoint::post("/v1/images", Role::Admin, "Make an image of a file or URL").starts_task();
-const DELETE: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/images/{image}", Role::Admin, "Delete an image; the machines made from it stay")
-        .dry_run();
+    Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task();
+const DELETE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+    "/v1/images/{image}",
+    Role::Admin,
+    "Delete an image; virtual machines created from it are not affected",
+)
+.dry_run();
 
-/// What a node can be asked about images.
+/// Operations on images.
 pub trait Images {
-    /// Every image, by name.
+    /// Lists images, sorted by name.
     fn images(&self, query: ListQuery) -> Answer<'_, List<Image>>;
-    /// Makes an image of a file.
+    /// Starts importing an image from a file or URL.
     fn add_image(&self, request: AddImage) -> Answer<'_, Task>;
-    /// Deletes an image; the machines made from it stay.
+    /// Deletes an image. VMs created from it are not affected.
     fn delete_image(&self, name: String) -> Answer<'_, ()>;
 }
 
@@ -80,7 +84,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Images::images`]; all pages.
+    /// Fetches all pages of [`Images::images`].
     pub async fn images(&self) -> Result<Vec<Image>, ApiError> {
         self.all_pages(&IMAGES).await
     }

@@ -1,4 +1,4 @@
-//! Hosts that join the cluster, and the tokens that let them.
+//! Adding hosts to the cluster with join tokens.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -10,109 +10,109 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A join token as it was made.
+/// A newly created join token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Token {
-    /// What the joining host is given.
+    /// The token to pass to the joining host.
     pub token: String,
-    /// Until when it can be used.
+    /// Expiry time.
     pub expires_ms: u64,
-    /// The command line that uses it.
+    /// The command to run on the joining host.
     pub command: String,
 }
 
-/// What a joining node says. The secret is the proof that it may.
+/// A node's request to join the cluster, authorised by the secret of a join token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
-    /// The secret of the token, as 32 hexadecimal digits.
+    /// The secret of the join token, as 32 hexadecimal digits.
     pub secret: String,
-    /// The name that the node wants.
+    /// Requested node name.
     pub name: String,
-    /// The address at which its peers reach it.
+    /// The address at which other nodes reach this node.
     pub address: String,
-    /// The port for its peers.
+    /// The port on which this node accepts connections from other nodes.
     pub node_port: u16,
-    /// Its public key: an uncompressed P-256 point, hexadecimal.
+    /// The node's public key: an uncompressed P-256 point, in hexadecimal.
     pub public_key: String,
-    /// Ids of the Holdfast disks that the host will wipe. The join is refused if the cluster still counts on one of them.
+    /// IDs of disks with existing Holdfast data that the joining host is about to wipe. The join is rejected
+    /// if the cluster still depends on any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks_to_wipe: Vec<String>,
 }
 
-/// What an admitted node gets.
+/// The identity and credentials issued to a newly admitted node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinAnswer {
-    /// The cluster.
+    /// Cluster ID.
     pub cluster: String,
-    /// The cluster's name.
+    /// Cluster name.
     pub cluster_name: String,
-    /// The number that it has from now on.
+    /// The ID assigned to the node.
     pub node: u16,
-    /// Its certificate, PEM.
+    /// The node's certificate, in PEM format.
     pub certificate: String,
-    /// The authority's certificate, PEM.
+    /// The certificate of the cluster's certificate authority, in PEM format.
     pub authority: String,
-    /// The authority's key, PEM: every node can admit others.
+    /// The private key of the certificate authority, in PEM format. Every node holds it, so that it can admit
+    /// other nodes.
     pub authority_key: String,
-    /// The token of the API, the same on every node.
+    /// The admin token of the API, identical on every node.
     pub admin_token: String,
-    /// The other nodes by number.
+    /// The other nodes, by ID.
     pub peers: BTreeMap<u16, Peer>,
-    /// The format of the control plane: who does not know it cannot take part.
+    /// Version of the data format that the control plane uses. The joining node must support this version to
+    /// take part.
     #[serde(default)]
     pub format: u16,
 }
 
-/// How a node is reached and known by its peers.
+/// The address and identity of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Peer {
-    /// Its address with port.
+    /// The node's address and port.
     pub address: String,
-    /// Its key: 64 hexadecimal digits.
+    /// Hash of the node's public key: 64 hexadecimal digits.
     #[schemars(with = "String")]
     pub key: KeyHash,
 }
 
-/// What `init` did.
+/// The result of `holdfast init`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InitReport {
-    /// The new cluster's id.
+    /// ID of the new cluster.
     pub cluster: String,
-    /// Its name.
+    /// Cluster name.
     pub name: String,
-    /// The data folder.
+    /// The data directory.
     pub dir: String,
-    /// The first join token.
+    /// A join token for adding the second host to the cluster.
     pub token: Token,
 }
 
-/// What `join` did.
+/// The result of `holdfast join`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinReport {
-    /// The cluster's id.
+    /// Cluster ID.
     pub cluster: String,
-    /// Its name.
+    /// Cluster name.
     pub name: String,
-    /// The number of the new node.
+    /// ID of the new node.
     pub node: u16,
-    /// The data folder.
+    /// The data directory.
     pub dir: String,
 }
 
-const CREATE: Endpoint<(), Empty, Empty, Token> = Endpoint::post(
-    "/v1/join-tokens",
-    Role::Admin,
-    "Make a token that lets one host join, once, within a day",
-);
+const CREATE: Endpoint<(), Empty, Empty, Token> =
+    Endpoint::post("/v1/join-tokens", Role::Admin, "Create a single-use join token, valid for one day");
 const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
-    Endpoint::post("/v1/join", Role::Admin, "Join, by the secret of a join token").without_token();
+    Endpoint::post("/v1/join", Role::Admin, "Join the cluster with a join token").without_token();
 
-/// What a node can be asked about hosts that join.
+/// Operations for adding hosts to the cluster.
 pub trait Joining {
-    /// Makes a join token.
+    /// Creates a join token.
     fn create_token(&self) -> Answer<'_, Token>;
-    /// Admits a node. The only call that needs no API token; the secret in the request takes its place.
+    /// Admits a node. This is the only call that needs no API token; the secret in the request authorises it.
     fn join(&self, request: JoinRequest) -> Answer<'_, JoinAnswer>;
 }
 

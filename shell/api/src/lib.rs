@@ -1,11 +1,15 @@
-//! The HTTP API, its client, the metrics page and the event log: everything by which a person or a program
-//! asks a node something, and nothing that answers it.
+//! The HTTP API, its client, the metrics page and the event log. This crate defines how users and programs
+//! query a node; the node itself supplies the responses.
 //!
-//! Each noun has a module with its types, its endpoints, and the trait of what a node can be asked about it; [`Backend`] is all of these, which
-//! the node implements. The types are the same for the server, the client and `--json`: ids of clusters and disks are 32 hexadecimal digits,
-//! sizes are bytes, times are milliseconds since 1970, UTC. A field may be added; none is renamed or given another meaning. Promises: every request is
-//! answered within its limits or refused with a typed error; nothing here changes state by itself. Does not
-//! forward to another node (the backend does) and does not know what a volume is made of.
+//! Each resource has a module with its types, its endpoints and a trait of its operations. [`Backend`]
+//! combines these traits, and the node implements it.
+//!
+//! The server, the client and `--json` share the same types. Cluster and disk IDs are 32 hexadecimal digits,
+//! sizes are bytes, and times are milliseconds since 1970, UTC. Fields may be added, but are never renamed or
+//! given another meaning.
+//!
+//! Every request gets a response within its limits or is rejected with a typed error. This crate changes no
+//! state on its own and knows nothing of volume internals. Forwarding to other nodes is left to the backend.
 #![forbid(unsafe_code)]
 
 pub mod access;

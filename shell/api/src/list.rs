@@ -1,5 +1,5 @@
-//! Lists that can grow: a page of items, how many there are, and where the next page begins. They are searched, filtered and sorted
-//! where they are, so that nobody has to fetch a thousand items for ten.
+//! Paginated lists. The server does the searching, filtering and sorting, so that clients fetch only the
+//! items they need.
 
 use crate::error::{ApiError, ErrorKind};
 use schemars::JsonSchema;
@@ -8,51 +8,52 @@ use serde_json::Value;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// The most items of a page.
+/// Maximum number of items per page.
 pub const MAX_LIMIT: usize = 1000;
 
 /// A page of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct List<T> {
-    /// The items.
+    /// The items on this page.
     pub items: Vec<T>,
-    /// What to give as `after` for the next page. None: this is the last.
+    /// Cursor to pass as `after` for the next page; null on the last page.
     pub next: Option<String>,
-    /// How many items match in all.
+    /// Total number of matching items on all pages.
     pub total: u64,
-    /// The version of the cluster's map that this is of.
+    /// Version of the cluster map that the list was read from.
     pub revision: u64,
 }
 
-/// Which items, in which order. Any other parameter is a field that items must have with that value: `state=down`.
+/// Filtering, sorting and paging of a list. Any other parameter filters by the field of that name, for
+/// example `state=down`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ListQuery {
-    /// At most so many items, 1 to 1000.
+    /// Maximum number of items to return, 1 to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "number")]
     pub limit: Option<usize>,
-    /// Only items after these: what `next` said.
+    /// Return only items after this cursor, taken from `next` on the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// Only items that have this text in one of their fields.
+    /// Return only items that contain this text in any field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub q: Option<String>,
-    /// By this field; `-size` is the largest first.
+    /// Field to sort by. Prefix it with `-` for descending order, as in `-size`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sort: Option<String>,
-    /// Fields that they must have.
+    /// Field values that items must match.
     #[serde(flatten)]
     #[schemars(skip)]
     pub fields: BTreeMap<String, String>,
 }
 
-/// A number that stands in a query, where all values are texts.
+/// Parses and validates `limit`, which arrives as a string like all query values.
 fn number<'d, D: serde::Deserializer<'d>>(d: D) -> Result<Option<usize>, D::Error> {
     let text = String::deserialize(d)?;
     let wrong = || serde::de::Error::custom(format!("limit is a number from 1 to {MAX_LIMIT}, not {text:?}"));
     text.parse().ok().filter(|n| (1..=MAX_LIMIT).contains(n)).map(Some).ok_or_else(wrong)
 }
 
-/// An item, and what decides its place.
+/// An item with its sort keys.
 struct Entry<T> {
     item: T,
     sort: Value,
@@ -60,7 +61,7 @@ struct Entry<T> {
 }
 
 impl ListQuery {
-    /// The page of `all`, whose names are `key`. These are also what order they have where none is asked for.
+    /// Returns the requested page of `all`. `key` identifies each item and defines the default order.
     pub fn page<T: Serialize>(
         &self,
         all: Vec<T>,
@@ -76,7 +77,7 @@ impl ListQuery {
         for item in all {
             let mut sort = Value::Null;
             if by.is_some() || self.q.is_some() || !self.fields.is_empty() {
-                // Plain fields: it can be written.
+                // Items contain only plain fields, so serialisation cannot fail.
                 let value = serde_json::to_value(&item).unwrap_or_default();
                 sort = by.map_or(Ok(Value::Null), |by| field(&value, by).cloned())?;
                 if !self.matches(&value)? {
@@ -139,7 +140,7 @@ fn has_text(value: &Value, wanted: &str) -> bool {
     }
 }
 
-/// Numbers by what they are, texts by their letters, and these behind those.
+/// Compares numbers numerically and other values as text. Numbers sort first.
 fn compare(a: &Value, b: &Value) -> Ordering {
     match (a.as_f64(), b.as_f64()) {
         (Some(a), Some(b)) => a.total_cmp(&b),
@@ -160,7 +161,7 @@ fn read_cursor(text: &str, is_sorted: bool) -> Result<(Value, String), ApiError>
     })
 }
 
-/// All pages of a list, one after the other.
+/// Fetches all pages of a list in sequence.
 pub(crate) async fn all<T, F>(mut page: impl FnMut(ListQuery) -> F) -> Result<Vec<T>, ApiError>
 where
     F: Future<Output = Result<List<T>, ApiError>>,

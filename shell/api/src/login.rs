@@ -1,5 +1,6 @@
-//! The way into the web console: a link that lets one browser in, once, within minutes. Whoever may ask the API already makes it, for the same
-//! role or a lower one. Opening it begins a session (`session.rs`).
+//! Login links for the web console. A link admits one browser and expires within minutes. An authenticated
+//! API caller can create a link for its own role or a lower one. Opening the link starts a session
+//! (`session.rs`).
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -13,54 +14,53 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 
-/// A link can be opened for so long.
+/// Lifetime of a login link.
 pub const LINK_SECONDS: u64 = 300;
-/// So many may wait to be opened; the oldest makes room.
+/// Maximum number of unused login links per node. At the limit, creating a link invalidates the oldest.
 const MAX_LINKS: usize = 64;
 
-/// A request for a link to the web console.
+/// A request for a login link to the web console.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateLoginLink {
-    /// What may be done there; that of who asks when not given.
+    /// Role of the console session. Defaults to the caller's role.
     #[serde(default)]
     pub role: Option<Role>,
 }
 
-/// A link to the web console.
+/// A single-use login link to the web console.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoginLink {
-    /// What to open in a browser. It is a secret until then.
+    /// URL to open in a browser. Keep it secret until it has been used.
     pub url: String,
-    /// What may be done there.
+    /// Role of the console session.
     pub role: Role,
-    /// It lets nobody in from then on.
+    /// Expiry time of the link.
     pub expires_ms: u64,
 }
 
-/// Who asks.
+/// The identity of the caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Me {
-    /// As events have it.
+    /// The caller's name, as shown in events.
     pub who: String,
-    /// What that one may do.
+    /// The caller's role.
     pub role: Role,
-    /// When the session of the web console ends, if there is one.
+    /// Expiry time of the web console session, if there is one.
     pub until_ms: Option<u64>,
 }
 
-/// Whom a link lets in.
+/// The identity that a login link grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsoleUser {
-    /// Who made the link.
+    /// Name of the link's creator.
     pub who: String,
-    /// The name of that one's token, if it has one of its own.
+    /// Name of the API token that created the login link; `None` for the admin token and the Unix socket.
     pub token: Option<String>,
-    /// What may be done.
     pub role: Role,
 }
 
-/// Links that nobody has opened yet. Only the node that made one knows it.
+/// Unused login links. A link is known only to the node that created it.
 #[derive(Default)]
 pub struct Links(Mutex<VecDeque<PendingLink>>);
 
@@ -71,7 +71,7 @@ struct PendingLink {
 }
 
 impl Links {
-    /// Makes one for `caller`. `api` is where the node listens.
+    /// Creates a link for `caller`. `api` is the node's API address.
     pub fn create(
         &self,
         caller: &Caller,
@@ -79,7 +79,8 @@ impl Links {
         api: SocketAddr,
     ) -> Result<LoginLink, ApiError> {
         if caller.session_until.is_some() {
-            // Else a session could go on for ever.
+            // Refuse to create a login link from a console session. Otherwise a session could renew itself
+            // indefinitely.
             let what = "the console makes no further links to itself";
             return Err(
                 ApiError::new(ErrorKind::Forbidden, what).hint("`holdfast console` on a host prints one")
@@ -101,7 +102,7 @@ impl Links {
         Ok(LoginLink { url, role, expires_ms: expires * 1000 })
     }
 
-    /// Whom the link with that code lets in. It lets in nobody after that.
+    /// Consumes the link with this code and returns the identity that it grants.
     pub fn open(&self, code: &str) -> Result<ConsoleUser, ApiError> {
         self.open_at(code, now_seconds())
     }
@@ -110,7 +111,8 @@ impl Links {
         let hash = Secret::from_hex(code).map(Secret::hash);
         let mut waiting = self.waiting();
         waiting.retain(|link| link.expires > now);
-        // What is compared is a hash: how long that takes says nothing of the code.
+        // A plain `==` is safe here. It compares hashes, so its timing reveals nothing about the secret login
+        // code.
         let at = waiting.iter().position(|link| Some(link.hash) == hash);
         at.and_then(|at| waiting.remove(at)).map(|link| link.guest).ok_or_else(|| {
             let minutes = LINK_SECONDS / 60;
@@ -121,7 +123,7 @@ impl Links {
     }
 
     fn waiting(&self) -> MutexGuard<'_, VecDeque<PendingLink>> {
-        // Nothing panics while holding it.
+        // Ignore poisoning, because no code panics while holding this lock.
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 }
@@ -129,15 +131,15 @@ impl Links {
 const LINK: Endpoint<(), Empty, CreateLoginLink, LoginLink> = Endpoint::post(
     "/v1/login-links",
     Role::Viewer,
-    "Make a link that lets one browser into the web console, once, within five minutes",
+    "Create a single-use login link for the web console, valid for five minutes",
 );
-const ME: Endpoint<(), Empty, Empty, Me> = Endpoint::get("/v1/me", "Who asks, and what that one may do");
+const ME: Endpoint<(), Empty, Empty, Me> = Endpoint::get("/v1/me", "Get the caller's name and role");
 
-/// What a node can be asked about the way into its web console.
+/// Operations for logging in to the web console.
 pub trait WebLogins {
-    /// Makes a link for who asks.
+    /// Creates a login link for the caller.
     fn create_login_link(&self, request: CreateLoginLink) -> Answer<'_, LoginLink>;
-    /// Opens a link by its code. It opens once.
+    /// Redeems a login link by its code. Each link works only once.
     fn open_login_link(&self, code: String) -> Answer<'_, ConsoleUser>;
 }
 
@@ -156,7 +158,7 @@ impl Client {
     pub async fn create_login_link(&self, request: &CreateLoginLink) -> Result<LoginLink, ApiError> {
         self.send(&LINK, (), request).await
     }
-    /// Who this client is.
+    /// Returns the identity and role of this client.
     pub async fn me(&self) -> Result<Me, ApiError> {
         self.ask(&ME, ()).await
     }

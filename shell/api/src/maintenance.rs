@@ -1,4 +1,4 @@
-//! Hosts that are to have no virtual machines: what runs on one moves to others, and nothing is started on it.
+//! Maintenance mode: the VMs of a host migrate to other hosts, and no VM is started on it.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -8,55 +8,56 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A node's maintenance: as it is, or as it would be.
+/// The maintenance state of a node. For a dry run, this is a prediction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Maintenance {
-    /// The node.
+    /// Node ID.
     pub node: u16,
-    /// Since when it is in maintenance.
+    /// Time when the node entered maintenance; null if it is not in maintenance.
     pub since_ms: Option<u64>,
-    /// The virtual machines that it still has.
+    /// The virtual machines that are still on the node.
     pub vms: Vec<VmRelocation>,
-    /// Volumes could not be written if the node stopped now: too few of their other copies are up to date.
+    /// True if stopping the node would block writes to some volumes, because too few other copies are in
+    /// sync.
     pub is_needed: bool,
 }
 
-/// A virtual machine on such a node.
+/// The planned destination of a virtual machine that has to leave its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmRelocation {
-    /// Its name.
+    /// Name of the virtual machine.
     pub vm: String,
-    /// The node that it goes to.
+    /// ID of the destination node, if there is one.
     pub to: Option<u16>,
-    /// The task that moves it, once that has begun.
+    /// ID of the migration task, once it has started.
     pub task: Option<u64>,
-    /// Why it stays.
+    /// The reason why the virtual machine cannot be relocated; null if it can.
     pub why: Option<String>,
 }
 
-/// A request to put a node into maintenance, or to end that.
+/// A request to enter or leave maintenance mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Maintain {
-    /// It is to be in maintenance.
+    /// True to enter maintenance mode, false to leave it.
     pub on: bool,
 }
 
 const SHOW: Endpoint<String, Empty, Empty, Maintenance> = Endpoint::get(
     "/v1/nodes/{node}/maintenance",
-    "A node's maintenance: the virtual machines that leave it, and where they go",
+    "Get a node's maintenance state and the destinations of its virtual machines",
 );
 const CHANGE: Endpoint<String, Empty, Maintain, Maintenance> = Endpoint::put(
     "/v1/nodes/{node}/maintenance",
     Role::Operator,
-    "Have its virtual machines move to others, and start none on it; or end that",
+    "Start or end maintenance, which evacuates the node's virtual machines",
 )
 .dry_run();
 
-/// What a node can be asked about maintenance.
+/// Operations on maintenance mode.
 pub trait Maintenances {
-    /// The maintenance of a node, by number or name.
+    /// Returns the maintenance state of a node, given by ID or name.
     fn maintenance(&self, node: String) -> Answer<'_, Maintenance>;
-    /// Begins or ends it.
+    /// Enters or leaves maintenance mode.
     fn maintain(&self, node: String, request: Maintain) -> Answer<'_, Maintenance>;
 }
 

@@ -1,5 +1,5 @@
-//! The metrics page: Prometheus text on a port of its own, for local scrapers. Every metric has a help text
-//! and names its unit. The parts of the node register theirs; this module adds what is true of any process.
+//! The metrics page: Prometheus text on a separate port, for local scrapers. Every metric has a help text and
+//! names its unit. Node components register their own metrics; this module adds the generic process metrics.
 
 use futures::future::BoxFuture;
 use prometheus_client::collector::Collector;
@@ -11,13 +11,14 @@ use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
-/// The content type of the page.
+/// The content type of the metrics page.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Brings what the metrics read up to date. Called for each page, so that nothing is done while nobody looks.
+/// A callback that updates the metric values. It runs on each scrape, so metrics cost nothing between
+/// scrapes.
 pub type Refresh = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Every metric of the process. Cheap to clone.
+/// The metrics registry of the process. Cheap to clone.
 #[derive(Clone)]
 pub struct Metrics {
     registry: Arc<Mutex<Registry>>,
@@ -25,7 +26,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// The metrics of the process itself; names start with `holdfast_`.
+    /// Creates a registry with the process metrics. All names start with `holdfast_`.
     pub fn new(version: &str, refresh: Refresh) -> Self {
         let mut registry = Registry::with_prefix("holdfast");
         let info = Info::new(vec![("version", version.to_owned())]);
@@ -34,12 +35,12 @@ impl Metrics {
         Self { registry: Arc::new(Mutex::new(registry)), refresh }
     }
 
-    /// Lets the caller register metrics.
+    /// Calls `with` on the locked registry, so that the caller can register metrics.
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
         with(&mut self.registry.lock().unwrap_or_else(|e| e.into_inner()))
     }
 
-    /// The page, of now.
+    /// Refreshes the metrics and renders the page.
     pub async fn page(&self) -> Result<String, fmt::Error> {
         (self.refresh)().await;
         let mut text = String::new();
@@ -49,7 +50,7 @@ impl Metrics {
     }
 }
 
-/// Memory, processor time and descriptors of the process, read when asked for.
+/// Collector for the process's memory, CPU time and file descriptors, read on each scrape.
 #[derive(Debug)]
 struct Process;
 
@@ -89,7 +90,7 @@ impl Collector for Process {
     }
 }
 
-/// proc_pid_statm(5): the second number is resident pages.
+/// Returns the resident set size, from the second field of proc_pid_statm(5).
 fn resident_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = text.split_ascii_whitespace().nth(1)?.parse().ok()?;

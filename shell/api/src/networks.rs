@@ -1,4 +1,4 @@
-//! Networks that virtual machines are on.
+//! Networks for VMs.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -9,74 +9,73 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A network.
+/// A network for virtual machines.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Network {
-    /// Its name.
+    /// Network name.
     pub name: String,
-    /// The bridge that it is on each host.
+    /// Name of the network's bridge on each host.
     pub bridge: String,
-    /// The device that Holdfast makes that bridge on. None: the bridge is each host's own.
+    /// The host network device, such as `eth1`, on which Holdfast creates the bridge; null if the network
+    /// uses an existing bridge.
     pub uplink: Option<String>,
-    /// The VLAN on that device.
+    /// VLAN ID on the uplink device.
     pub vlan: Option<u16>,
-    /// The nodes whose hosts have the bridge: only they run its machines.
+    /// Nodes that have the bridge. Only these nodes can run the network's virtual machines.
     pub nodes: Vec<u16>,
-    /// The others.
+    /// Nodes that lack the bridge.
     pub missing: Vec<MissingBridge>,
-    /// The virtual machines that are on it.
+    /// The virtual machines attached to the network.
     pub vms: Vec<String>,
-    /// When it was added.
+    /// Time when the network was added.
     pub created_ms: u64,
 }
 
 /// A host that lacks the bridge of a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MissingBridge {
-    /// Its node.
+    /// Node ID.
     pub node: u16,
-    /// Why.
+    /// The reason why the bridge is missing.
     pub reason: String,
 }
 
-/// A request for a network: with a bridge or with an uplink.
+/// A request to add a network. Specify either `bridge` or `uplink`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddNetwork {
-    /// Its name.
+    /// Network name.
     pub name: String,
-    /// A bridge that each host has already.
+    /// A bridge that already exists on each host.
     #[serde(default)]
     pub bridge: Option<String>,
-    /// The device of each host that a bridge is made on.
+    /// The network device, such as `eth1`, on which Holdfast creates a bridge on each host.
     #[serde(default)]
     pub uplink: Option<String>,
-    /// The VLAN on that device.
+    /// VLAN ID on the uplink device.
     #[serde(default)]
     pub vlan: Option<u16>,
 }
 
 const NETWORKS: Endpoint<(), ListQuery, Empty, List<Network>> =
-    Endpoint::get("/v1/networks", "Every network, by name");
+    Endpoint::get("/v1/networks", "List networks, sorted by name");
 const NETWORK: Endpoint<String, Empty, Empty, Network> =
-    Endpoint::get("/v1/networks/{network}", "One network");
+    Endpoint::get("/v1/networks/{network}", "Get a network");
 const ADD: Endpoint<(), Empty, AddNetwork, Network> =
     Endpoint::post("/v1/networks", Role::Admin, "Add a network").dry_run();
 const DELETE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/networks/{network}",
     Role::Admin,
-    "Delete a network that no machine is on, and the bridges that were made for it",
+    "Delete an unused network and the bridges created for it",
 )
 .dry_run();
 
-/// What a node can be asked about networks.
+/// Operations on networks.
 pub trait Networks {
-    /// Every network, by name.
+    /// Lists networks, sorted by name.
     fn networks(&self, query: ListQuery) -> Answer<'_, List<Network>>;
-    /// One network.
     fn network(&self, name: String) -> Answer<'_, Network>;
-    /// Adds a network.
     fn add_network(&self, request: AddNetwork) -> Answer<'_, Network>;
-    /// Deletes a network that no machine is on, and the bridges that were made for it.
+    /// Deletes a network that no VM uses, and the bridges created for it.
     fn delete_network(&self, name: String) -> Answer<'_, ()>;
 }
 
@@ -89,7 +88,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Networks::networks`]; all pages.
+    /// Fetches all pages of [`Networks::networks`].
     pub async fn networks(&self) -> Result<Vec<Network>, ApiError> {
         self.all_pages(&NETWORKS).await
     }

@@ -1,4 +1,4 @@
-//! Nodes: the hosts of the cluster.
+//! API types and endpoints for nodes, the members of the cluster.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -16,39 +16,39 @@ use std::net::SocketAddr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeState {
-    /// Answers.
+    /// The node responds.
     #[default]
     Up,
-    /// Does not.
+    /// The node does not respond.
     Down,
-    /// Hands over what it owns, to stop then.
+    /// The node is handing over its segments before it stops.
     Stopping,
-    /// It was stopped, as it was asked to be.
+    /// The node was stopped on request.
     Stopped,
 }
 
-/// A node.
+/// A member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Node {
-    /// Its number.
+    /// Node ID.
     pub id: u16,
-    /// Its name.
+    /// Node name.
     pub name: String,
-    /// Its address.
+    /// Network address.
     pub address: String,
-    /// Its state.
+    /// Current state.
     pub state: NodeState,
-    /// Whether it leads the control plane.
+    /// True if the node is the leader of the control plane.
     pub leader: bool,
-    /// The run of its daemon.
+    /// Incarnation number of the node's daemon, which changes when the daemon restarts.
     pub incarnation: u64,
-    /// How many disks it carries.
+    /// Number of disks.
     pub disks: u32,
-    /// How many segments it owns.
+    /// Number of segments that the node owns.
     pub owned_segments: u64,
-    /// How many segments' copies it holds.
+    /// Number of segment copies on the node.
     pub copies: u64,
-    /// It is to have no virtual machines.
+    /// True if the node is in maintenance mode and should run no virtual machines.
     #[serde(default)]
     pub maintenance: bool,
 }
@@ -56,59 +56,59 @@ pub struct Node {
 /// A node with its disks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeDetail {
-    /// The node.
+    /// Summary of the node.
     #[serde(flatten)]
     pub node: Node,
-    /// Where its API listens.
+    /// Listen address of the API.
     pub api: Option<SocketAddr>,
-    /// Where it serves iSCSI.
+    /// Listen address for iSCSI.
     pub iscsi: Option<SocketAddr>,
-    /// Where it serves NBD.
+    /// Listen address for NBD.
     pub nbd: Option<SocketAddr>,
-    /// Its disks.
+    /// The node's disks.
     pub attached: Vec<Disk>,
-    /// Initiators that are logged in there.
+    /// Sessions of the initiators logged in to this node.
     pub sessions: Vec<Session>,
 }
 
-/// The order to give a node or disk up.
+/// A request to declare a node or disk permanently lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Lose {
-    /// Also where acknowledged writes may be there only.
+    /// Proceed even if the node or disk may hold the only copy of acknowledged writes.
     #[serde(default)]
     pub accept_loss: bool,
 }
 
-const NODES: Endpoint<(), ListQuery, Empty, List<Node>> = Endpoint::get("/v1/nodes", "Every node, by number");
+const NODES: Endpoint<(), ListQuery, Empty, List<Node>> =
+    Endpoint::get("/v1/nodes", "List nodes, sorted by ID");
 const NODE: Endpoint<String, Empty, Empty, NodeDetail> =
-    Endpoint::get("/v1/nodes/{node}", "One node, by number or name, with its disks and sessions");
+    Endpoint::get("/v1/nodes/{node}", "Get a node by ID or name, with its disks and sessions");
 const STOP: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::post("/v1/nodes/{node}/stop", Role::Admin, "Hand over what a node owns, then stop its daemon");
+    Endpoint::post("/v1/nodes/{node}/stop", Role::Admin, "Hand over a node's segments, then stop its daemon");
 const LOSE: Endpoint<String, Empty, Lose, Empty> = Endpoint::post(
     "/v1/nodes/{node}/lost",
     Role::Admin,
-    "Say of a node that does not answer that it is gone for good with its disks",
+    "Declare a node that is down permanently lost, with its disks",
 )
 .dry_run();
 const REMOVE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/nodes/{node}",
     Role::Admin,
-    "Remove a node for good that does not answer and carries no copies",
+    "Permanently remove a node that is down and holds no copies",
 );
 
-/// What a node can be asked about nodes.
+/// Operations on nodes.
 pub trait Nodes {
-    /// Every node.
     fn nodes(&self, query: ListQuery) -> Answer<'_, List<Node>>;
-    /// One node, by number or name.
+    /// Returns a node by ID or name.
     fn node(&self, node: String) -> Answer<'_, NodeDetail>;
-    /// Hands over what a node owns, then stops its daemon. By number or name.
+    /// Hands over a node's segments, then stops its daemon. `node` is an ID or a name.
     fn stop_node(&self, node: String) -> Answer<'_, ()>;
-    /// Says of a node that does not answer that it is gone for good with its disks. By number or name.
+    /// Declares an unreachable node and its disks permanently lost. `node` is an ID or a name.
     fn lose_node(&self, node: String, request: Lose) -> Answer<'_, ()>;
-    /// Removes a node for good that does not answer and carries no copies, with its disks and its vote in the control
-    /// plane. By number or name.
+    /// Permanently removes an unreachable node that holds no copies, including its disks and its control
+    /// plane vote. `node` is an ID or a name.
     fn remove_node(&self, node: String) -> Answer<'_, ()>;
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Nodes::nodes`]; all pages.
+    /// Fetches all pages of [`Nodes::nodes`].
     pub async fn nodes(&self) -> Result<Vec<Node>, ApiError> {
         self.all_pages(&NODES).await
     }

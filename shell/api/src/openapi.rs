@@ -1,4 +1,4 @@
-//! The OpenAPI 3.1 document of the API, made of its endpoints and their types.
+//! The OpenAPI 3.1 document, generated from the endpoint declarations and their types.
 
 use crate::endpoint::{Endpoint, PathParams, Role, Verb};
 use crate::error::ApiError;
@@ -7,7 +7,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-/// What the document says of an endpoint.
+/// The description of one endpoint in the OpenAPI document.
 pub(crate) struct Operation {
     verb: Verb,
     path: &'static str,
@@ -18,7 +18,7 @@ pub(crate) struct Operation {
     begins_task: bool,
     has_numeric_params: bool,
     kind: ResponseKind,
-    /// The schemas of its query, body and answer.
+    /// Function that generates the schemas of the query, the request body and the response, in this order.
     schemas: fn(&mut SchemaGenerator) -> [Value; 3],
 }
 
@@ -44,7 +44,8 @@ impl Operation {
             has_numeric_params: P::IS_NUMBER,
             kind: ResponseKind::Answer,
             schemas: |generator| {
-                // A query's fields stand alone; what else there is has a name, once for all.
+                // Inline the query schema, because each of its fields becomes a separate parameter. The body
+                // and the response only refer to shared, named schemas.
                 let query = Q::json_schema(generator).to_value();
                 [query, generator.subschema_for::<B>().to_value(), generator.subschema_for::<A>().to_value()]
             },
@@ -69,7 +70,7 @@ impl Operation {
         }
     }
 
-    /// `get /v1/vms/{vm}/disks` is `getVmsVmDisks`.
+    /// Returns the operation ID. For example, `get /v1/vms/{vm}/disks` becomes `getVmsVmDisks`.
     fn id(&self) -> String {
         let words = self.path.trim_start_matches("/v1/").split(['/', '-', '{', '}']);
         let capital = |word: &str| {
@@ -102,19 +103,19 @@ impl Operation {
         if self.has_dry_run {
             all.push(json!({
                 "name": "dry_run", "in": "query", "required": false, "schema": {"type": "boolean"},
-                "description": "Do nothing, and answer as if it had been done",
+                "description": "Validate the request and return its result, without changing anything",
             }));
         }
         if self.has_if_match {
             all.push(json!({
                 "name": "If-Match", "in": "header", "required": false, "schema": {"type": "string"},
-                "description": "The revision, in quotes: what has another one by now is not changed (412)",
+                "description": "The expected revision, in quotes. The request fails with 412 if the object has changed",
             }));
         }
         if self.verb == Verb::Post {
             all.push(json!({
                 "name": "Idempotency-Key", "in": "header", "required": false, "schema": {"type": "string"},
-                "description": "A repeat under the same key gets the answer of the first attempt, for a day",
+                "description": "For one day, a retry with the same key returns the response to the first attempt",
             }));
         }
         all
@@ -123,8 +124,8 @@ impl Operation {
     fn describe(&self, generator: &mut SchemaGenerator) -> Value {
         let [query, body, answer] = (self.schemas)(generator);
         let role = match self.role {
-            Some(role) => format!("For the role {role}."),
-            None => "For anybody: the request has a secret of its own.".to_owned(),
+            Some(role) => format!("Requires the role {role}."),
+            None => "Requires no API token: the request contains its own secret.".to_owned(),
         };
         let (status, content) = match self.kind {
             ResponseKind::Answer if self.begins_task => {
@@ -139,8 +140,8 @@ impl Operation {
         };
         let what = match self.kind {
             ResponseKind::Answer => "Done",
-            ResponseKind::Stream => "A line for each",
-            ResponseKind::WebSocket => "It goes on as a WebSocket, with binary messages",
+            ResponseKind::Stream => "A stream with one line per item",
+            ResponseKind::WebSocket => "The connection becomes a WebSocket with binary messages",
         };
         let mut operation = json!({
             "operationId": self.id(),
@@ -163,7 +164,7 @@ impl Operation {
     }
 }
 
-/// The document.
+/// Builds the OpenAPI document.
 pub fn document(version: &str) -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
@@ -191,7 +192,7 @@ pub fn document(version: &str) -> Value {
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
             "responses": {"Error": {
-                "description": "What is wrong, and what to do (RFC 9457)",
+                "description": "An error, with advice on how to fix it (RFC 9457)",
                 "content": {crate::error::CONTENT_TYPE: {"schema": error}},
             }},
             "schemas": generator.take_definitions(true),
@@ -204,7 +205,8 @@ mod tests {
     use super::*;
     use std::path::Path;
 
-    /// `HOLDFAST_UPDATE=1` writes it anew.
+    /// Checks that `docs/openapi.json` matches the document generated from the code. Run with
+    /// `HOLDFAST_UPDATE=1` to regenerate the file.
     #[test]
     fn the_committed_document_is_that_of_the_code() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/openapi.json");

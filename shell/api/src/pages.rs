@@ -1,4 +1,5 @@
-//! Pages for people that lie in the daemon: what errors and problems mean, also where there is no internet.
+//! Documentation pages about errors and problems. The daemon serves them itself, so they work without
+//! internet access.
 
 use crate::backend::Backend;
 use crate::error::{ApiError, ErrorKind};
@@ -37,7 +38,7 @@ async fn problem(Path(word): Path<String>) -> Result<Response, ApiError> {
     )))
 }
 
-/// For anybody: they say nothing of the cluster.
+/// Returns the documentation routes. They need no token, because they reveal nothing about the cluster.
 pub(crate) fn routes() -> Router<Arc<dyn Backend>> {
     Router::new().route("/docs/errors/{kind}", get(error)).route("/docs/problems/{code}", get(problem))
 }

@@ -1,4 +1,4 @@
-//! Pools: the disks that volumes are placed on.
+//! Pools: groups of disks on which volumes are placed.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -9,28 +9,29 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A pool.
+/// A group of disks on which volumes are placed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pool {
-    /// Its name.
+    /// Pool name.
     pub name: String,
-    /// How many disks it has.
+    /// Number of disks.
     pub disks: u32,
-    /// Their size.
+    /// Total size of the disks, in bytes.
     pub size: u64,
-    /// What is free on them.
+    /// Free space on the disks, in bytes.
     pub free: u64,
-    /// The sizes of its volumes times their copies: thin volumes may promise more than there is.
+    /// Provisioned bytes: the sum of each volume's size times its number of copies. Volumes are thin, so this
+    /// may exceed `size`.
     pub promised: u64,
-    /// How many volumes it holds.
+    /// Number of volumes.
     pub volumes: u32,
 }
 
-const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> = Endpoint::get("/v1/pools", "Every pool, by name");
+const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =
+    Endpoint::get("/v1/pools", "List pools, sorted by name");
 
-/// What a node can be asked about pools.
+/// Operations on pools.
 pub trait Pools {
-    /// Every pool.
     fn pools(&self, query: ListQuery) -> Answer<'_, List<Pool>>;
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Pools::pools`]; all pages.
+    /// Fetches all pages of [`Pools::pools`].
     pub async fn pools(&self) -> Result<Vec<Pool>, ApiError> {
         self.all_pages(&POOLS).await
     }

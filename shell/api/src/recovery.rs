@@ -1,50 +1,53 @@
-//! What `recover` says, which works on a node that is stopped.
+//! Reports of `holdfast recover`, which runs on a stopped node.
 
 use serde::{Deserialize, Serialize};
 
-/// What `recover` found or did.
+/// The result of `holdfast recover`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoverReport {
-    /// The cluster's id.
+    /// Cluster ID.
     pub cluster: String,
-    /// Its name.
+    /// Cluster name.
     pub name: String,
-    /// This node.
+    /// ID of the local node.
     pub node: u16,
-    /// Where its log ends, `TERM.INDEX`; none when it was never let into the control plane.
+    /// End of the node's Raft log, as `TERM.INDEX`. `None` if the node was never admitted to the control
+    /// plane.
     pub position: Option<String>,
-    /// The nodes that vote.
+    /// Voters of the control plane.
     pub voters: Vec<u16>,
-    /// The nodes that are lost, as was said.
+    /// Nodes that the operator declared lost.
     pub lost: Vec<u16>,
-    /// The volumes that may lose acknowledged writes with them.
+    /// Volumes that may lose acknowledged writes, because those writes may exist only on the nodes in `lost`.
     pub losses: Vec<VolumeLoss>,
-    /// What the others need to follow this node; none when nothing was changed.
+    /// Ticket to pass to `holdfast recover --follow` on the other surviving nodes. `None` if the command
+    /// changed nothing, as in a dry run.
     pub ticket: Option<String>,
-    /// Where control's database is kept as it was; none when nothing was changed.
+    /// Path of a backup of the control plane database as it was before the recovery. `None` if the command
+    /// changed nothing, as in a dry run.
     pub kept: Option<String>,
 }
 
-/// What a volume may lose with lost nodes.
+/// The potential data loss of one volume due to lost nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeLoss {
-    /// Its name.
+    /// Volume name.
     pub volume: String,
-    /// How many segments it has.
+    /// Total number of segments.
     pub segments: u64,
-    /// Of how many acknowledged writes may be on the lost nodes only.
+    /// Number of segments whose acknowledged writes may exist only on the lost nodes.
     pub in_doubt: u64,
-    /// Of how many no copy is left that was in sync.
+    /// Number of segments with no in-sync copy left.
     pub gone: u64,
 }
 
-/// What `recover --follow` did.
+/// The result of `holdfast recover --follow`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowReport {
-    /// This node.
+    /// ID of the local node.
     pub node: u16,
-    /// The node that it follows.
+    /// ID of the node on which the control plane was recovered, and which the local node now follows.
     pub follows: u16,
-    /// Where control's database is kept as it was.
+    /// Path of a backup of the local control plane database as it was before this command.
     pub kept: String,
 }

@@ -1,5 +1,6 @@
-//! What control refuses, as whoever asked is told: of what kind it is, and what to do about it. The message is control's
-//! own. Every refusal has its line here; the node and the made-up cluster of the tests both answer by it.
+//! Converts rejected control plane commands into API errors. The message comes from the control plane; this
+//! module adds a kind and a hint for every rejection. The real node and the fake cluster both use this
+//! mapping.
 
 use crate::error::{ApiError, ErrorKind};
 use crate::volumes::Session;
@@ -16,7 +17,7 @@ impl From<CommandError> for ApiError {
     }
 }
 
-/// The field of a request that a refusal is about.
+/// Returns the request field that caused the error, if any.
 fn field(error: &CommandError) -> Option<&'static str> {
     use CommandError as E;
     Some(match error {
@@ -32,11 +33,11 @@ fn field(error: &CommandError) -> Option<&'static str> {
     })
 }
 
-/// So many initiators of a volume in use are named.
+/// Maximum number of initiators listed in a "volume in use" error.
 const MAX_LISTED_INITIATORS: usize = 5;
 
 impl ApiError {
-    /// A volume that is not deleted under those who use it.
+    /// Returns the error for deleting a volume that still has sessions.
     pub fn in_use(volume: &str, sessions: &[Session]) -> Self {
         let one = |s: &Session| match s.initiator.as_str() {
             "" => format!("a client over {} through node {}", s.protocol, s.node),
@@ -126,7 +127,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::RequestKnown => (Conflict, "the first attempt is under way: ask for its result in a moment"),
         E::MapChanged => (ErrorKind::Changed, "look at it again, then decide"),
-        // Said to daemons, whose news was late.
+        // Give only a generic hint. These errors normally go to daemons that acted on stale information, not
+        // to operators.
         E::AlreadyBootstrapped { .. }
         | E::StaleNode { .. }
         | E::StaleDisk { .. }
@@ -138,7 +140,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     (kind, next.to_owned())
 }
 
-/// Where to find what there is of a kind.
+/// Returns a hint with the command that lists objects of this kind.
 pub(crate) fn list_hint(what: &str) -> String {
     match what {
         "mute" => "`holdfast alarm mutes` lists what there is".to_owned(),
@@ -147,7 +149,7 @@ pub(crate) fn list_hint(what: &str) -> String {
     }
 }
 
-/// The same, in the API.
+/// Returns the API path that lists objects of this kind.
 pub(crate) fn list_path(what: &str) -> String {
     format!("/v1/{}s", noun(what))
 }

@@ -1,4 +1,5 @@
-//! The routes of the API, made of its endpoints: each request is read and judged here, in one way, before it comes to the node.
+//! Builds the API routes from the endpoint declarations. Every request is parsed and authorised here before
+//! it reaches the node.
 
 use crate::backend::Backend;
 use crate::console::{self, Console};
@@ -20,24 +21,21 @@ use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-/// What asks for a dry run.
+/// Name of the query parameter that requests a dry run.
 const DRY_RUN: &str = "dry_run";
 
-/// A request as an endpoint gets it.
+/// A parsed request, as passed to an endpoint handler.
 pub(crate) struct ApiRequest<P, Q, B> {
-    /// Who asks.
     pub(crate) caller: Caller,
-    /// Who answers.
+    /// The backend that handles the request on behalf of the caller.
     pub(crate) node: Arc<dyn Backend>,
-    /// What the path names.
+    /// Path parameters.
     pub(crate) path: P,
-    /// The query.
     pub(crate) query: Q,
-    /// The body.
     pub(crate) body: B,
 }
 
-/// The routes so far, and what the OpenAPI document says of each.
+/// The routes registered so far, with their OpenAPI descriptions.
 #[derive(Default)]
 pub(crate) struct Routes {
     pub(crate) router: Router<Arc<dyn Backend>>,
@@ -45,7 +43,7 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    /// Adds an endpoint that gives one answer.
+    /// Adds an endpoint that returns a single response.
     pub(crate) fn on<P, Q, B, A, F>(
         mut self,
         endpoint: &'static Endpoint<P, Q, B, A>,
@@ -73,7 +71,8 @@ impl Routes {
         self
     }
 
-    /// Adds an endpoint that answers with a stream: lines of JSON, or events for a browser that asks for these.
+    /// Adds a streaming endpoint. The response is JSON lines, or server-sent events if the client accepts
+    /// them.
     pub(crate) fn stream<P, Q, A, F>(
         mut self,
         endpoint: &'static Endpoint<P, Q, Empty, A>,
@@ -103,7 +102,7 @@ impl Routes {
         self
     }
 
-    /// Adds an endpoint that goes on as a WebSocket.
+    /// Adds a WebSocket endpoint.
     pub(crate) fn socket<P, F>(
         mut self,
         endpoint: &'static Endpoint<P, Empty, Empty, Empty>,
@@ -148,7 +147,7 @@ const fn filter(verb: Verb) -> MethodFilter {
     }
 }
 
-/// A request that was read, and what is needed to tell it from another one.
+/// A parsed request, with the data needed to recognise retries.
 struct ParsedRequest<P, Q, B> {
     ask: ApiRequest<P, Q, B>,
     caller: Caller,
@@ -206,7 +205,7 @@ fn check_role(caller: Caller, needed: crate::endpoint::Role) -> Result<Caller, A
     Err(ApiError::new(ErrorKind::Forbidden, what).hint("ask an admin, or use another token"))
 }
 
-/// The revision that a change is for. `*` is any.
+/// Returns the revision in the `If-Match` header. `*` matches any revision and yields `None`.
 fn if_match(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get(header::IF_MATCH) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default().trim();
@@ -220,7 +219,7 @@ fn if_match(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     }
 }
 
-/// The query, and whether it asks for a dry run.
+/// Parses the query, and also returns whether it requests a dry run.
 fn read_query<Q: DeserializeOwned>(text: &str) -> Result<(Q, bool), ApiError> {
     let wrong = |e: &dyn std::fmt::Display| {
         ApiError::new(ErrorKind::Invalid, format!("the query of the request: {e}"))
@@ -234,7 +233,7 @@ fn read_query<Q: DeserializeOwned>(text: &str) -> Result<(Q, bool), ApiError> {
     Ok((serde_urlencoded::from_str(&rest).map_err(|e| wrong(&e))?, dry_run))
 }
 
-/// A body as JSON, whatever its content type says. None at all is an empty object.
+/// Parses a body as JSON, regardless of its content type. An empty body counts as `{}`.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let body = if body.is_empty() { b"{}" } else { body };
     let mut reader = serde_json::Deserializer::from_slice(body);
@@ -261,7 +260,7 @@ fn reply<P, Q, B, A: Serialize>(
     })
 }
 
-/// Carries a request out that has a key, unless that was done before: then the answer is the same.
+/// Executes a request that has an idempotency key, or replays the response of an earlier attempt.
 async fn execute_once<P, Q, B, A, F>(
     endpoint: &Endpoint<P, Q, B, A>,
     asked: ParsedRequest<P, Q, B>,
@@ -288,7 +287,8 @@ where
         Err(error) if idempotency::is_retryable(error.kind) => None,
         Err(error) => Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default())),
     };
-    // What was done is done: who repeats it, and is not known, is told that it exists already.
+    // Only log a failure to store the response, because the request has already been executed. A retry with
+    // the same key then gets a conflict error instead of a replay.
     if let Err(error) = node.end_request(key, attempt, told).await {
         tracing::warn!(%error, "the answer to a request that may be repeated is not kept");
     }
@@ -297,7 +297,7 @@ where
 
 const EVENT_STREAM: &str = "text/event-stream";
 
-/// A stream as lines of JSON, or as a browser's EventSource reads them.
+/// Encodes a stream as JSON lines, or as server-sent events for a browser's `EventSource`.
 fn lines<T: Serialize + Send + 'static>(stream: BoxStream<'static, T>, for_browser: bool) -> Response {
     let (before, after, kind) = match for_browser {
         true => ("data: ", "\n\n", EVENT_STREAM),

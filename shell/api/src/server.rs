@@ -1,9 +1,11 @@
-//! The server: HTTP/1.1 on a Unix socket, whose mode lets only root in and which asks for no token; HTTP/1.1 or HTTP/2 over TLS on
-//! a port, where every request but `join` needs a token or a session of the web console, which is served there, too; and the metrics page on a
-//! port of its own.
+//! The API server. It has three listeners:
+//! - A Unix socket with HTTP/1.1. No token is needed, because the file mode admits only root.
+//! - A TLS port with HTTP/1.1 or HTTP/2, which also serves the web console. Every API request except `join`
+//!   needs a token or a console session.
+//! - A separate port for the metrics page.
 //!
-//! Connections are bounded in number, and the requests that one carries at a time; requests in size and in the time that their head may
-//! take. A dropped server ends its connections.
+//! The server limits the number of connections, concurrent requests per connection, request size, and the
+//! time to send headers. Dropping a server closes its connections.
 
 use crate::backend::Backend;
 use crate::endpoint::Caller;
@@ -39,27 +41,27 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-/// Connections that one listener serves at a time.
+/// Maximum number of concurrent connections per listener.
 pub const MAX_CONNECTIONS: usize = 128;
-/// Requests that one connection carries at a time (HTTP/2).
+/// Maximum number of concurrent requests per HTTP/2 connection.
 pub const MAX_STREAMS: u32 = 64;
-/// How long the head of a request, or TLS, may take.
+/// Timeout for the request headers and for the TLS handshake.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest body of a request.
 pub const MAX_BODY_BYTES: usize = 1 << 20;
-/// Out of descriptors or memory: nothing but time helps.
+/// Delay before retrying a failed `accept`. If the process has run out of file descriptors or memory, an
+/// immediate retry fails again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Who may ask.
+/// The authentication method of a listener.
 #[derive(Clone, Debug)]
 pub enum Access {
-    /// Whoever can open the socket.
+    /// Anyone who can open the socket has access.
     Socket,
-    /// Whoever has the token.
+    /// Requests need a valid token or console session.
     Token(AcceptedTokens),
 }
 
-/// Every endpoint.
+/// Returns the routes of all endpoints.
 pub(crate) fn routes() -> Routes {
     let nouns = [
         cluster::routes,
@@ -87,7 +89,7 @@ pub(crate) fn routes() -> Routes {
     nouns.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }
 
-/// The routes of the API, answered by `backend`.
+/// Builds the API router on top of `backend`.
 pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
     let document = || async { axum::Json(openapi::document(env!("CARGO_PKG_VERSION"))) };
     let sessions = match &access {
@@ -107,7 +109,7 @@ pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
         .with_state(backend)
 }
 
-/// The metrics page, at `/metrics`.
+/// Builds the router that serves `/metrics`.
 pub fn metrics_router(metrics: Metrics) -> Router {
     let page = |State(metrics): State<Metrics>| async move {
         match metrics.page().await {
@@ -126,11 +128,11 @@ fn no_such_method() -> ApiError {
     ApiError::new(ErrorKind::NotFound, "this path does not take this method").see("/v1/openapi.json")
 }
 
-/// The address that a connection comes from.
+/// The source address of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
-/// Finds out who asks: by a token, or, in a browser, by the cookie of a session. What that one may do is judged by the endpoint.
+/// Authenticates the caller by token or session cookie. Each endpoint checks the caller's role itself.
 async fn identify(State(access): State<Access>, mut request: Request, next: Next) -> Response {
     let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
     let mut opened = None;
@@ -150,7 +152,7 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(opened);
     let mut response = next.run(request).await;
-    // What a browser is told by every answer: to take it for what it says that it is, and to tell nobody where it was.
+    // Disable content type sniffing and referrers in browsers for every response.
     let headers = response.headers_mut();
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
@@ -165,8 +167,8 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// Makes the Unix socket at `path`, for its owner only. A socket that a dead daemon left is replaced; one that
-/// is answered is not.
+/// Creates the Unix socket at `path`, accessible only to its owner. Replaces a stale socket, but fails if a
+/// daemon still listens on it.
 pub async fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     if path.exists() {
         if tokio::net::UnixStream::connect(path).await.is_ok() {
@@ -202,7 +204,8 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Ro
                     &router,
                     Some(ClientAddress(peer.ip().to_canonical())),
                     |router| async move {
-                        // A socket that refuses its options fails at the next step, too.
+                        // Ignore a failure to set the socket options. In that case the TLS handshake below
+                        // fails too and ends the connection.
                         let _ = holdfast_net::stream::configure(&stream);
                         if let Ok(Ok(stream)) = timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await {
                             match stream.get_ref().1.alpn_protocol() == Some(b"h2") {
@@ -218,7 +221,7 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Ro
     }
 }
 
-/// Serves `router` without TLS until dropped: for the metrics page on a local address.
+/// Serves `router` without TLS until dropped. Intended for the metrics page on a local address.
 pub async fn serve_plain(listener: TcpListener, router: Router) {
     let mut connections = Connections::default();
     loop {
@@ -229,19 +232,20 @@ pub async fn serve_plain(listener: TcpListener, router: Router) {
     }
 }
 
-/// The connections of one listener, oldest first; they end with it.
+/// The connections of one listener, oldest first. Dropping this value closes them.
 #[derive(Default)]
 struct Connections(VecDeque<Connection>);
 
 struct Connection {
     task: AbortHandle,
-    /// Whether a request has come over it.
+    /// True once a request has arrived on this connection.
     has_request: Arc<AtomicBool>,
 }
 
 impl Connections {
-    /// Serves one more. When there are too many, the oldest that has said nothing makes room, so that silent
-    /// ones keep nobody out; when all are in use, the new one is dropped.
+    /// Starts serving a connection. At `MAX_CONNECTIONS`, evicts the oldest connection that has sent no
+    /// request, so that silent clients cannot block others. If all have sent a request, drops the new
+    /// connection instead.
     fn start<F>(&mut self, router: &Router, from: Option<ClientAddress>, serve: impl FnOnce(Router) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -303,7 +307,7 @@ where
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(64 * 1024)
-        // A browser that went away without a word is noticed.
+        // Send HTTP/2 pings to detect browsers that disappear without closing the connection.
         .keep_alive_interval(Duration::from_secs(30))
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
         .await;

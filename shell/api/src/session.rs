@@ -1,9 +1,10 @@
-//! Sessions of the web console. Whoever opens a link (`login.rs`) gets a cookie that says who that is, with what role, and until when. It is signed
-//! with a key that every node makes of the authority's key and the admin token: each takes it, none keeps a table, and it is void once the
-//! admin token was replaced, or the token of whoever made the link was deleted.
+//! Web console sessions. Opening a login link (`login.rs`) sets a cookie with the user's name, role and
+//! expiry time. The signing key is derived from the certificate authority's key and the admin token. Every
+//! node can therefore verify the cookie without a session table. Rotating the admin token, or deleting the
+//! token that created the link, invalidates the session.
 //!
-//! A browser sends cookies along with whatever any page has it ask. So a request that changes something, and every WebSocket, has to come from a
-//! page of this server.
+//! Browsers also attach cookies to requests made by other sites. Modifying requests and WebSockets must
+//! therefore originate from a page of this server.
 
 use crate::backend::Backend;
 use crate::endpoint::{Caller, Role};
@@ -25,25 +26,27 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a session goes on.
+/// Lifetime of a session.
 pub const SESSION_HOURS: u64 = 8;
-/// Browsers take a cookie of such a name only over TLS, for this host alone and for all of its paths.
+/// Cookie name. With the `__Host-` prefix, browsers accept the cookie only over TLS, for this exact host and
+/// all its paths.
 const COOKIE: &str = "__Host-holdfast";
 
-/// Somebody who was not let in, and whom an operator should hear of.
+/// The reason why a web console request was rejected as suspicious. These rejections are reported to
+/// operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SessionRejection {
-    /// A cookie was signed by somebody else, or before the admin token was replaced.
+    /// The cookie was forged, or signed before the admin token was rotated.
     ForgedSession,
-    /// A page of another server had a browser ask, which has a session here.
+    /// A page of another site sent a request through a logged-in browser.
     CrossOrigin,
 }
 
-/// A session, as its cookie has it.
+/// The contents of a session cookie.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
     guest: ConsoleUser,
-    /// In seconds since 1970.
+    /// Expiry time, in seconds since 1970.
     until: u64,
 }
 
@@ -68,7 +71,7 @@ impl Session {
         format!("{text}.{}", hmac_sha256(key.as_bytes(), text.as_bytes()))
     }
 
-    /// None: this key has not signed it.
+    /// Parses a cookie. Returns `None` unless it was signed with `key`.
     fn verified(cookie: &str, key: &str) -> Option<Self> {
         let (text, tag) = cookie.rsplit_once('.')?;
         let is_ours = same_secret(tag.as_bytes(), hmac_sha256(key.as_bytes(), text.as_bytes()).as_bytes());
@@ -76,14 +79,14 @@ impl Session {
     }
 }
 
-/// The cookie of a session, if there is one.
+/// Returns the session cookie, if present.
 pub(crate) fn cookie(headers: &HeaderMap) -> Option<&str> {
     let all = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut pairs = all.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
     pairs.find(|(name, _)| *name == COOKIE).map(|(_, value)| value)
 }
 
-/// Who asks by that cookie.
+/// Validates a session cookie and returns the caller.
 pub(crate) fn authenticate_cookie(
     accepted: &AcceptedTokens,
     cookie: &str,
@@ -121,7 +124,7 @@ pub(crate) fn authenticate_cookie(
     })
 }
 
-/// What a session has opened, and what goes on, ends with it.
+/// The data that `ended` needs to close a stream or WebSocket when the console session that opened it ends.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionLifetime {
     until: u64,
@@ -129,40 +132,44 @@ pub(crate) struct SessionLifetime {
 }
 
 impl SessionLifetime {
-    /// By a session that goes on until then.
+    /// Tracks a session that expires at `until`, in seconds since 1970.
     pub(crate) fn new(accepted: &AcceptedTokens, until: u64) -> Self {
         Self { until, tokens: accepted.changes() }
     }
 }
 
-/// Returns when what was opened has to end. Once any token changed, too: who is let in still opens it again. Without a session it goes on.
+/// Completes when a stream or WebSocket must close: at session expiry, or when any token changes. Clients
+/// that are still authorised then reconnect. Without a session, this never completes.
 pub(crate) async fn ended(opened: Option<SessionLifetime>) {
     let Some(SessionLifetime { until, mut tokens }) = opened else { return std::future::pending().await };
     let left = Duration::from_secs(until.saturating_sub(now_seconds()));
-    // Either way it is over.
+    // Wait until the session expires or the accepted tokens change. Ignore the result, because the stream
+    // closes in both cases.
     let _ = timeout(left, tokens.changed()).await;
 }
 
-/// Whether a page of this server had the browser ask. For WebSockets only the origin is said by every browser.
+/// Returns true if the request came from a page of this server. Uses `Sec-Fetch-Site` if present, and
+/// otherwise `Origin`. WebSockets always use `Origin`, because not all browsers send `Sec-Fetch-Site` for
+/// them.
 fn is_same_origin(headers: &HeaderMap, uri: &Uri, is_socket: bool) -> bool {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     if let (Some(site), false) = (text("sec-fetch-site"), is_socket) {
         return site == "same-origin";
     }
-    // HTTP/2 says the host with the path.
+    // HTTP/2 puts the host in the URI instead of a `Host` header.
     let host = uri.authority().map(|authority| authority.as_str()).or_else(|| text("host"));
     let origin = text("origin").and_then(|origin| origin.strip_prefix("https://"));
     origin.is_some() && origin == host
 }
 
-/// What the link has.
+/// The query string of a login link.
 #[derive(Deserialize)]
 struct LoginQuery {
     #[serde(default)]
     code: String,
 }
 
-/// Lets a browser in, and out.
+/// Returns the login and logout routes.
 pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Arc<dyn Backend>> {
     let accepted = accepted.clone();
     let login = move |State(node): State<Arc<dyn Backend>>,
@@ -191,7 +198,7 @@ pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Arc<dyn Backend>> {
     Router::new().route("/login", get(login)).route("/logout", post(logout))
 }
 
-/// Sends the browser to the console, with that cookie.
+/// Sets the session cookie and redirects the browser to the console.
 fn redirect_to_console(cookie: &str, seconds: u64) -> Response {
     let cookie = format!("{COOKIE}={cookie}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Strict");
     let headers = [

@@ -1,26 +1,27 @@
-//! Sizes as people write them: `4G`, `512MiB`, `4096`. K, M, G, T and P count in 1024s, with or without `iB`
-//! behind; `KB`, `MB` … would be 1000s to some and 1024s to others and are refused. Whole numbers only.
+//! Human-readable sizes such as `4G`, `512MiB` and `4096`. K, M, G, T and P are powers of 1024, with or
+//! without the `iB` suffix. `KB`, `MB` and so on are ambiguous and are rejected. Only whole numbers are
+//! accepted.
 
 use holdfast_types::Size;
 use thiserror::Error;
 
-/// Why a text is no size.
+/// An error from parsing a size.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SizeError {
-    /// No number in front.
+    /// The text does not start with a whole number.
     #[error("{0:?} is not a size: write a whole number and a unit, like 512MiB or 4G")]
     NotANumber(String),
-    /// A unit that is none of ours.
+    /// The unit is unknown.
     #[error("unknown unit {0:?}: use K, M, G, T or P (or KiB, MiB, GiB, TiB, PiB), or none for bytes")]
     Unit(String),
-    /// More than any number here can hold.
+    /// The size does not fit in a `u64`.
     #[error("{0:?} is more than any volume can hold")]
     TooLarge(String),
 }
 
 const UNITS: [(char, u32); 5] = [('K', 10), ('M', 20), ('G', 30), ('T', 40), ('P', 50)];
 
-/// Reads a size in bytes.
+/// Parses a size and returns it in bytes.
 pub fn parse(text: &str) -> Result<u64, SizeError> {
     let text = text.trim();
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
@@ -45,7 +46,7 @@ fn shift_of(unit: &str) -> Option<u32> {
     UNITS.iter().find(|(l, _)| *l == letter && known).map(|(_, shift)| *shift)
 }
 
-/// A size for people.
+/// Formats a size for display.
 pub fn show(bytes: u64) -> String {
     Size(bytes).to_string()
 }

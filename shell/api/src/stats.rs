@@ -1,4 +1,4 @@
-//! What the cluster and its parts had to do in the last hours, for charts: each as its nodes have it on record.
+//! Load statistics of the last few hours, for charts. The data comes from each node's flight recorder.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -8,44 +8,46 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How far back charts go.
+/// The time range of the charts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StatsQuery {
-    /// 1 to 24 hours; 1 if nothing is said. Up to 4 hours have a point for each minute, longer spans one for each five.
+    /// Number of hours to cover, 1 to 24. Defaults to 1. The resolution is one minute for up to 4 hours, and
+    /// five minutes beyond that.
     #[schemars(range(min = 1, max = 24))]
     pub hours: Option<u8>,
 }
 
-/// Charts of one thing. All have the same time axis.
+/// Load charts for the cluster, a node, a virtual machine or a volume. All charts share a time axis.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Stats {
-    /// When the first step begins.
+    /// Start time of the charts. Each data point covers an interval of `step_ms`, and the first interval
+    /// starts at this time.
     pub from_ms: u64,
-    /// How long each step is.
+    /// Length of the interval that each data point covers, in milliseconds.
     pub step_ms: u64,
     /// The charts.
     pub charts: Vec<Chart>,
-    /// Nodes that told nothing: what they have on record is missing.
+    /// Nodes that did not respond. The charts lack their data.
     pub silent: Vec<u16>,
 }
 
 /// A chart.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Chart {
-    /// What it shows, for people.
+    /// Human-readable title.
     pub title: String,
-    /// Of its points.
+    /// Unit of the data points.
     pub unit: Unit,
-    /// Its lines.
+    /// The data series.
     pub lines: Vec<Line>,
 }
 
-/// What a point counts.
+/// The unit of a chart's data points.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Unit {
-    /// Per second.
+    /// Count per second.
     #[default]
     PerSecond,
     /// Bytes per second.
@@ -54,30 +56,30 @@ pub enum Unit {
     Bytes,
     /// Milliseconds.
     Milliseconds,
-    /// Of a hundred.
+    /// Percentage.
     Percent,
 }
 
 /// A line of a chart.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Line {
-    /// What it is, for people.
+    /// Human-readable name of the series.
     pub name: String,
-    /// The mean of each step. None: nothing is on record, or there was nothing to take the mean of.
+    /// Mean value for each interval; null if nothing was recorded or there were no values to average.
     pub points: Vec<Option<f64>>,
 }
 
 const CLUSTER_STATS: Endpoint<(), StatsQuery, Empty, Stats> =
-    Endpoint::get("/v1/stats", "What initiators had the cluster do in the last hours");
+    Endpoint::get("/v1/stats", "Get the cluster's I/O statistics for the last hours");
 const OBJECT_STATS: Endpoint<String, StatsQuery, Empty, Stats> = Endpoint::get(
     "/v1/stats/{object}",
-    "What a virtual machine, a node or a volume did in the last hours; `volume:web` is the volume",
+    "Get recent statistics of a virtual machine, node or volume; `volume:web` selects a volume",
 );
 
-/// What a node can be asked about the last hours.
+/// Operations for reading load statistics.
 pub trait Statistics {
-    /// Charts of a virtual machine, a node or a volume, which are looked for in this order. `volume:web` is the volume. None: of
-    /// the cluster.
+    /// Returns charts for a VM, node or volume; the name is looked up in that order. A prefix selects the
+    /// type, as in `volume:web`. `None` selects the whole cluster.
     fn stats(&self, object: Option<String>, query: StatsQuery) -> Answer<'_, Stats>;
 }
 
@@ -88,7 +90,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`StatsOf::stats`].
+    /// See [`Statistics::stats`].
     pub async fn stats(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
         match object {
             Some(object) => self.query(&OBJECT_STATS, object.into(), &query).await,

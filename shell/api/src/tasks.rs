@@ -1,4 +1,5 @@
-//! Tasks: work that takes longer than a request. A task is in the cluster's map, so that it outlives whoever asked for it.
+//! Tasks: long-running operations. Tasks are stored in the cluster map, so they outlive the client that
+//! started them.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -9,78 +10,78 @@ use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What became of a task.
+/// The state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TaskState {
-    /// It goes on.
+    /// The task is in progress.
     #[default]
     Running,
-    /// It is done.
+    /// The task completed successfully.
     Done,
-    /// It failed, and what it was to make is gone.
+    /// The task failed, and any object that it was creating has been removed.
     Failed,
 }
 
-/// A task.
+/// A long-running operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Task {
-    /// Its number.
+    /// Task ID.
     pub id: u64,
-    /// What it does, for people.
+    /// Human-readable description.
     pub what: String,
-    /// The node that does it.
+    /// The node that executes the task.
     pub node: u16,
-    /// What became of it.
+    /// Current state.
     pub state: TaskState,
-    /// How far it is, as far as its node says so.
+    /// Progress, if the executing node reports it.
     pub progress: Option<Progress>,
-    /// What went wrong.
+    /// Error message, if the task failed.
     pub error: Option<String>,
-    /// When it began.
+    /// Start time.
     pub began_ms: u64,
-    /// When it ended.
+    /// End time; null while the task is running.
     pub ended_ms: Option<u64>,
-    /// Who began it. None: the cluster itself.
+    /// The user who started the task; null if the cluster started it automatically.
     #[serde(default)]
     pub who: Option<String>,
-    /// What came of it, if there is more to say than that it is done: a `CheckReport` of a check.
+    /// The task's result, if it has one. A volume check returns a `CheckReport`.
     #[serde(default)]
     pub result: Option<serde_json::Value>,
 }
 
-/// How far a task is.
+/// The progress of a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Progress {
-    /// So many bytes are done.
+    /// Number of bytes processed.
     pub done_bytes: u64,
-    /// Of so many.
+    /// Total number of bytes to process.
     pub total_bytes: u64,
 }
 
-/// For how long to wait for a task's end.
+/// The time to wait for a task to finish.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Wait {
-    /// At most so long; the answer comes with the task's end, or then.
+    /// Maximum time to wait, in milliseconds. The response is sent earlier if the task finishes.
     #[serde(default)]
     pub wait_ms: u64,
 }
 
 const TASKS: Endpoint<(), ListQuery, Empty, List<Task>> =
-    Endpoint::get("/v1/tasks", "Every task that goes on, and the last ones that ended, by number");
+    Endpoint::get("/v1/tasks", "List running and recently finished tasks, sorted by ID");
 const TASK: Endpoint<u64, Wait, Empty, Task> =
-    Endpoint::get("/v1/tasks/{task}", "One task, at its end or after that time");
+    Endpoint::get("/v1/tasks/{task}", "Get a task, optionally waiting for it to finish");
 const CANCEL: Endpoint<u64, Empty, Empty, Task> =
-    Endpoint::delete("/v1/tasks/{task}", Role::Operator, "Give a task up, and what it was to make");
+    Endpoint::delete("/v1/tasks/{task}", Role::Operator, "Cancel a task and discard its unfinished result");
 
-/// What a node can be asked about tasks.
+/// Operations on tasks.
 pub trait Tasks {
-    /// Every task that goes on, and the last ones that ended, by number.
+    /// Lists running and recently finished tasks, sorted by ID.
     fn tasks(&self, query: ListQuery) -> Answer<'_, List<Task>>;
-    /// One task, at its end or after that time.
+    /// Returns a task as soon as it finishes or `wait` elapses.
     fn task(&self, id: u64, wait: Wait) -> Answer<'_, Task>;
-    /// Gives a task up, and what it was to make.
+    /// Cancels a task and discards the object that it was creating.
     fn cancel_task(&self, id: u64) -> Answer<'_, Task>;
 }
 
@@ -92,7 +93,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Tasks::tasks`]; all pages.
+    /// Fetches all pages of [`Tasks::tasks`].
     pub async fn tasks(&self) -> Result<Vec<Task>, ApiError> {
         self.all_pages(&TASKS).await
     }

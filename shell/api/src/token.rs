@@ -1,6 +1,10 @@
-//! The secrets of the API. A join token lets one host join, once, within a day: where the API is, the hash
-//! of the cluster's authority, and a secret. A token of the API lets its holder ask it from anywhere: the
-//! same hash and a secret; the admin's is for everything. The hash is why neither host nor certificate needs to be trusted beforehand.
+//! Join tokens and API tokens.
+//!
+//! A join token admits one host within a day. It contains an API address, the hash of the cluster's
+//! certificate authority, and a secret. An API token grants remote access and contains that hash and a
+//! secret. The admin token permits every operation.
+//!
+//! The hash lets a client verify the server without trusting any host or certificate in advance.
 
 use crate::endpoint::{Caller, Role};
 use crate::error::{ApiError, ErrorKind};
@@ -15,30 +19,29 @@ use std::time::SystemTime;
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// How long a join token can be used.
+/// Lifetime of a join token.
 pub const JOIN_TOKEN_HOURS: u64 = 24;
 const PREFIX: &str = "hf1";
 
-/// A secret of 128 bits that cannot be guessed. Never printed by `Debug`.
+/// A random 128-bit secret. `Debug` never prints it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Secret([u8; 16]);
 
 impl Secret {
-    /// A new one.
     pub fn generate() -> Self {
         let mut bytes = [0; 16];
         random(&mut bytes);
         Self(bytes)
     }
-    /// From 32 hexadecimal digits.
+    /// Parses 32 hexadecimal digits.
     pub fn from_hex(text: &str) -> Option<Self> {
         Some(Self(from_hex(text)?.try_into().ok()?))
     }
-    /// As 32 hexadecimal digits.
+    /// Formats the secret as 32 hexadecimal digits.
     pub fn to_hex(self) -> String {
         to_hex(&self.0)
     }
-    /// What the cluster keeps of it: its SHA-256.
+    /// Returns the SHA-256 hash, which the cluster stores instead of the secret.
     pub fn hash(self) -> [u8; 32] {
         sha256(&self.0)
     }
@@ -50,28 +53,27 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Why a text is no token.
+/// An error from parsing a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// It is something else.
+    /// The text does not have the format of a join token.
     #[error("this is not a token of ours (it starts with {PREFIX} and has only digits and a-f after it)")]
     Shape,
-    /// Some of it is missing or changed.
+    /// The token is truncated or altered.
     #[error("the token is damaged: copy the whole of it")]
     Damaged,
-    /// An admin token is two fields with a dot between.
+    /// The text is not an admin token, which consists of two fields separated by a dot.
     #[error("this is not an admin token (the content of admin.token in the data folder of a node)")]
     NotAdmin,
 }
 
-/// A join token.
+/// A single-use token that lets a host join the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinToken {
-    /// Where the API of a node of the cluster listens.
+    /// API address of a node of the cluster.
     pub address: SocketAddr,
-    /// The hash of the cluster's authority.
+    /// Hash of the cluster's certificate authority.
     pub pin: CaPin,
-    /// The secret.
     pub secret: Secret,
 }
 
@@ -120,12 +122,11 @@ fn decode(body: &[u8]) -> Option<JoinToken> {
     Some(JoinToken { address, pin: CaPin(*pin), secret: Secret(secret) })
 }
 
-/// The token of the API: the content of `admin.token`.
+/// An API token, in the format of the `admin.token` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AdminToken {
-    /// The hash of the cluster's authority.
+    /// Hash of the cluster's certificate authority.
     pub pin: CaPin,
-    /// The secret.
     pub secret: Secret,
 }
 
@@ -144,40 +145,39 @@ impl FromStr for AdminToken {
     }
 }
 
-/// The tokens that a server takes, by the hashes of their secrets. They may be replaced while it runs. Cheap to clone; the clones are one.
+/// The tokens that a server accepts, stored as hashes of their secrets. The set can change at run time.
+/// Clones are cheap and share their state.
 #[derive(Clone, Debug)]
 pub struct AcceptedTokens(Arc<RwLock<TokenState>>);
 
-/// Who holds a token.
+/// The shared state of [`AcceptedTokens`].
 #[derive(Debug)]
 struct TokenState {
     admin: [u8; 32],
     named: Vec<NamedToken>,
-    /// When each was used since that was asked for.
+    /// Time of last use by token name, in seconds since 1970. `take_used` returns and clears these entries.
     used: BTreeMap<String, u64>,
-    /// What the keys of the web console's sessions are made of.
+    /// The secret from which the signing key for console sessions is derived.
     session_secret: String,
-    /// How often each kind of stranger came since that was asked for, and from where the last one did.
+    /// Count and latest source address for each kind of rejection since the last `take_rejections`.
     rejections: BTreeMap<SessionRejection, (u64, Option<IpAddr>)>,
-    /// Tells when another token is taken, or one is not any more.
+    /// Notifies subscribers when the set of accepted tokens changes.
     changes: watch::Sender<()>,
 }
 
-/// A token with a name, as a server takes it.
+/// The server's record of a named API token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedToken {
-    /// Its name.
     pub name: String,
-    /// What its secret hashes to.
+    /// Hash of the token's secret.
     pub hash: [u8; 32],
-    /// What its holder may do.
     pub role: Role,
-    /// It is not taken from then on, in seconds since 1970.
+    /// Expiry time, in seconds since 1970.
     pub expires: Option<u64>,
 }
 
 impl AcceptedTokens {
-    /// That admin token, and no other.
+    /// Creates a set that accepts only this admin token.
     pub fn new(token: AdminToken) -> Self {
         let sessions = Secret::generate().to_hex();
         let (admin, named) = (token.secret.hash(), Vec::new());
@@ -191,45 +191,45 @@ impl AcceptedTokens {
             changes,
         })))
     }
-    /// The same, which takes the sessions of the web console that any server with this secret began.
+    /// Sets the session secret. Servers with the same secret accept each other's console sessions.
     pub fn with_sessions(self, secret: String) -> Self {
         self.write().session_secret = secret;
         self
     }
-    /// What sessions are signed with: something else once the admin token was replaced.
+    /// Returns the signing key for sessions. The key changes when the admin token is rotated.
     pub(crate) fn session_key(&self) -> String {
         let holders = self.write();
         hmac_sha256(holders.session_secret.as_bytes(), &holders.admin)
     }
-    /// Hears when another token is taken, or one is not any more.
+    /// Subscribes to changes in the set of accepted tokens.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.write().changes.subscribe()
     }
-    /// Whether there still is a token of that name, and with what role.
+    /// Returns the role of a named token, or `None` if it does not exist or has expired.
     pub(crate) fn role_of(&self, name: &str) -> Option<Role> {
         let now = now_seconds();
         let holders = self.write();
         let token = holders.named.iter().find(|token| token.name == name);
         token.filter(|token| token.expires.is_none_or(|expires| expires > now)).map(|token| token.role)
     }
-    /// Takes note of somebody who was not let in.
+    /// Records a rejected console request.
     pub(crate) fn record_rejection(&self, stranger: SessionRejection, from: Option<IpAddr>) {
         let mut holders = self.write();
         let (count, last) = holders.rejections.entry(stranger).or_default();
         (*count, *last) = (*count + 1, from);
     }
-    /// Who was not let in since this was asked last: how often, and from where the last one came.
+    /// Returns the rejections since the last call, with the count and latest source address of each kind.
     pub fn take_rejections(&self) -> BTreeMap<SessionRejection, (u64, Option<IpAddr>)> {
         std::mem::take(&mut self.write().rejections)
     }
-    /// Takes the admin token whose secret has that hash from now on, and the one before no more.
+    /// Replaces the admin token with the token whose secret has this hash.
     pub fn set_admin_hash(&self, hash: [u8; 32]) {
         let mut holders = self.write();
         if std::mem::replace(&mut holders.admin, hash) != hash {
             holders.changes.send_replace(());
         }
     }
-    /// Takes these tokens with a name, and no others.
+    /// Replaces the set of named tokens.
     pub fn set_named_tokens(&self, tokens: Vec<NamedToken>) {
         let mut holders = self.write();
         if holders.named != tokens {
@@ -237,11 +237,11 @@ impl AcceptedTokens {
             holders.changes.send_replace(());
         }
     }
-    /// When tokens were used since this was asked last, by their names, in seconds since 1970.
+    /// Returns the tokens used since the last call, with their time of last use in seconds since 1970.
     pub fn take_used(&self) -> BTreeMap<String, u64> {
         std::mem::take(&mut self.write().used)
     }
-    /// Who holds that token, or why it is not taken.
+    /// Validates a token and returns the caller that it identifies.
     pub fn authenticate(&self, text: &str) -> Result<Caller, ApiError> {
         let refused = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Unauthorized, what).hint(hint));
         let help = "it is in the file admin.token in the data folder of each node; `holdfast api-token create` makes others";
@@ -267,22 +267,22 @@ impl AcceptedTokens {
         Ok(Caller { who: token.name.clone(), role: token.role, token: Some(token.name), ..Caller::default() })
     }
     fn write(&self) -> RwLockWriteGuard<'_, TokenState> {
-        // Nothing panics while holding it, and it is whole at any moment.
+        // Ignore poisoning, because no code panics while holding this lock and the state is always
+        // consistent.
         self.0.write().unwrap_or_else(|e| e.into_inner())
     }
 }
 
-/// Seconds since 1970.
+/// Returns the current time in seconds since 1970.
 pub(crate) fn now_seconds() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Bytes as hexadecimal digits.
 pub fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// Hexadecimal digits as bytes.
+/// Decodes hexadecimal digits. Returns `None` for malformed input.
 pub fn from_hex(text: &str) -> Option<Vec<u8>> {
     if !text.len().is_multiple_of(2) || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;

@@ -1,4 +1,5 @@
-//! What a virtual machine has, changed after it was made: its disks and interfaces at once, the rest with its next start.
+//! Reconfiguration of existing VMs. Disks and network interfaces change immediately; other hardware changes
+//! at the next start.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -9,88 +10,93 @@ use crate::vms::{BootDevice, CreateInterface, Vm};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A change of a virtual machine. What is not given stays.
+/// A request to reconfigure a virtual machine. Omitted fields stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeVm {
-    /// Processors, from its next start on.
+    /// Number of CPUs. Takes effect at the next start.
     #[serde(default)]
     pub cpus: Option<u16>,
-    /// Memory in bytes, from its next start on.
+    /// Memory in bytes. Takes effect at the next start.
     #[serde(default)]
     pub memory: Option<u64>,
-    /// Images that its guest sees as CD-ROMs, from its next start on.
+    /// Images to attach as CD-ROMs. Takes effect at the next start.
     #[serde(default)]
     pub cdroms: Option<Vec<String>>,
-    /// What it boots from, the first first; none: its disks and then its CD-ROMs.
+    /// Boot order. An empty list means disks first, then CD-ROMs. Takes effect at the next start.
     #[serde(default)]
     pub boot: Option<Vec<BootDevice>>,
-    /// Where not all machines can run, those with more of it do.
+    /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started
+    /// first.
     #[serde(default)]
     pub priority: Option<u8>,
-    /// Whether it is started on another node when its own one fails.
+    /// True to restart the virtual machine on another node when its node fails.
     #[serde(default)]
     pub high_availability: Option<bool>,
 }
 
-/// A request for another disk of a virtual machine.
+/// A request to add a disk to a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddVmDisk {
-    /// The volume. One that does not exist is made; one with the next free name when not given.
+    /// Name of the volume to attach, which is created if it does not exist. If omitted, a new volume is named
+    /// after the virtual machine, such as `web-2`.
     #[serde(default)]
     pub volume: Option<String>,
-    /// The size in bytes of one that is made.
+    /// Size of the volume to create, in bytes. Required for a new volume; must be omitted for an existing
+    /// volume.
     #[serde(default)]
     pub size: Option<u64>,
-    /// How many copies of one that is made; 3, or as many as there are nodes, when not given.
+    /// Number of copies of a new volume. Defaults to 3, or the number of nodes if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
-    /// The pool of one that is made; `default` when not given.
+    /// Pool of a new volume. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
 }
 
-/// How a disk is taken away.
+/// Options for detaching a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RemoveVmDisk {
-    /// Also delete its volume, and what that holds.
+    /// Also delete the disk's volume and its data.
     #[serde(default)]
     pub delete: bool,
 }
 
 const CHANGE: Endpoint<String, Empty, ChangeVm, Vm> =
-    Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change what a virtual machine is like")
-        .dry_run()
-        .if_match();
-const ADD_DISK: Endpoint<String, Empty, AddVmDisk, Vm> =
-    Endpoint::post("/v1/vms/{vm}/disks", Role::Admin, "Give it another disk, also while it runs").dry_run();
+    Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings").dry_run().if_match();
+const ADD_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
+    "/v1/vms/{vm}/disks",
+    Role::Admin,
+    "Attach a disk to a running or stopped virtual machine",
+)
+.dry_run();
 const REMOVE_DISK: Endpoint<(String, String), RemoveVmDisk, Empty, Vm> = Endpoint::delete(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
-    "Take a disk away, named by its volume, once its guest lets it go",
+    "Detach a disk, identified by its volume, once the guest releases it",
 );
 const ADD_INTERFACE: Endpoint<String, Empty, CreateInterface, Vm> = Endpoint::post(
     "/v1/vms/{vm}/interfaces",
     Role::Admin,
-    "Give it another network interface, also while it runs",
+    "Attach a network interface to a running or stopped virtual machine",
 )
 .dry_run();
 const REMOVE_INTERFACE: Endpoint<(String, String), Empty, Empty, Vm> = Endpoint::delete(
     "/v1/vms/{vm}/interfaces/{mac}",
     Role::Admin,
-    "Take an interface away, named by its hardware address, once its guest lets it go",
+    "Detach an interface, identified by its MAC address, once the guest releases it",
 );
 
-/// What can be changed of a virtual machine.
+/// Operations that reconfigure a VM.
 pub trait VmDevices {
-    /// Changes what it is like.
+    /// Changes the settings of a VM.
     fn change_vm(&self, name: String, request: ChangeVm) -> Answer<'_, Vm>;
-    /// Gives it another disk, also while it runs.
+    /// Attaches a disk. The VM may be running.
     fn add_vm_disk(&self, name: String, request: AddVmDisk) -> Answer<'_, Vm>;
-    /// Takes a disk away, named by its volume, once its guest lets it go.
+    /// Detaches the disk backed by `volume` once the guest releases it.
     fn remove_vm_disk(&self, name: String, volume: String, request: RemoveVmDisk) -> Answer<'_, Vm>;
-    /// Gives it another network interface, also while it runs.
+    /// Attaches a network interface. The VM may be running.
     fn add_vm_interface(&self, name: String, request: CreateInterface) -> Answer<'_, Vm>;
-    /// Takes an interface away, named by its hardware address, once its guest lets it go.
+    /// Detaches the interface with this MAC address once the guest releases it.
     fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm>;
 }
 

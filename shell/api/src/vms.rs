@@ -1,4 +1,4 @@
-//! Virtual machines: what there is of them, what can be asked of them, and their serial console.
+//! API types and endpoints for VMs, including their consoles.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -11,323 +11,328 @@ use crate::tasks::Task;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a virtual machine does now.
+/// The current state of a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum VmState {
-    /// Its disks are being made.
+    /// The disks are being created.
     Creating,
-    /// It does not run, and is not to.
+    /// The virtual machine is not running and is not scheduled to start.
     #[default]
     Stopped,
-    /// It is to run, and waits for something: `reason` says what.
+    /// The virtual machine should run, but cannot start yet; its `reason` field gives the cause.
     Waiting,
-    /// Its process begins.
+    /// The virtual machine's process is starting.
     Starting,
-    /// It runs.
+    /// The virtual machine is running.
     Running,
-    /// Its processors stand still: `reason` says why.
+    /// The virtual CPUs are paused; the virtual machine's `reason` field gives the cause.
     Paused,
-    /// Its guest was asked to shut down.
+    /// The guest has been asked to shut down.
     ShuttingDown,
-    /// Its host does not answer: nobody knows whether it runs. `reason` says what becomes of it.
+    /// The host does not respond, so the state is unknown. The virtual machine's `reason` field describes
+    /// what happens next.
     Unknown,
 }
 
 /// A virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Vm {
-    /// Its name.
+    /// Name of the virtual machine.
     pub name: String,
-    /// Its number.
+    /// ID of the virtual machine.
     pub id: u64,
-    /// What its guest sees as the identity of its hardware.
+    /// Hardware UUID seen by the guest.
     pub uuid: String,
-    /// What it does.
+    /// Current state.
     pub state: VmState,
-    /// What it waits for, or why it does that.
+    /// The reason for the current state.
     pub reason: Option<String>,
-    /// The node that runs it.
+    /// The node that runs the virtual machine.
     pub node: Option<u16>,
-    /// Rises with each start and each move: the one under which it writes to its disks.
+    /// Fencing generation, which increases with each start and migration. The virtual machine's disks reject
+    /// writes from older generations.
     pub generation: u64,
-    /// Processors.
+    /// Number of CPUs.
     pub cpus: u16,
     /// Memory in bytes.
     pub memory: u64,
-    /// Whether it is started on another node when its own one fails.
+    /// True if the virtual machine is restarted on another node when its node fails.
     pub high_availability: bool,
-    /// Where not all machines can run, those with more of it do.
+    /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started
+    /// first.
     pub priority: u8,
-    /// The image that it was made from.
+    /// The image that the virtual machine was created from.
     pub image: Option<String>,
-    /// Whether it boots with UEFI, and not with a BIOS.
+    /// True for UEFI firmware, false for BIOS.
     pub uefi: bool,
-    /// What it boots from, the first first.
+    /// Boot order.
     pub boot: Vec<BootDevice>,
-    /// Its disks.
+    /// Attached disks.
     pub disks: Vec<VmDisk>,
-    /// The images that its guest sees as CD-ROMs.
+    /// Images attached as CD-ROMs.
     pub cdroms: Vec<String>,
-    /// Its network interfaces.
+    /// Network interfaces.
     pub interfaces: Vec<VmInterface>,
-    /// What it has from its next start on, if that is something else.
+    /// Settings that take effect at the next start, if they differ from the current ones.
     pub next: Option<VmNext>,
-    /// The task that still makes its disks.
+    /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
-    /// The node that it is on its way to.
+    /// Destination node of a migration in progress.
     pub migrates_to: Option<u16>,
-    /// How it ended the last time.
+    /// Details of the most recent stop.
     pub ended: Option<VmEnded>,
-    /// When it was made.
+    /// Creation time.
     pub created_ms: u64,
-    /// Another one once it was changed: what `If-Match` takes.
+    /// Revision for use with `If-Match`. Changes whenever the virtual machine's settings change.
     #[serde(default)]
     pub revision: String,
 }
 
-/// Something that a virtual machine can boot from.
+/// A type of boot device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum BootDevice {
-    /// Its disks, in their order.
+    /// Boot from the disks, trying them in order.
     Disk,
-    /// Its CD-ROMs, in their order.
+    /// Boot from the CD-ROMs, trying them in order.
     Cdrom,
-    /// Its networks, in their order.
+    /// Boot from the network, trying the interfaces in order.
     Network,
 }
 
-/// What a virtual machine has from its next start on.
+/// Settings that take effect at the next start of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmNext {
-    /// Processors.
+    /// Number of CPUs.
     pub cpus: u16,
     /// Memory in bytes.
     pub memory: u64,
-    /// CD-ROMs.
+    /// Images attached as CD-ROMs.
     pub cdroms: Vec<String>,
-    /// What it boots from.
+    /// Boot order.
     pub boot: Vec<BootDevice>,
 }
 
-/// What a guest sees a disk as.
+/// The bus through which a guest sees a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskBus {
-    /// The fast one, for which the guest needs a driver.
+    /// Virtio: fast, but the guest needs a driver.
     #[default]
     Virtio,
-    /// One for which every guest has a driver.
+    /// SATA: supported by every guest without extra drivers.
     Sata,
 }
 
-/// What a guest sees a network interface as.
+/// The network adapter model that a guest sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum InterfaceModel {
-    /// The fast one, for which the guest needs a driver.
+    /// Virtio: fast, but the guest needs a driver.
     #[default]
     Virtio,
-    /// An Intel 82574, for which every guest has a driver.
+    /// Intel 82574: supported by every guest without extra drivers.
     E1000e,
 }
 
 /// A disk of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmDisk {
-    /// The volume.
+    /// Name of the backing volume.
     pub volume: String,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// What the guest sees it as.
+    /// The bus through which the guest sees the disk.
     pub bus: DiskBus,
-    /// It goes as soon as the guest lets it, or has ended.
+    /// True if removal is pending. The disk is detached when the guest releases it or stops.
     pub leaves: bool,
 }
 
 /// A network interface of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmInterface {
-    /// Its hardware address.
+    /// MAC address.
     pub mac: String,
-    /// The network: `user` is the one behind the host's address.
+    /// Network name. The built-in network `user` provides NAT behind the host's address.
     pub network: String,
-    /// What the guest sees it as.
+    /// Network adapter model.
     pub model: InterfaceModel,
-    /// Its IP addresses, if the guest has an agent that says them.
+    /// IP addresses, if a guest agent reports them.
     pub addresses: Vec<String>,
-    /// It goes as soon as the guest lets it, or has ended.
+    /// True if removal is pending. The interface is detached when the guest releases it or stops.
     pub leaves: bool,
 }
 
-/// How a virtual machine ended.
+/// Details of how a virtual machine stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmEnded {
-    /// `stopped`, `shut-down` by its guest, `crashed`, or `refused` to start.
+    /// Cause: `stopped`, `shut-down` (by the guest), `crashed`, or `refused` (failed to start).
     pub how: String,
-    /// More of it.
+    /// Further details of the cause.
     pub why: String,
-    /// On which node.
+    /// The node on which the virtual machine stopped.
     pub node: u16,
-    /// When.
+    /// Time when the virtual machine stopped.
     pub at_ms: u64,
 }
 
-/// A request for a virtual machine.
+/// A request to create a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CreateVm {
-    /// Its name.
+    /// Name of the virtual machine.
     pub name: String,
-    /// The image that its first disk is made from; none when not given.
+    /// The image to create the first disk from. If omitted, `disks` defines all disks.
     #[serde(default)]
     pub image: String,
-    /// Processors; 1 when not given.
+    /// Number of CPUs. Defaults to 1.
     #[serde(default)]
     pub cpus: Option<u16>,
-    /// Memory in bytes; 1 GiB when not given.
+    /// Memory in bytes. Defaults to 1 GiB.
     #[serde(default)]
     pub memory: Option<u64>,
-    /// The size of that disk in bytes; that of the image when not given.
+    /// Size in bytes of the disk created from the image. Defaults to the image's size.
     #[serde(default)]
     pub disk_size: Option<u64>,
-    /// Its further disks; without an image, all of them.
+    /// Additional disks, or all disks if no image is given.
     #[serde(default)]
     pub disks: Vec<CreateDisk>,
-    /// Images that its guest sees as CD-ROMs.
+    /// Images to attach as CD-ROMs.
     #[serde(default)]
     pub cdroms: Vec<String>,
-    /// What it boots from, the first first; its disks and then its CD-ROMs when not given.
+    /// Boot order. Defaults to disks first, then CD-ROMs.
     #[serde(default)]
     pub boot: Vec<BootDevice>,
-    /// Boot with UEFI, not with a BIOS.
+    /// Boot with UEFI instead of BIOS.
     #[serde(default)]
     pub uefi: bool,
-    /// What its guest sees as the identity of its hardware; a new one when not given.
+    /// Hardware UUID seen by the guest. Generated if omitted.
     #[serde(default)]
     pub uuid: Option<String>,
-    /// How many copies of its disk; 3, or as many as there are nodes, when not given.
+    /// Number of copies of each disk. Defaults to 3, or the number of nodes if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
-    /// The pool; `default` when not given.
+    /// Pool for the disks. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// The networks that it is on, an interface for each.
+    /// Networks to attach, with one interface each.
     #[serde(default)]
     pub networks: Vec<String>,
-    /// Further interfaces. One on `user` when neither these nor networks are given.
+    /// Interfaces in addition to those from `networks`. If both lists are empty, the virtual machine gets one
+    /// interface on the built-in NAT network `user`.
     #[serde(default)]
     pub interfaces: Vec<CreateInterface>,
-    /// Leave it where it is, whatever becomes of its node.
+    /// Do not restart the virtual machine on another node when its node fails.
     #[serde(default)]
     pub no_ha: bool,
-    /// Make it, and do not start it.
+    /// Create the virtual machine without starting it.
     #[serde(default)]
     pub stopped: bool,
-    /// Where not all machines can run, those with more of it do; they are also started first.
+    /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started
+    /// first.
     #[serde(default)]
     pub priority: u8,
-    /// Also where not all machines would find a place any more if a host died.
+    /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure.
     #[serde(default)]
     pub overcommit: bool,
-    /// What its guest is told when it boots first, if it has cloud-init.
+    /// First-boot configuration for a guest with cloud-init.
     #[serde(default)]
     pub cloud_init: Option<CloudInit>,
 }
 
-/// A disk of a virtual machine that is made.
+/// A disk of a new virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CreateDisk {
-    /// Its size in bytes; that of its source when not given.
+    /// Size in bytes. Defaults to the size of the disk imported from `source`.
     #[serde(default)]
     pub size: Option<u64>,
-    /// The file that it is made from, on the host of the node that is asked; it is empty when not given.
+    /// File to import, on the node that receives the request. If omitted, the disk is empty.
     #[serde(default)]
     pub source: Option<String>,
-    /// What the guest sees it as.
+    /// The bus through which the guest sees the disk.
     #[serde(default)]
     pub bus: DiskBus,
 }
 
-/// An interface of a virtual machine.
+/// A new network interface for a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CreateInterface {
-    /// The network that it is on.
+    /// The network to attach to.
     pub network: String,
-    /// Its hardware address; a new one when not given.
+    /// MAC address. Generated if omitted.
     #[serde(default)]
     pub mac: Option<String>,
-    /// What the guest sees it as.
+    /// Network adapter model.
     #[serde(default)]
     pub model: InterfaceModel,
 }
 
-/// What a guest with cloud-init is told when it boots first. It has the machine's name in any case.
+/// First-boot configuration for a guest with cloud-init. The guest always receives the virtual machine's name
+/// as its host name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CloudInit {
-    /// Who may log in, with the rights of the image's own first user.
+    /// Name of the login user to create. The user gets the privileges of the image's default user.
     #[serde(default)]
     pub user: Option<String>,
-    /// That user's public SSH keys.
+    /// The user's public SSH keys.
     #[serde(default)]
     pub ssh_keys: Vec<String>,
-    /// That user's password, as `openssl passwd -6` hashes it.
+    /// The user's password hash, as produced by `openssl passwd -6`.
     #[serde(default)]
     pub password_hash: Option<String>,
-    /// Own user-data, in place of all that.
+    /// Custom cloud-init user-data, used instead of `user`, `ssh_keys` and `password_hash`.
     #[serde(default)]
     pub user_data: Option<String>,
 }
 
-/// How a virtual machine is deleted.
+/// Options for deleting a virtual machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeleteVm {
-    /// Also one that runs.
+    /// Delete the virtual machine even if it is running.
     #[serde(default)]
     pub force: bool,
 }
 
-/// A request to have a virtual machine go on on another node while it runs.
+/// A request to live-migrate a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrateVm {
-    /// The node, by number or name; the best one when not given.
+    /// Destination node, by ID or name. If omitted, the most suitable node is chosen.
     #[serde(default)]
     pub node: Option<String>,
 }
 
-/// A request to have the file systems of a guest stand still.
+/// A request to freeze the file systems of a guest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FreezeVm {
-    /// After so long they go on in any case, 1 to 60 s.
+    /// Number of seconds after which the file systems thaw automatically, 1 to 60.
     pub seconds: u64,
 }
 
-/// File systems that stand still, or stood.
+/// The result of freezing or thawing the file systems of a guest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Frozen {
-    /// How many.
+    /// Number of file systems affected.
     pub file_systems: u64,
 }
 
-/// What can be asked of a virtual machine.
+/// A power action on a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum VmAction {
-    /// To run.
+    /// Start the virtual machine.
     Start,
-    /// Its guest to shut down.
+    /// Ask the guest to shut down.
     Shutdown,
-    /// To end at once, as if its power were cut.
+    /// Stop immediately, like cutting the power.
     Stop,
-    /// To begin anew at once, as with the reset button.
+    /// Restart immediately, like pressing the reset button.
     Reset,
 }
 
 impl VmAction {
-    /// Every action.
     pub const ALL: [VmAction; 4] = [VmAction::Start, VmAction::Shutdown, VmAction::Stop, VmAction::Reset];
 
-    /// Its word, with which its path ends.
+    /// Returns the action's name, which is the last segment of its API path.
     pub const fn as_str(self) -> &'static str {
         match self {
             VmAction::Start => "start",
@@ -339,58 +344,64 @@ impl VmAction {
 }
 
 const VMS: Endpoint<(), ListQuery, Empty, List<Vm>> =
-    Endpoint::get("/v1/vms", "Every virtual machine, by name");
-const VM: Endpoint<String, Empty, Empty, Vm> = Endpoint::get("/v1/vms/{vm}", "One virtual machine");
+    Endpoint::get("/v1/vms", "List virtual machines, sorted by name");
+const VM: Endpoint<String, Empty, Empty, Vm> = Endpoint::get("/v1/vms/{vm}", "Get a virtual machine");
 const CREATE: Endpoint<(), Empty, CreateVm, Task> =
-    Endpoint::post("/v1/vms", Role::Admin, "Make a virtual machine").dry_run().starts_task();
+    Endpoint::post("/v1/vms", Role::Admin, "Create a virtual machine").dry_run().starts_task();
 const DELETE: Endpoint<String, DeleteVm, Empty, Empty> =
     Endpoint::delete("/v1/vms/{vm}", Role::Admin, "Delete a virtual machine and its disks").if_match();
 const START: Endpoint<String, Empty, Empty, Vm> =
-    Endpoint::post("/v1/vms/{vm}/start", Role::Operator, "Have it run").dry_run();
+    Endpoint::post("/v1/vms/{vm}/start", Role::Operator, "Start a virtual machine").dry_run();
 const SHUTDOWN: Endpoint<String, Empty, Empty, Vm> =
-    Endpoint::post("/v1/vms/{vm}/shutdown", Role::Operator, "Have its guest shut down").dry_run();
-const STOP: Endpoint<String, Empty, Empty, Vm> =
-    Endpoint::post("/v1/vms/{vm}/stop", Role::Operator, "End it at once, as if its power were cut").dry_run();
-const RESET: Endpoint<String, Empty, Empty, Vm> =
-    Endpoint::post("/v1/vms/{vm}/reset", Role::Operator, "Begin it anew at once, as with the reset button");
+    Endpoint::post("/v1/vms/{vm}/shutdown", Role::Operator, "Ask the guest to shut down").dry_run();
+const STOP: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+    "/v1/vms/{vm}/stop",
+    Role::Operator,
+    "Stop a virtual machine immediately, like a power cut",
+)
+.dry_run();
+const RESET: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+    "/v1/vms/{vm}/reset",
+    Role::Operator,
+    "Reset a virtual machine immediately, like the reset button",
+);
 const MIGRATE: Endpoint<String, Empty, MigrateVm, Task> =
-    Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Have it go on on another node, with its memory")
+    Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Live-migrate a virtual machine to another node")
         .dry_run()
         .starts_task();
-const FREEZE: Endpoint<String, Empty, FreezeVm, Frozen> = Endpoint::post(
-    "/v1/vms/{vm}/freeze",
-    Role::Operator,
-    "Have the file systems of its guest write what they have and stand still",
-);
+const FREEZE: Endpoint<String, Empty, FreezeVm, Frozen> =
+    Endpoint::post("/v1/vms/{vm}/freeze", Role::Operator, "Flush and freeze the guest's file systems");
 const THAW: Endpoint<String, Empty, Empty, Frozen> =
-    Endpoint::post("/v1/vms/{vm}/thaw", Role::Operator, "Let the file systems of its guest go on");
+    Endpoint::post("/v1/vms/{vm}/thaw", Role::Operator, "Thaw the guest's file systems");
 const CONSOLE: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::get("/v1/vms/{vm}/console", "Its serial console").require_role(Role::Operator);
-const SCREEN: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::get("/v1/vms/{vm}/screen", "Its screen, keyboard and mouse, as VNC (RFC 6143)")
+    Endpoint::get("/v1/vms/{vm}/console", "Connect to a virtual machine's serial console")
         .require_role(Role::Operator);
+const SCREEN: Endpoint<String, Empty, Empty, Empty> = Endpoint::get(
+    "/v1/vms/{vm}/screen",
+    "Connect to a virtual machine's screen, keyboard and mouse over VNC (RFC 6143)",
+)
+.require_role(Role::Operator);
 
-/// What a node can be asked about virtual machines.
+/// Operations on VMs.
 pub trait Vms {
-    /// Every virtual machine, by name.
+    /// Lists VMs, sorted by name.
     fn vms(&self, query: ListQuery) -> Answer<'_, List<Vm>>;
-    /// One virtual machine.
     fn vm(&self, name: String) -> Answer<'_, Vm>;
-    /// Makes a virtual machine with a disk of its own.
+    /// Creates a VM and its disks.
     fn create_vm(&self, request: CreateVm) -> Answer<'_, Task>;
-    /// Deletes a virtual machine and its disks.
+    /// Deletes a VM and its disks.
     fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, ()>;
-    /// Has it do something.
+    /// Starts, shuts down, stops or resets a VM.
     fn act_on_vm(&self, name: String, action: VmAction) -> Answer<'_, Vm>;
-    /// Has it go on on another node, with its memory.
+    /// Live-migrates a VM to another node.
     fn migrate_vm(&self, name: String, request: MigrateVm) -> Answer<'_, Task>;
-    /// Has the file systems of its guest write what they have and stand still, so that a copy of its disks is whole.
+    /// Flushes and freezes the guest's file systems, so that its disks can be copied consistently.
     fn freeze_vm(&self, name: String, request: FreezeVm) -> Answer<'_, Frozen>;
-    /// Lets them go on.
+    /// Thaws the guest's file systems.
     fn thaw_vm(&self, name: String) -> Answer<'_, Frozen>;
-    /// Its serial console.
+    /// Opens the VM's serial console.
     fn vm_console(&self, name: String) -> Answer<'_, Console>;
-    /// Its screen, keyboard and mouse, as VNC (RFC 6143).
+    /// Opens the VM's screen, keyboard and mouse over VNC (RFC 6143).
     fn vm_screen(&self, name: String) -> Answer<'_, Console>;
 }
 
@@ -423,7 +434,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Vms::vms`]; all pages.
+    /// Fetches all pages of [`Vms::vms`].
     pub async fn vms(&self) -> Result<Vec<Vm>, ApiError> {
         self.all_pages(&VMS).await
     }

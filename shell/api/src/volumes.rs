@@ -1,4 +1,4 @@
-//! Volumes, and who uses them.
+//! API types and endpoints for volumes and their sessions.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -14,49 +14,50 @@ use serde::{Deserialize, Serialize};
 /// A volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Volume {
-    /// Its number.
+    /// Volume ID.
     pub id: u64,
-    /// Its name.
+    /// Volume name.
     pub name: String,
-    /// Its size.
+    /// Size in bytes.
     pub size: u64,
-    /// Its pool.
+    /// The pool that stores the volume.
     pub pool: String,
-    /// How many copies it keeps.
+    /// Configured number of copies.
     pub copies: u8,
-    /// How well it does.
+    /// Overall health of the volume.
     pub health: Health,
-    /// When it was made.
+    /// Creation time.
     pub created_ms: u64,
-    /// Its iSCSI name.
+    /// iSCSI qualified name.
     pub iqn: String,
-    /// Another one once it was changed: what `If-Match` takes.
+    /// Revision for use with `If-Match`. Changes whenever the volume's settings, such as its size, change.
     #[serde(default)]
     pub revision: String,
 }
 
-/// A volume with everything about its segments.
+/// A volume with details of its segments and sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeDetail {
-    /// The volume.
+    /// Summary of the volume.
     #[serde(flatten)]
     pub volume: Volume,
-    /// URLs by which the initiators of each node's host reach it: node, `iscsi://…`, `nbd://…`.
+    /// The volume's `iscsi://…` and `nbd://…` URLs for each node. They use loopback addresses, so each works
+    /// only on that node's own host.
     pub urls: Vec<VolumeUrls>,
-    /// Its segments in order.
+    /// The volume's segments, in order.
     pub segments: Vec<Segment>,
-    /// Who is logged in.
+    /// Sessions of the connected initiators.
     pub sessions: Vec<Session>,
 }
 
-/// Where a node serves a volume.
+/// The URLs at which a node serves a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeUrls {
-    /// The node.
+    /// Node ID.
     pub node: u16,
-    /// Over iSCSI.
+    /// iSCSI URL.
     pub iscsi: String,
-    /// Over NBD.
+    /// NBD URL.
     pub nbd: String,
 }
 
@@ -69,22 +70,24 @@ pub struct Session {
     pub initiator: String,
     /// The volume's name.
     pub volume: Option<String>,
-    /// The node whose gateway it is.
+    /// ID of the node that the initiator is connected to.
     pub node: u16,
 }
 
-/// A segment.
+/// A segment: a 1 GiB part of a volume, replicated as a unit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Segment {
-    /// Its place in the volume.
+    /// Index of the segment within the volume.
     pub index: u32,
-    /// The node that owns it by the last grant.
+    /// ID of the node that the control plane last chose as the segment's owner. The owner orders the
+    /// segment's writes.
     pub owner: u16,
-    /// The epoch that was granted last.
+    /// The latest epoch that the control plane has granted. An epoch is a period with a fixed owner and a
+    /// fixed set of in-sync copies.
     pub granted_epoch: u64,
-    /// The epoch that is active; I/O is served when it is the granted one.
+    /// The latest epoch that an owner has activated. The segment serves I/O when this equals `granted_epoch`.
     pub active_epoch: u64,
-    /// Its copies.
+    /// The segment's copies.
     pub copies: Vec<SegmentCopy>,
 }
 
@@ -92,92 +95,95 @@ pub struct Segment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CopyState {
-    /// In the write set, and its node is up.
+    /// The copy is in the in-sync set, and its node is up.
     #[default]
     InSync,
-    /// In the write set, and its node or disk is away.
+    /// The copy is in the in-sync set, but its node or disk is unavailable.
     Away,
-    /// Being brought up to date.
+    /// The copy is being resynchronised.
     Resyncing,
-    /// Not in the write set, and nothing happens.
+    /// The copy is out of sync, and no resync is running.
     Behind,
 }
 
-/// A segment's copy.
+/// A copy of a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SegmentCopy {
-    /// On this node.
+    /// The node that holds the copy.
     pub node: u16,
-    /// On this disk.
+    /// The disk that holds the copy.
     pub disk: String,
-    /// Its state.
+    /// Current state.
     pub state: CopyState,
-    /// How far the resync is, while there is one.
+    /// Progress of the resync, if one is running.
     pub resync: Option<ResyncProgress>,
 }
 
-/// How far a resync is.
+/// The progress of a resync.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ResyncProgress {
-    /// `journal`, `changed-extents` or `full`.
+    /// Resync method: `journal` replays the missed writes, `changed-extents` copies the extents that changed,
+    /// and `full` copies all data.
     pub kind: String,
-    /// Bytes of the extents that are done: copied, or found equal.
+    /// Size in bytes of the extents already copied or found to be identical.
     pub done_bytes: u64,
-    /// Bytes of all extents that it may lack, as known now.
+    /// Total bytes to resynchronise, as currently known: the size of all extents that may be out of date on
+    /// this copy.
     pub total_bytes: u64,
 }
 
-/// The order to make a volume.
+/// A request to create a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateVolume {
-    /// Its name: 1 to 63 of a-z, 0-9 and inner hyphens.
+    /// Volume name: 1 to 63 characters from a-z, 0-9 and inner hyphens.
     pub name: String,
-    /// Its size in bytes.
+    /// Size in bytes.
     pub size: u64,
-    /// Its pool; `default` when not given.
+    /// Pool for the volume. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// How many copies; min(3, nodes) when not given.
+    /// Number of copies. Defaults to 3, or the number of nodes if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
 }
 
-/// The order to resize a volume.
+/// A request to resize a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResizeVolume {
-    /// The new size in bytes.
+    /// The new size in bytes. A volume can only grow.
     pub size: u64,
 }
 
-/// How a volume is to be deleted.
+/// Options for deleting a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteVolume {
-    /// Deletes the volume even if initiators are connected or a node does not answer: all sessions end.
+    /// Delete the volume even if initiators are connected or a node does not respond. All its sessions are
+    /// closed.
     #[serde(default)]
     pub disconnect: bool,
 }
 
 const VOLUMES: Endpoint<(), ListQuery, Empty, List<Volume>> =
-    Endpoint::get("/v1/volumes", "Every volume, by name");
+    Endpoint::get("/v1/volumes", "List volumes, sorted by name");
 const VOLUME: Endpoint<String, Empty, Empty, VolumeDetail> = Endpoint::get(
     "/v1/volumes/{volume}",
-    "One volume, with segments, owners, epochs, copies, sessions and the progress of resyncs",
+    "Get a volume with its segments, owners, epochs, copies, sessions and resync progress",
 );
 const CREATE: Endpoint<(), Empty, CreateVolume, Volume> =
-    Endpoint::post("/v1/volumes", Role::Admin, "Make a volume").dry_run();
+    Endpoint::post("/v1/volumes", Role::Admin, "Create a volume").dry_run();
 const RESIZE: Endpoint<String, Empty, ResizeVolume, Volume> =
     Endpoint::post("/v1/volumes/{volume}/resize", Role::Admin, "Change a volume's size").dry_run().if_match();
 const DELETE: Endpoint<String, DeleteVolume, Empty, Empty> =
-    Endpoint::delete("/v1/volumes/{volume}", Role::Admin, "Delete a volume and what it holds")
+    Endpoint::delete("/v1/volumes/{volume}", Role::Admin, "Delete a volume and its data")
         .dry_run()
         .if_match();
 const SALVAGE: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/volumes/{volume}/salvage",
     Role::Admin,
-    "Go on with what is left of segments of which too few in-sync copies are; acknowledged writes may be lost",
+    "Resume segments that have too few in-sync copies; acknowledged writes may be lost",
 )
 .dry_run();
 const CHECK: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
@@ -187,19 +193,17 @@ const CHECK: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
 )
 .starts_task();
 
-/// What a node can be asked about volumes.
+/// Operations on volumes.
 pub trait Volumes {
-    /// Every volume.
     fn volumes(&self, query: ListQuery) -> Answer<'_, List<Volume>>;
-    /// One volume, with segments, owners, epochs, copies and the progress of resyncs.
+    /// Returns a volume with its segments, owners, epochs, copies and resync progress.
     fn volume(&self, name: String) -> Answer<'_, VolumeDetail>;
-    /// Makes a volume.
     fn create_volume(&self, request: CreateVolume) -> Answer<'_, Volume>;
-    /// Changes a volume's size.
     fn resize_volume(&self, name: String, request: ResizeVolume) -> Answer<'_, Volume>;
-    /// Deletes a volume and what it holds.
+    /// Deletes a volume and its data.
     fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, ()>;
-    /// Goes on with what is left of segments of which too few in-sync copies are; acknowledged writes may be lost.
+    /// Resumes segments that have too few in-sync copies, using the remaining copies. Acknowledged writes may
+    /// be lost.
     fn salvage_volume(&self, name: String) -> Answer<'_, ()>;
     /// Compares all copies of a volume. The task's result is a [`crate::checks::CheckReport`].
     fn check_volume(&self, name: String) -> Answer<'_, Task>;
@@ -217,7 +221,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 impl Client {
-    /// See [`Volumes::volumes`]; all pages.
+    /// Fetches all pages of [`Volumes::volumes`].
     pub async fn volumes(&self) -> Result<Vec<Volume>, ApiError> {
         self.all_pages(&VOLUMES).await
     }
@@ -233,7 +237,8 @@ impl Client {
     pub async fn resize_volume(&self, name: &str, size: u64) -> Result<Volume, ApiError> {
         self.send(&RESIZE, name.into(), &ResizeVolume { size }).await
     }
-    /// See [`Volumes::delete_volume`]; `disconnect`: also while initiators are connected to it.
+    /// See [`Volumes::delete_volume`]. With `disconnect`, deletes the volume even if initiators are
+    /// connected.
     pub async fn delete_volume(&self, name: &str, disconnect: bool) -> Result<Empty, ApiError> {
         self.query(&DELETE, name.into(), &DeleteVolume { disconnect }).await
     }

@@ -1,5 +1,5 @@
-//! The stream of state, `GET /v1/watch`: all there is, then every change, as lines of JSON. A reader that is slow misses steps between, never the last
-//! state of anything.
+//! The state stream, `GET /v1/watch`: a full snapshot followed by every change, as JSON lines. A slow reader
+//! may miss intermediate states, but always receives the latest state of each object.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -12,40 +12,41 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A line of the stream.
+/// A message in the watch stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum WatchEvent {
-    /// An object is so now.
+    /// The current state of a new or changed object.
     Set {
-        /// What it is.
+        /// Object type.
         noun: Noun,
-        /// Its name or number.
+        /// Name or ID of the object.
         id: String,
-        /// As the API shows it.
+        /// The object in its usual API representation.
         object: serde_json::Value,
     },
-    /// An object is gone.
+    /// An object was removed.
     Gone {
-        /// What it was.
+        /// Object type.
         noun: Noun,
-        /// Its name or number.
+        /// Name or ID of the object.
         id: String,
     },
-    /// Everything up to here was said; also from time to time, when nothing changes.
+    /// A marker that all changes up to `revision` have been sent. The marker is repeated periodically while
+    /// nothing changes.
     Current {
-        /// The version of the cluster's map.
+        /// Version of the cluster map.
         revision: u64,
     },
 }
 
-/// Changes as they happen.
+/// A live stream of state changes.
 pub type WatchEventStream = BoxStream<'static, WatchEvent>;
 
-/// Everything that is watched, by what it is and its name.
+/// All watched objects, keyed by type and name.
 pub type Objects = BTreeMap<(Noun, String), serde_json::Value>;
 
-/// What leads from one state to the next.
+/// Returns the events that transform `before` into `now`.
 pub fn changes(before: &Objects, now: &Objects) -> Vec<WatchEvent> {
     let gone = before.keys().filter(|key| !now.contains_key(*key));
     let gone = gone.map(|(noun, id)| WatchEvent::Gone { noun: *noun, id: id.clone() });
@@ -59,11 +60,11 @@ pub fn changes(before: &Objects, now: &Objects) -> Vec<WatchEvent> {
 }
 
 const WATCH: Endpoint<(), Empty, Empty, WatchEvent> =
-    Endpoint::get("/v1/watch", "All there is, then every change");
+    Endpoint::get("/v1/watch", "Stream all objects, then every change");
 
-/// What a node can be asked to tell from now on.
+/// Subscription to changes of the cluster state.
 pub trait Watch {
-    /// All there is, then what changes, until the stream is dropped.
+    /// Streams a full snapshot and then every change, until the stream is dropped.
     fn watch(&self) -> Answer<'_, WatchEventStream>;
 }
 

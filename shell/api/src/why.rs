@@ -1,4 +1,4 @@
-//! What happened to a virtual machine, a node or a volume, and why.
+//! Incident reports that explain what happened to a VM, node or volume, and why.
 
 use crate::backend::Answer;
 use crate::client::Client;
@@ -9,21 +9,23 @@ pub use holdfast_account::{Account, Claim, Evidence, Missing, Source, Verdict, f
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Which time the account is about.
+/// The time that an incident report should cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WhyQuery {
-    /// Milliseconds since 1970. None: that of the latest event of importance.
+    /// Time of the incident, in milliseconds since 1970. If omitted, the report covers the object's latest
+    /// significant event.
     pub at_ms: Option<u64>,
 }
 
 const WHY: Endpoint<String, WhyQuery, Empty, Account> = Endpoint::get(
     "/v1/why/{object}",
-    "What happened to a virtual machine, a node or a volume, and why; `volume:web` is the volume",
+    "Explain what happened to a virtual machine, node or volume; `volume:web` selects a volume",
 );
 
-/// What a node can be asked about the past.
+/// Operations that explain past incidents.
 pub trait Why {
-    /// The account of a virtual machine, a node or a volume, which are looked for in this order. `volume:web` is the volume.
+    /// Returns the incident report for a VM, node or volume; the name is looked up in that order. A prefix
+    /// selects the type, as in `volume:web`.
     fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Account>;
 }
 

@@ -1,10 +1,15 @@
-//! How control's values are written, on disk and between nodes: one byte of version, the crc32c of the rest, then postcard.
-//! Postcard is not self-describing: an enum only grows at its end, and so does a value as a whole, by fields whose default is written as
-//! zeros. An earlier build leaves unread what it does not know at the end, a later one reads zeros where nothing was written
-//! (docs/decisions/0036).
+//! The control plane's encoding on disk and on the wire: a version byte, the crc32c of the payload, then the
+//! postcard payload.
 //!
-//! Version 4 is what every build reads. Version 5 is a message between nodes of a group that was recovered: its generation, then the
-//! same. From 16 on it is 16 and the format that the nodes agreed on: only builds that know that format can read the value.
+//! Postcard is not self-describing, so new enum variants must be appended. A top-level value may also grow
+//! only at its end, by fields whose default encodes as zeros. An older build ignores unknown trailing bytes,
+//! and a newer build reads missing fields as zeros (docs/decisions/0036).
+//!
+//! The version byte is one of:
+//!
+//! - 4: readable by every build.
+//! - 5: a message within a recovered Raft group. The payload starts with the group's generation.
+//! - 16 + N: readable only by builds that support the agreed format N.
 
 use crate::recover::GroupGeneration;
 use holdfast_checksum::crc32c;
@@ -13,30 +18,28 @@ use holdfast_types::read_grown;
 use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
-/// What every build reads.
+/// Version byte of values that every build can read.
 pub(crate) const VERSION: u8 = 4;
-/// A message of a later group than the first.
+/// Version byte of messages within a Raft group that `holdfast recover` created. Their payload starts with
+/// the group's generation.
 const WITH_GENERATION: u8 = 5;
-/// Plus a format: what only builds that know it read.
+/// Base of the version byte for values that require a format later than `Format::FIRST`. The version byte is
+/// this base plus the format number.
 const WITH_FORMAT: u8 = 16;
 const HEAD_BYTES: usize = 5;
 
-/// Why bytes could not be read.
+/// An error from encoding or decoding a value.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum CodecError {
-    /// Fewer bytes than the head.
+    /// The input is shorter than the header.
     #[error("{0} bytes are too few")]
     Short(usize),
-    /// Written by a version that this one does not know.
+    /// This build does not support the version byte.
     #[error("format version {found} is not known here")]
-    Version {
-        /// What was found.
-        found: u8,
-    },
-    /// The bytes are not what was written.
+    Version { found: u8 },
     #[error("the checksum does not match")]
     Checksum,
-    /// The checksum matches and the content makes no sense.
+    /// The checksum matches, but the payload is invalid.
     #[error("the content makes no sense: {0}")]
     Content(#[from] postcard::Error),
 }
@@ -45,7 +48,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     encode_as(VERSION, value)
 }
 
-/// A value that holds what builds before that format cannot read.
+/// Encodes a value that only builds supporting `format` may read.
 pub(crate) fn encode_in<T: Serialize>(format: Format, value: &T) -> Result<Vec<u8>, CodecError> {
     match format {
         Format::FIRST => encode(value),
@@ -53,12 +56,13 @@ pub(crate) fn encode_in<T: Serialize>(format: Format, value: &T) -> Result<Vec<u
     }
 }
 
-/// A value that holds an encoded one, and can be read by the same builds.
+/// Encodes `value`, which contains the already encoded bytes `encoded`. Reuses the version byte of `encoded`,
+/// so that the same builds can read both.
 pub(crate) fn encode_around<T: Serialize>(encoded: &[u8], value: &T) -> Result<Vec<u8>, CodecError> {
     encode_as(encoded.first().copied().unwrap_or(VERSION), value)
 }
 
-/// A message within the group of that generation.
+/// Encodes a message for the Raft group with the given generation.
 pub(crate) fn encode_message<T: Serialize>(
     generation: GroupGeneration,
     value: &T,
@@ -81,12 +85,12 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     decode_as(|version| version == VERSION || is_known(version), bytes)
 }
 
-/// Whether a value of that version is of a format that this build knows.
+/// Returns true if the version byte names a format that this build supports.
 fn is_known(version: u8) -> bool {
     version.checked_sub(WITH_FORMAT).is_some_and(|format| (1..=Format::KNOWN.0).contains(&u16::from(format)))
 }
 
-/// A message, and of which group it is.
+/// Decodes a message and the generation of its Raft group.
 pub(crate) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<(GroupGeneration, T), CodecError> {
     if bytes.first() == Some(&WITH_GENERATION) {
         let (generation, message) = decode_as(|version| version == WITH_GENERATION, bytes)?;
@@ -119,7 +123,8 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            // One bit of the version is the same value in a later format.
+            // Decoding must either fail or return the original value. It can succeed because flipping a bit
+            // of the version byte may yield another valid version.
             let read = decode::<(String, u64)>(&bad).unwrap_or_else(|_| ("control".into(), 7));
             assert_eq!(read, ("control".into(), 7), "bit {bit}");
             assert!(bit < 8 || decode::<(String, u64)>(&bad).is_err(), "bit {bit}");
@@ -156,7 +161,8 @@ mod tests {
         );
         let later = encode(&later).expect("it can be written");
         assert_eq!(decode(&later), Ok((7u32, String::from("seven"))), "what is not known is left unread");
-        // A length that promises much, and zeros without an end.
+        // A huge length prefix must cause an error. The decoder reads missing bytes as zeros, so without a
+        // limit it would read forever.
         let endless = encode(&u64::MAX).expect("it can be written");
         assert!(decode::<Vec<u64>>(&endless).is_err());
     }

@@ -1,4 +1,4 @@
-//! A node's part in control: start, stop, serve, propose, membership.
+//! A node's handle to the control plane: starting, stopping, serving peers and proposing commands.
 
 use crate::codec;
 use crate::group::Group;
@@ -25,33 +25,33 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Where control keeps its state, and its terms.
+/// Configuration of the control plane on one node.
 #[derive(Clone, Debug)]
 pub struct ControlConfig {
-    /// This node.
+    /// ID of this node.
     pub node: NodeId,
-    /// The directory of its database.
+    /// Directory of the control plane's database.
     pub dir: PathBuf,
-    /// The terms.
     pub timings: Timings,
-    /// This node was in the group before: if its database is gone or damaged, it has forgotten what it promised, and
-    /// waits until it is let in anew. The number is drawn for each start. None: an empty database is as it should be.
+    /// A nonce, chosen at each start, if this node has been a member of the Raft group. A missing or damaged
+    /// database then means that the node lost its Raft state and must be readmitted. `None` means that an
+    /// empty database is expected.
     pub returning: Option<u64>,
 }
 
-/// The terms of the group. A dead leader is replaced after `election_max` (its lease) and a random wait between
-/// `election_min` and `election_max`.
+/// Timing parameters of the Raft group. A dead leader is replaced after `election_max` (its lease) plus a
+/// random delay between `election_min` and `election_max`.
 #[derive(Clone, Copy, Debug)]
 pub struct Timings {
-    /// How often the leader says that it is there.
+    /// Interval between the leader's Raft heartbeats.
     pub heartbeat: Duration,
-    /// The shortest wait before an election.
+    /// Minimum election timeout.
     pub election_min: Duration,
-    /// The longest, and the length of a leader's lease.
+    /// Maximum election timeout, and the duration of the leader's lease.
     pub election_max: Duration,
-    /// How long a proposal is tried.
+    /// Timeout for a proposal, including retries.
     pub propose: Duration,
-    /// A snapshot is made after so many commands, and half as many are kept for nodes that lag.
+    /// Number of log entries between snapshots. Half as many entries are retained for lagging nodes.
     pub snapshot_every: u64,
 }
 
@@ -67,77 +67,77 @@ impl Default for Timings {
     }
 }
 
-/// The most voters. More make a majority slower and no safer; further nodes only follow.
+/// Maximum number of Raft voters. More voters slow down commits without adding safety, so further nodes join
+/// as non-voting members.
 pub const MAX_VOTERS: usize = 7;
-/// What takes longer to write than this is said not to be written.
+/// Time after which a pending database write is reported as stalled.
 const REPORT_STALL_AFTER: Duration = Duration::from_secs(2);
-/// How long to wait before asking again who leads.
+/// Delay between attempts to reach the leader.
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// A request that finds no leader asks the voters for one after this many attempts.
+/// Number of failed attempts to reach the leader after which this node asks all voters whether they lead.
 const SEARCH_AFTER_ATTEMPTS: usize = 10;
 
-/// Why control could not start.
+/// The reason why the control plane could not start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// Its database could not be opened.
+    /// The database could not be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The timings contradict each other.
     #[error("the timings of control contradict each other: {0}")]
     Timings(#[from] openraft::ConfigError),
-    /// The library failed while starting; its log or snapshot cannot be used.
+    /// openraft failed to start because the log or snapshot is unusable.
     #[error("control could not start: {0}")]
     Library(#[from] openraft::error::Fatal<u64>),
 }
 
-/// Why a proposal brought nothing.
+/// The reason why a proposal failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ProposeError {
-    /// The cluster refused it.
+    /// The cluster rejected the command.
     #[error(transparent)]
     Rejected(#[from] CommandError),
-    /// There is no leader, or none that can reach a majority. Nothing was done.
+    /// No leader with a majority is available. The command was not applied.
     #[error("the cluster's control has no majority at present; nothing was changed")]
     Unavailable,
-    /// It may have been done or not.
+    /// The command may or may not have been applied.
     #[error("the cluster's control did not answer in time; the change may have been made or not")]
     Unknown,
-    /// It is too long.
+    /// The encoded command exceeds the size limit.
     #[error("the command is {bytes} bytes long; at most {max} are possible")]
     TooLong {
-        /// How long.
+        /// Encoded size of the command.
         bytes: usize,
-        /// How long it may be.
+        /// The size limit, in bytes.
         max: usize,
     },
 }
 
-/// Figures for status and metrics.
+/// A snapshot of the Raft state, for status output and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlMetrics {
     /// The election term.
     pub term: u64,
     /// The index of the last log entry.
     pub last_log: Option<u64>,
-    /// The index of the last applied one.
+    /// The index of the last applied log entry.
     pub applied: Option<u64>,
-    /// The index up to which the last snapshot goes.
+    /// The index of the last log entry that the latest snapshot covers.
     pub snapshot: Option<u64>,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
-    /// Whether this node leads.
     pub is_leader: bool,
-    /// Who votes.
     pub voters: Vec<NodeId>,
-    /// Who only follows.
+    /// The non-voting members.
     pub learners: Vec<NodeId>,
-    /// A change of who votes is half done: majorities of the voters before and after it are needed until it is ended.
+    /// True during a voter change (joint consensus), when both the old and the new voters must form a
+    /// majority.
     pub joint: bool,
-    /// Why it stopped by itself, when it did: its database failed.
+    /// The fatal error, such as a database failure, that stopped Raft on this node.
     pub failed: Option<String>,
 }
 
-/// A node's part in control. Clones are the same part.
+/// A node's handle to the control plane. Clones share the same state.
 #[derive(Clone)]
 pub struct Control {
     node: NodeId,
@@ -146,12 +146,12 @@ pub struct Control {
     timings: Timings,
     damage: Option<DatabaseDamage>,
     pub(crate) writing: WriteMonitor,
-    /// What `peers.map` shows.
+    /// The sender that publishes new cluster maps to the watch channel `peers.map`.
     pub(crate) map_sender: watch::Sender<Arc<ClusterMap>>,
 }
 
 impl Control {
-    /// Opens the database and takes part. A node without a log waits to be bootstrapped or added.
+    /// Opens the database and starts Raft. A node without a log waits to be bootstrapped or added.
     pub fn start(
         config: ControlConfig,
         transport: Arc<dyn Transport>,
@@ -160,8 +160,9 @@ impl Control {
             let ControlConfig { node, dir, timings, returning } = config;
             let (writer, mut loaded, damage) = open(&dir, node, returning.is_some())?;
             let forgot = returning.filter(|_| loaded.is_empty());
-            // openraft would resume a stored leadership without an election. After a restore from an older copy, it would
-            // then write new entries under log ids that the other nodes already have (decision 0046).
+            // Mark this node's vote for itself as uncommitted, so that it must win a new election. Otherwise
+            // openraft would resume the stored leadership. If the database was restored from an older copy,
+            // the node would then reuse log IDs that its peers already have (decision 0046).
             if let Some(vote) = loaded.vote.as_mut().filter(|vote| vote.leader_id.node_id == raft_id(node)) {
                 vote.committed = false;
             }
@@ -180,29 +181,29 @@ impl Control {
         .boxed()
     }
 
-    /// What was found damaged when this run began: the database, or one file of it, which was mended from the other one
-    /// unless this node has forgotten.
+    /// Returns the database damage found at startup, if any. The database is mirrored in two files, and one
+    /// damaged file is repaired from the other. If both were unusable, this node has lost its Raft state.
     pub fn damage(&self) -> Option<&DatabaseDamage> {
         self.damage.as_ref()
     }
 
-    /// Why this node's part in control stands still, if its database has not been written for a while. It goes on when it
-    /// is; to the others this node is slow until then.
+    /// Returns the reason why database writes are failing or stalled, if they are. Until they resume, this
+    /// node looks slow to its peers.
     pub fn write_stall_reason(&self) -> Option<String> {
         self.writing.stall_reason(REPORT_STALL_AFTER)
     }
 
-    /// Whether it takes this node long to write what control decides: another one should lead.
+    /// Returns true if this node's database writes are slow, so another node should lead.
     pub fn writes_slowly(&self) -> bool {
         self.writing.is_slow()
     }
 
-    /// Whether this node has forgotten what it promised, and waits to be let in anew.
+    /// Returns true if this node lost its Raft state and is waiting to be readmitted.
     pub fn has_lost_state(&self) -> bool {
         self.peers.group.lost_state_nonce().is_some()
     }
 
-    /// Makes this node a cluster of one and proposes `command`. Safe to repeat.
+    /// Makes this node a single-node cluster and proposes `command`. Safe to retry.
     pub fn bootstrap(&self, command: Command) -> BoxFuture<'_, Result<CommandResult, ProposeError>> {
         async move {
             let address = match &command {
@@ -211,7 +212,7 @@ impl Control {
             };
             let members = BTreeMap::from([(raft_id(self.node), BasicNode::new(address))]);
             match self.raft.initialize(members).await {
-                // It was done before.
+                // `NotAllowed` means that the group is already initialised.
                 Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                     self.propose(command).await
                 }
@@ -221,24 +222,25 @@ impl Control {
         .boxed()
     }
 
-    /// The map as this node has it: every change, in order, a little late.
+    /// Subscribes to this node's cluster map. Updates arrive in order but may lag behind the leader.
     pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.peers.map.clone()
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns the leader, as far as this node knows.
     pub fn leader(&self) -> Option<NodeId> {
         self.raft.metrics().borrow().current_leader.map(node_id)
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Returns true if this node believes that it is the leader.
     pub fn is_leader(&self) -> bool {
         self.raft.metrics().borrow().state == ServerState::Leader
     }
 
-    /// Asks for an election now, when the leader is known to be gone. Its lease is waited out all the same.
+    /// Triggers an election when the leader is known to be dead. The voters still wait for its lease to
+    /// expire.
     pub(crate) async fn elect(&self) {
-        // Only a stopped group refuses.
+        // This fails only if Raft has stopped.
         let _ = self.raft.trigger().elect().await;
     }
 
@@ -247,26 +249,23 @@ impl Control {
         self.raft.runtime_config().elect(allowed);
     }
 
-    /// Whether this node was ever let into a group: whether it has a log.
+    /// Returns true if this node has a log, which means that it was admitted to a Raft group.
     pub fn has_joined(&self) -> BoxFuture<'_, bool> {
         async move {
-            // A group that has stopped had one.
+            // An error means that Raft has stopped. Treat the node as joined in that case.
             self.raft.is_initialized().await.unwrap_or(true)
         }
         .boxed()
     }
 
-    /// The terms.
     pub(crate) fn timings(&self) -> &Timings {
         &self.timings
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Figures.
     pub fn metrics(&self) -> ControlMetrics {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
@@ -285,17 +284,17 @@ impl Control {
         }
     }
 
-    /// Stops taking part. What was answered is on disk already.
+    /// Stops Raft on this node. All acknowledged changes are already on disk.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {
-            // It fails only when it stopped before.
+            // This fails only if Raft has already stopped.
             let _ = self.raft.shutdown().await;
         }
         .boxed()
     }
 
-    /// Proposes a command and waits until it is applied here or at the leader. Tried over leader changes while
-    /// a repeat can do no harm.
+    /// Proposes a command and waits until the leader has applied it. Retries across leader changes as long as
+    /// a retry is safe.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<CommandResult, ProposeError>> {
         async move {
             let bytes = codec::encode(&command).map_or(0, |b| b.len());
@@ -326,8 +325,8 @@ impl Control {
         .boxed()
     }
 
-    /// The map with everything in it that was answered before this was called. None when the leader cannot be
-    /// reached, or cannot reach a majority.
+    /// Returns a map that includes every command acknowledged before this call. Returns `None` if the leader
+    /// is unreachable or has no majority.
     pub fn linearizable_map(&self) -> BoxFuture<'_, Option<Arc<ClusterMap>>> {
         async move {
             let wait = self.timings.propose;
@@ -345,8 +344,8 @@ impl Control {
         .boxed()
     }
 
-    /// Gives a request to the leader, wherever it is, until `judge` is content or the time is over. `judge`
-    /// gets None when nothing came back although the request may have arrived.
+    /// Sends a request to the leader, retrying until `judge` accepts a response or `wait` has elapsed.
+    /// `judge` receives `None` if there was no response but the request may have arrived.
     pub(crate) async fn with_leader<T>(
         &self,
         wait: Duration,
@@ -378,7 +377,8 @@ impl Control {
                 }
             }
             self.leader_change(deadline).await?;
-            // The leader may be unable to announce itself, for example because this node has a new address.
+            // After repeated failures, ask the voters for the leader. The leader's own messages may not reach
+            // this node, for example because this node has a new address.
             if (turn + 1) % SEARCH_AFTER_ATTEMPTS == 0
                 && let LeaderSearch::Found(leader) = timeout_at(deadline, self.search_leader()).await.ok()?
             {
@@ -388,7 +388,7 @@ impl Control {
         None
     }
 
-    /// Waits a moment, or until another leader is known. None when the time is over.
+    /// Waits briefly, or until a different leader is known. Returns `None` if the deadline has passed.
     async fn leader_change(&self, deadline: Instant) -> Option<()> {
         let now = Instant::now();
         if now >= deadline {
@@ -397,7 +397,7 @@ impl Control {
         let mut metrics = self.raft.metrics();
         let before = metrics.borrow().current_leader;
         let other = metrics.wait_for(|m| m.current_leader != before && m.current_leader.is_some());
-        // A leader that is back under the same number is not a change: ask again soon in any case.
+        // A re-elected leader does not show up as a change, so always retry after a short delay.
         let _ = timeout(LEADER_RETRY_DELAY.min(deadline - now), other).await;
         Some(())
     }
@@ -409,7 +409,7 @@ impl Control {
         listed.map(|n| n.addr.clone()).unwrap_or_default()
     }
 
-    /// Answers a peer. `from` is its verified identity.
+    /// Handles a request from a peer. `from` must be the peer's verified identity.
     pub fn serve(&self, from: NodeId, request: Bytes) -> BoxFuture<'_, Bytes> {
         async move {
             let readable = request.len() <= MAX_MESSAGE_BYTES;
@@ -417,7 +417,7 @@ impl Control {
                 Some(Ok((group, request))) => self.answer(from, group, request).await,
                 Some(Err(_)) | None => Response::Fault(Fault::Malformed),
             };
-            // An answer is made of what was read or of the map's own types: it can be written.
+            // Encoding cannot fail: a response contains only decoded values and the map's own types.
             codec::encode(&response).unwrap_or_default().into()
         }
         .boxed()
@@ -438,7 +438,7 @@ impl Control {
                 let generation = self.peers.group.generation().0;
                 return Response::Fault(Fault::OtherGroup { generation });
             }
-            // Its database has failed, and with it all of its control.
+            // The database has failed, which stops the control plane on this node.
             Err(_) => return stopped(),
         }
         if request.vote().is_some_and(|vote| vote.leader_id.node_id != raft_id(from)) {
@@ -456,10 +456,11 @@ impl Control {
                 }
                 Err(RaftError::Fatal(_)) => stopped(),
             },
-            // It takes part already.
+            // Report success for a repeated readmission, because this node already participates in the group.
             Request::Readmit { .. } => Response::MemberChanged,
             Request::Elect => {
-                // Whoever asks can only lose by it; what decides is the votes.
+                // Start an election without checking that the sender is the leader. Another sender gains
+                // nothing, because the voters still decide the result.
                 self.elect().await;
                 Response::Electing
             }
@@ -467,14 +468,15 @@ impl Control {
         }
     }
 
-    /// Does what only the leader can.
+    /// Handles a request that only the leader can serve.
     async fn serve_as_leader(&self, request: Request) -> Response {
         if !self.is_leader() || self.is_stalled() {
             return Response::NotLeader;
         }
         tokio::select! {
             response = self.dispatch_leader_request(request) => response,
-            // Another node will lead, and may find what this one began.
+            // Stop waiting if this node's database stalls. The outcome is unknown, because the next leader
+            // may still commit the request.
             () = self.until_stalled() => Response::Unknown,
         }
     }
@@ -483,7 +485,8 @@ impl Control {
         match request {
             Request::Propose(command) => match self.raft.client_write(command).await {
                 Ok(written) => Response::Proposed(written.data),
-                // It led when it took the command: the entry may survive.
+                // Report the outcome as unknown. This node accepted the command as the leader, so the log
+                // entry may still be committed.
                 Err(_) => Response::Unknown,
             },
             Request::ReadIndex => match self.raft.ensure_linearizable().await {
@@ -502,7 +505,8 @@ impl Control {
     }
 }
 
-/// Opens the database. When both files are damaged and others have the group's log, they are put aside.
+/// Opens the database. If neither of its two mirrored files is usable and this node has been a member before,
+/// moves them aside and starts empty.
 fn open(
     dir: &Path,
     node: NodeId,
@@ -518,7 +522,7 @@ fn open(
     }
 }
 
-/// What `with_leader` does with an answer.
+/// The action that `with_leader` takes after a response.
 pub(crate) enum ResponseAction<T> {
     Return(T),
     Retry,
@@ -528,14 +532,14 @@ pub(crate) fn stopped() -> Response {
     Response::Fault(Fault::Stopped)
 }
 
-/// Another copy of a request for the leader, to try again with.
+/// Clones a request to the leader for a retry.
 fn copy_of(request: &Request) -> Request {
     match request {
         Request::Propose(command) => Request::Propose(command.clone()),
         Request::AddMember { node, address } => Request::AddMember { node: *node, address: address.clone() },
         Request::RemoveMember { node } => Request::RemoveMember { node: *node },
         Request::Map { than } => Request::Map { than: *than },
-        // The others are not repeated; a read is the same each time.
+        // `ReadIndex` is the only other request that is retried.
         _ => Request::ReadIndex,
     }
 }

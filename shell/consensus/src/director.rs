@@ -1,5 +1,5 @@
-//! The task that keeps owners alive: it sends and hears heartbeats on every node, and on the leader's proposes what
-//! follows from them. What that is, holdfast-director decides.
+//! The director task. It exchanges heartbeats on every node, and on the leader it proposes the resulting
+//! commands, such as takeovers. The decision logic is in holdfast-director.
 
 use crate::codec;
 use crate::control::{Control, ProposeError};
@@ -21,77 +21,75 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// The terms of the director.
+/// Configuration of the director.
 #[derive(Clone, Debug)]
 pub struct DirectorConfig {
-    /// Those of the failure detector.
     pub detector: DetectorConfig,
-    /// Those by which paths are chosen.
     pub paths: PathConfig,
-    /// This run of the daemon, sent with each beat.
+    /// This daemon's incarnation, sent with each heartbeat.
     pub incarnation: ProcessIncarnation,
-    /// The latest format that this build knows, sent with each beat as well.
+    /// The latest format that this build supports, sent with each heartbeat.
     pub max_format: Format,
-    /// How long the leader waits.
     pub terms: LeaderTimeouts,
-    /// The clock: a boot clock, as the engine's.
+    /// The clock for failure detection and path selection. It counts from boot, like the engine's clock.
     pub now: fn() -> Time,
 }
 
-/// What the director noticed or did, for the event log.
+/// An observation or action of the director, for the event log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirectorEvent {
-    /// The detector thinks differently of a node.
+    /// The failure detector changed a node's liveness.
     Liveness {
-        /// Which.
         node: NodeId,
-        /// What it thinks now.
+        /// The node's new state.
         liveness: Liveness,
     },
-    /// Something about the way to a node.
+    /// The path to a peer, or its packet loss, changed.
     Path(PathEvent),
-    /// Control recorded, by this leader's proposal, that nodes are down or up and that grants were made.
+    /// This leader committed a batch of node state changes and grants.
     Directed {
-        /// Down.
+        /// Nodes that were marked as down.
         down: Vec<NodeId>,
-        /// Up.
+        /// Nodes that were marked as up.
         up: Vec<NodeId>,
-        /// How many grants were accepted.
+        /// Number of accepted grants.
         grants: usize,
-        /// How long the proposal took.
+        /// Duration of the proposal.
         took: Duration,
     },
-    /// A proposal of this leader's brought nothing.
+    /// A proposal of this leader failed.
     Failed(ProposeError),
-    /// Segments with too few copies in reach; said when their number changes.
+    /// Segments with too few reachable copies. Emitted when the list changes.
     Waiting(Vec<BlockedSegment>),
-    /// This node takes long to write what is decided, and passed the lead on.
+    /// This node transferred its leadership because its database writes are slow.
     PassedLeadSlow,
-    /// This node receives no heartbeats from a majority that it can reach, and passed the lead on.
+    /// This node transferred its leadership because it is deaf: it reaches a majority but receives no
+    /// heartbeats from it.
     PassedLeadDeaf,
-    /// Control recorded, by this leader's proposal, that lost copies are placed anew.
+    /// This leader committed replacements of lost copies.
     Replaced(Vec<Replacement>),
-    /// Lost copies that no disk can take over; said when they change.
+    /// Lost copies for which no replacement disk is available. Emitted when the list changes.
     Unplaced(Vec<Unplaced>),
-    /// Every node knows this format, and the cluster has it from now on.
+    /// The cluster switched to this format, because every node supports it.
     Raised(Format),
-    /// Control recorded, by this leader's proposal, that virtual machines start.
+    /// This leader committed VM starts.
     Started(Vec<PlannedStart>),
 }
 
-/// After a failed proposal.
+/// Minimum delay between a failed proposal and the next proposal.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-/// Between attempts to pass the lead on.
+/// Minimum interval between attempts to transfer leadership.
 const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// After a look at the map that brought nothing, so many times as long as it took.
+/// Length of the pause after a planning pass that found nothing to propose, as a multiple of the time that
+/// the pass took. The pause limits the CPU time spent on planning.
 const REST_FACTOR: u32 = 4;
-/// The map is looked at anew at least so often, for grants that are stuck.
+/// Interval at which planning runs even without a map change, to detect activation timeouts.
 const REPLAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A proposal under way.
+/// A proposal in flight.
 type Proposal = BoxFuture<'static, (Decision, Duration, Result<CommandResult, ProposeError>)>;
 
-/// Runs the failure detector and, on the leader's node, acts on it.
+/// The task that runs the failure detector and, on the leader, acts on its results.
 pub struct Director {
     control: Control,
     network: Arc<dyn HeartbeatNetwork>,
@@ -100,30 +98,33 @@ pub struct Director {
     map: watch::Receiver<Arc<ClusterMap>>,
     detector: Detector,
     paths: Paths,
-    /// Beats that were sent to everybody.
+    /// Number of heartbeat rounds sent.
     beats: u64,
-    /// The run that each node's last beat named, and the latest format that it knows.
+    /// The daemon incarnation and the latest supported format from each node's last heartbeat.
     last_heartbeats: BTreeMap<NodeId, (ProcessIncarnation, Format)>,
-    /// Other nodes that take long to write what control decides, or cannot, as they say.
+    /// Peers that report slow or stalled database writes.
     slow: BTreeSet<NodeId>,
     hearing: DeafnessTracker,
-    /// A deaf node's search for a leader, while it is under way.
+    /// The leader search in progress, while this node is deaf.
     search: Option<BoxFuture<'static, LeaderSearch>>,
-    /// The earliest time for another attempt to pass the lead on.
+    /// The earliest time for the next attempt to transfer leadership.
     next_transfer_at: Instant,
-    /// The event to log when such an attempt has succeeded.
+    /// The event to log once the leadership transfer has succeeded.
     transfer_event: Option<DirectorEvent>,
     leader: Leader,
     started: Instant,
-    /// When beats were sent last.
+    /// Time of the last heartbeat round.
     ticked: Instant,
     waiting: Vec<BlockedSegment>,
     unplaced: Vec<Unplaced>,
     proposal: Option<Proposal>,
-    /// Not before this moment, after a failure.
+    /// The earliest time for the next proposal after a failure.
     retry_at: Instant,
-    /// Nor before this one, after a look at the map that brought nothing, unless a node came or went. A look takes longer the more
-    /// segments there are, and the map changes at every step of each when a host fails or comes back.
+    /// End of the pause that follows a planning pass with nothing to propose. A change in a node's liveness
+    /// ends the pause early.
+    ///
+    /// The pause keeps planning from using all the CPU time. Each map change triggers a pass over all
+    /// segments, and a failing or returning host causes several map changes per segment.
     idle_until: Instant,
     next_replan_at: Instant,
     dirty: bool,
@@ -131,7 +132,7 @@ pub struct Director {
 }
 
 impl Director {
-    /// Ready to run. Events that nobody takes are dropped.
+    /// Creates a director. Events are dropped if the `events` channel is full or closed.
     pub fn new(
         control: Control,
         network: Arc<dyn HeartbeatNetwork>,
@@ -172,7 +173,7 @@ impl Director {
         }
     }
 
-    /// Runs until it is dropped, or control is.
+    /// Runs until the future or the control plane is dropped.
     pub fn run(mut self) -> BoxFuture<'static, ()> {
         async move {
             let interval = Duration::from_nanos(self.config.detector.interval.0);
@@ -186,7 +187,9 @@ impl Director {
                     fact = network.receive() => {
                         let is_beat = matches!(fact, HeartbeatEvent::Beat { .. });
                         self.on_heartbeat_event(fact);
-                        // Beats that are sent by turns wake every node for each; together, for all of them.
+                        // Tick early if a peer's heartbeat arrives in the second half of the interval. This
+                        // aligns the heartbeats of all nodes, so that each node wakes once per round instead
+                        // of once per peer.
                         if is_beat && self.ticked.elapsed() >= interval / 2 {
                             ticks.reset();
                             self.tick().await;
@@ -215,7 +218,7 @@ impl Director {
     }
 
     fn emit(&self, event: DirectorEvent) {
-        // The event log is behind: these are not worth waiting for.
+        // Drop the event if the event log is lagging; the director must not block on it.
         let _ = self.events.try_send(event);
     }
 
@@ -235,7 +238,7 @@ impl Director {
         self.leader.observe_map(self.uptime(), &map);
     }
 
-    /// For how long this director runs, on a clock that stands still while the host sleeps.
+    /// Returns the time since this director started, excluding time during which the host was suspended.
     fn uptime(&self) -> Time {
         Time(self.started.elapsed().as_nanos() as u64)
     }
@@ -246,7 +249,7 @@ impl Director {
             HeartbeatEvent::Beat { from, path, beat } => {
                 let Ok(beat) = codec::decode::<Beat>(&beat) else { return };
                 let known = self.map.borrow().nodes.get(&from).map(|n| n.incarnation);
-                // A beat of an earlier run was under way when that run ended.
+                // Ignore delayed heartbeats from an earlier daemon incarnation.
                 if known.is_some_and(|current| beat.incarnation >= current) {
                     self.detector.heartbeat(now, from);
                     let lossy = beat.status.lossy.iter().map(|(node, _)| *node);
@@ -285,7 +288,9 @@ impl Director {
             self.on_liveness_change(verdict);
             let dead_leader = self.control.leader() == Some(verdict.node);
             if verdict.liveness == Liveness::Dead && dead_leader && self.first_in_line() {
-                // No need to wait out the rest of a random term. The others still honour the leader's lease.
+                // The leader is dead, so start an election now instead of waiting for the random election
+                // timeout. This is safe even if the leader is alive, because the voters refuse to vote until
+                // its lease expires.
                 self.control.elect().await;
             }
         }
@@ -293,7 +298,8 @@ impl Director {
         if leads && self.hearing.should_resign(self.uptime()) {
             self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
         } else if leads && self.control.writes_slowly() {
-            // Every change of the map waits for the leader's disk.
+            // Transfer the leadership to a live voter that is not slow. This node's slow database writes
+            // delay every change to the map.
             let is_unfit = |n: &NodeId| self.liveness(*n) != Liveness::Alive || self.slow.contains(n);
             let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
             self.pass_lead(unfit, DirectorEvent::PassedLeadSlow);
@@ -315,7 +321,8 @@ impl Director {
         self.idle_until = Instant::now();
     }
 
-    /// Returns the detector's verdict. A node that has never run is suspect.
+    /// Returns the node's liveness according to the failure detector. This node is always alive, and a node
+    /// that has never started is suspect.
     fn liveness(&self, node: NodeId) -> Liveness {
         match node == self.control.node() {
             true => Liveness::Alive,
@@ -334,7 +341,8 @@ impl Director {
         }
     }
 
-    /// Starts to hand the lead to a voter outside `not_to`, and logs `event` once this node no longer leads.
+    /// Starts transferring leadership to a voter outside `not_to`, and logs `event` once this node no longer
+    /// leads.
     fn pass_lead(&mut self, not_to: BTreeSet<NodeId>, event: DirectorEvent) {
         let is_successor = |n: &NodeId| *n != self.control.node() && !not_to.contains(n);
         if Instant::now() < self.next_transfer_at || !self.control.metrics().voters.iter().any(is_successor) {
@@ -347,7 +355,8 @@ impl Director {
         tokio::spawn(async move { control.hand_over_lead(&not_to).await });
     }
 
-    /// Whether this node is the lowest voter that lives, so that not all call an election at once. One that is slow comes last.
+    /// Returns true if this node is the live voter with the lowest ID, ranking slow nodes last. Only that
+    /// node triggers an early election, to avoid competing candidates.
     fn first_in_line(&self) -> bool {
         let alive = |n: &NodeId| self.liveness(*n) == Liveness::Alive;
         let is_slow = |n: &NodeId| match *n == self.control.node() {
@@ -373,7 +382,7 @@ impl Director {
             let deaf = self.paths.deaf_to(now, node.id);
             let beat =
                 Beat { incarnation, deaf, status: said.clone(), filler: filler.clone(), max_format: knows };
-            // Numbers and bytes: it can be written.
+            // Encoding plain numbers and bytes cannot fail.
             let beat: Bytes = codec::encode(&beat).unwrap_or_default().into();
             self.network.send(node.id, &node.address, PeerPath::Direct, beat.clone());
             if self.paths.should_relay_heartbeat(now, node.id) {
@@ -382,14 +391,16 @@ impl Director {
         }
     }
 
-    /// Proposes what is to be done, if this node leads and nothing is under way.
+    /// Plans and proposes the next batch, if this node is the leader and no proposal is in flight.
     fn maybe_propose(&mut self) {
         let now = Instant::now();
         let is_due = self.dirty && self.proposal.is_none() && now >= self.retry_at.max(self.idle_until);
         if !is_due || !self.control.is_leader() {
             return;
         }
-        // An isolated leader proposes nothing either, but records which segments wait: `holdfast why` needs that.
+        // A deaf leader proposes nothing, so skip planning. The exception is an isolated leader, which cannot
+        // reach a majority either. It plans without proposing, to record the blocked segments for
+        // `holdfast why`.
         if self.hearing.is_deaf() && !self.hearing.is_isolated() {
             return;
         }
@@ -408,7 +419,7 @@ impl Director {
         self.proposal = Some(proposal.boxed());
     }
 
-    /// What the leader's node knows of each node.
+    /// Returns this node's current observation of every node.
     fn observations(&self, map: &ClusterMap) -> BTreeMap<NodeId, NodeObservation> {
         let me = self.control.node();
         let seen = |node: &NodeId| match *node == me {
@@ -446,7 +457,7 @@ impl Director {
     }
 
     fn proposed(&mut self, done: Decision, took: Duration, result: Result<CommandResult, ProposeError>) {
-        // The map has changed, or the same is to be tried again.
+        // Plan again: either the map has changed, or the proposal must be retried.
         self.dirty = true;
         match result {
             Ok(result) => {

@@ -1,9 +1,9 @@
-//! Which group this node's control is of, and what the others say about that; and who has forgotten.
+//! Tracks this node's Raft group, its membership status, and the nodes that lost their Raft state.
 //!
-//! A node that was in the group and has an empty database has forgotten for whom it voted and what it acknowledged (its
-//! database was damaged, or is gone). To the group it must be as one that is down, or an entry that a majority had could
-//! be lost, and a term have two leaders: it answers nothing until the leader has taken it out of the group, and only then
-//! is it let in, as one that joins.
+//! A member with an empty database has lost the record of its votes and acknowledgements. The group must
+//! treat it as down; otherwise a committed entry could be lost, or a term could have two leaders. The node
+//! therefore rejects all requests until the leader has removed it from the group. It is then readmitted like
+//! a new node.
 
 use crate::codec;
 use crate::recover::GroupGeneration;
@@ -15,31 +15,33 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// What other nodes say of this one.
+/// This node's membership status, as reported by its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipStatus {
-    /// Nothing against it.
+    /// No peer has rejected this node.
     Member,
-    /// It was removed from the cluster.
+    /// This node was removed from the cluster.
     Removed,
-    /// They are of a later group, that was made because this one's majority was taken for lost.
+    /// A peer belongs to a newer Raft group, created by a recovery after this group's majority was declared
+    /// lost.
     Superseded,
 }
 
-/// Shared by everything that speaks for this node.
+/// The Raft group state shared by all code that sends or serves this node's requests.
 #[derive(Clone)]
 pub(crate) struct Group(Arc<Inner>);
 
 struct Inner {
-    /// None: this node was in no group yet.
+    /// The group's generation. `None` until this node first joins a group.
     generation: Mutex<Option<GroupGeneration>>,
-    /// Some: this node has forgotten; the number is drawn for this run, so that a word to an earlier run counts no more.
+    /// A nonce that is set while this node has lost its Raft state. It changes at each start, so a
+    /// readmission meant for an earlier daemon incarnation is rejected.
     lost_state_nonce: Mutex<Option<u64>>,
-    /// Others that have, as they said themselves.
+    /// Peers that reported the loss of their Raft state.
     peers_with_lost_state: watch::Sender<BTreeSet<NodeId>>,
-    /// How often each of the others was found to have less than it had acknowledged.
+    /// Number of times that each peer's log was shorter than it had acknowledged.
     reverted: watch::Sender<BTreeMap<NodeId, u64>>,
-    /// Held while a node that is in no group enters one.
+    /// A lock held while this node joins its first group.
     entering: tokio::sync::Mutex<()>,
     writer: Writer,
     status: watch::Sender<MembershipStatus>,
@@ -58,18 +60,18 @@ impl Group {
         }))
     }
 
-    /// The group that this node speaks for.
+    /// Returns the generation of this node's group, or zero if it has none yet.
     pub(crate) fn generation(&self) -> GroupGeneration {
         self.known().unwrap_or_default()
     }
 
     fn known(&self) -> Option<GroupGeneration> {
-        // Nothing panics while it is held.
+        // Ignore poisoning, because no code panics while holding this lock.
         *self.0.generation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a message of that group is for this node. The first one that comes to a node without a group decides of
-    /// which it is, and that is on the disk before anything else of it is.
+    /// Returns true if this node accepts messages from the group `theirs`. A node without a group adopts the
+    /// first generation that it sees, and persists it before handling the message.
     pub(crate) async fn admits(&self, theirs: GroupGeneration) -> io::Result<bool> {
         if self.known().is_none() {
             let _entering = self.0.entering.lock().await;
@@ -82,42 +84,43 @@ impl Group {
         Ok(self.known() == Some(theirs))
     }
 
-    /// Whether a message of that group is for this node, once it is in one.
+    /// Returns true if this node belongs to the group `theirs` or to no group yet.
     pub(crate) fn may_enter(&self, theirs: GroupGeneration) -> bool {
         self.known().is_none_or(|ours| ours == theirs)
     }
 
-    /// The number under which this run has forgotten, if it has.
+    /// Returns this daemon incarnation's nonce if the node has lost its Raft state.
     pub(crate) fn lost_state_nonce(&self) -> Option<u64> {
         *self.0.lost_state_nonce.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What this node votes for and acknowledges from now on is on its disk.
+    /// Records that this node was readmitted. From now on, its database holds all its votes and
+    /// acknowledgements.
     pub(crate) fn mark_readmitted(&self) {
         *self.0.lost_state_nonce.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// The others that have forgotten.
+    /// Subscribes to the set of peers that lost their Raft state.
     pub(crate) fn peers_with_lost_state(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.0.peers_with_lost_state.subscribe()
     }
 
-    /// Another node has not forgotten, or not any more.
+    /// Records that a peer has its Raft state or was readmitted.
     pub(crate) fn clear_lost_state(&self, node: NodeId) {
         self.0.peers_with_lost_state.send_if_modified(|known| known.remove(&node));
     }
 
-    /// Another node has less than it had acknowledged.
+    /// Records that a peer's log is shorter than it had acknowledged.
     pub(crate) fn reverted(&self, node: NodeId) {
         self.0.reverted.send_modify(|known| *known.entry(node).or_default() += 1);
     }
 
-    /// How often that was found of each.
+    /// Subscribes to the number of times that each peer's log was shorter than it had acknowledged.
     pub(crate) fn reversions(&self) -> watch::Receiver<BTreeMap<NodeId, u64>> {
         self.0.reverted.subscribe()
     }
 
-    /// What another node answers instead of doing what it was asked.
+    /// Updates the membership state from a peer's error response.
     pub(crate) fn record_fault(&self, by: NodeId, fault: Fault) {
         let standing = match fault {
             Fault::Removed => MembershipStatus::Removed,

@@ -1,4 +1,4 @@
-//! What heartbeats say, and what carries them.
+//! The content of heartbeats, and the interface of their transport.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -7,81 +7,75 @@ use holdfast_types::{NodeId, Packets, PeerPath, ProcessIncarnation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Carries heartbeats, on connections that nothing else uses.
+/// A transport for heartbeats, which uses dedicated connections.
 pub trait HeartbeatNetwork: Send + Sync + 'static {
-    /// Sends a few bytes to the node that way, or drops them. Never waits.
+    /// Sends a heartbeat over `path`, or drops it. Never blocks.
     fn send(&self, to: NodeId, address: &str, path: PeerPath, beat: Bytes);
-    /// There are no other nodes than these.
+    /// Discards the state of all peers that are not in `nodes`.
     fn keep_paths(&self, nodes: &BTreeSet<NodeId>);
-    /// This way leads to the node now, for all that goes there, or none does.
+    /// Selects the path for all traffic to the node. `None` means that no path is known.
     fn use_path(&self, to: NodeId, path: Option<PeerPath>);
-    /// The nodes that this one does not reach directly, or not for every purpose.
+    /// Returns the peers that this node cannot reach directly for some or all kinds of traffic.
     fn broken(&self) -> Vec<NodeId>;
-    /// That node says this of itself; so does this one, with each beat.
+    /// Records the status that a node sent in a heartbeat. Also called with this node's own status on every
+    /// round.
     fn record_status(&self, from: NodeId, said: HeartbeatStatus);
-    /// The next fact. Safe to drop while waiting.
+    /// Waits for the next event. This method is cancel safe.
     fn receive(&self) -> BoxFuture<'_, HeartbeatEvent>;
 }
 
-/// What a node says of itself with each beat, for whoever asks another node what is wrong.
+/// The status that a node sends with each heartbeat, so that any other node can report its problems.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct HeartbeatStatus {
-    /// The nodes that it does not reach directly.
+    /// Peers that the sender cannot reach directly.
     pub broken: Vec<NodeId>,
-    /// Those to which packets get lost, of those that it sent there lately.
+    /// Peers to which the sender loses packets, with the recent packet counts.
     pub lossy: Vec<(NodeId, Packets)>,
-    /// It cannot write what control decides.
+    /// True if the sender cannot write its control plane database.
     pub write_stalled: bool,
-    /// It takes long to.
+    /// True if the sender's control plane database writes are slow.
     pub slow: bool,
 }
 
-/// What the heartbeats' network has to say.
+/// An event from the heartbeat transport.
 #[derive(Clone, Debug)]
 pub enum HeartbeatEvent {
-    /// A beat arrived from a node of verified identity.
+    /// A heartbeat arrived from an authenticated node.
     Beat {
-        /// Who sent it.
         from: NodeId,
-        /// Which way it came.
+        /// The path over which the heartbeat arrived.
         path: PeerPath,
-        /// What was sent.
+        /// The encoded heartbeat.
         beat: Bytes,
     },
-    /// So many packets were sent directly to a node since the last time.
-    Sent {
-        /// Which node.
-        to: NodeId,
-        /// How many.
-        packets: Packets,
-    },
-    /// The node's host answers and nobody listens there.
-    Refused {
-        /// Which node.
-        node: NodeId,
-    },
+    /// Counts of the packets sent directly to a node since the previous report.
+    Sent { to: NodeId, packets: Packets },
+    /// A connection was refused: the node's host is up, but no process is listening.
+    Refused { node: NodeId },
 }
 
-/// What a beat says.
+/// The content of a heartbeat.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Beat {
     pub incarnation: ProcessIncarnation,
-    /// Who sends it does not take the direct way to the other one for whole.
+    /// True if the sender considers its direct path to the receiver faulty.
     pub deaf: bool,
     pub status: HeartbeatStatus,
-    /// See [`filler`].
+    /// Padding that tests whether the network carries large packets. See [`filler`].
     pub filler: Bytes,
-    /// The latest format that this node knows. An earlier build does not say it, and does not look here.
+    /// The latest format that the sender supports. Older builds neither send nor read this field.
     pub max_format: Format,
 }
 
-/// How much of it; more than a jumbo frame.
+/// Size of a heartbeat's padding, which exceeds a jumbo frame.
 const FILLER_BYTES: usize = 9216;
-/// One beat in so many has one.
+/// Interval between padded heartbeats, counted in heartbeats.
 const FILLED_EVERY: u64 = 5;
 
-/// What fills up the beat of that number: nothing, but as much of it in some beats that they need packets as large as there
-/// are. A network that drops those carries no data, and a node behind it is not alive for anybody.
+/// Returns the padding for the heartbeat with this sequence number.
+///
+/// Some heartbeats are padded so that they need maximum-size packets. A network that drops large packets
+/// cannot carry data, so a node behind it must not count as alive.
 pub(crate) fn filler(number: u64) -> Bytes {
     match number.is_multiple_of(FILLED_EVERY) {
         true => Bytes::from_static(&[0; FILLER_BYTES]),

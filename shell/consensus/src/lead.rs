@@ -1,8 +1,13 @@
-//! Handing the lead over, before a planned stop or where this node is slow or deaf. openraft 0.9 has no such message; it has the parts. Voters refuse
-//! every candidate until the leader's lease has run out, counted from the leader's last append. So the leader sends
-//! no more heartbeats, serves on, and once nothing was appended for the length of a lease asks the follower with the
-//! longest log to stand: that one wins at once, where a lost leader costs the lease and a random wait besides, and
-//! proposals are only refused for the moment of the election.
+//! Leadership transfer, used before a planned stop or when the leader is slow or deaf (receives no
+//! heartbeats).
+//!
+//! openraft 0.9 has no transfer message, so this module combines other features. Voters reject all candidates
+//! until the leader's lease expires, counted from its last append. The leader therefore stops its Raft
+//! heartbeats but keeps serving. After a full lease without appends, it asks the follower with the longest
+//! log to start an election.
+//!
+//! The follower wins immediately, so proposals are rejected only during the election itself. Losing a leader
+//! would instead cost the lease plus a random delay.
 
 use crate::Control;
 use crate::raft_types::node_id;
@@ -15,15 +20,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A lease that was not left alone for so long is not waited for any more.
+/// Timeout for the first step of a leadership transfer, which waits for a full lease period without log
+/// appends.
 const QUIET_WITHIN: Duration = Duration::from_secs(2);
-/// How long the election may take.
+/// Timeout for the successor's election.
 const ELECTED_WITHIN: Duration = Duration::from_secs(1);
-/// Voters measure the lease by their own clocks, from when an append arrives.
+/// Extra time to wait for the leader's lease to expire. Each voter measures the lease on its own clock from
+/// the arrival of an append, so it may expire later there.
 const MARGIN: Duration = Duration::from_millis(20);
 
 impl Control {
-    /// Hands the lead to another voter than these, if this node leads and there is one. Whether another node leads now.
+    /// Transfers leadership to a voter outside `not_to`. Returns true on success, and false if this node is
+    /// not the leader or no successor took over.
     pub fn hand_over_lead<'a>(&'a self, not_to: &'a BTreeSet<NodeId>) -> BoxFuture<'a, bool> {
         async move {
             if !self.is_leader() || self.successor(not_to).is_none() {
@@ -31,14 +39,15 @@ impl Control {
             }
             self.raft.runtime_config().heartbeat(false);
             let handed = self.wait_for_lease_expiry().await && self.elect_successor(not_to).await;
-            // Who goes on to lead has to say so.
+            // Re-enable Raft heartbeats, in case this node is still the leader.
             self.raft.runtime_config().heartbeat(true);
             handed
         }
         .boxed()
     }
 
-    /// Waits until nothing was appended for the length of a lease. False: that does not come about in time.
+    /// Waits until a full lease period passes without an append. Returns false on timeout or loss of
+    /// leadership.
     async fn wait_for_lease_expiry(&self) -> bool {
         let (lease, end) = (self.timings().election_max + MARGIN, Instant::now() + QUIET_WITHIN);
         let mut metrics = self.raft.metrics();
@@ -64,7 +73,7 @@ impl Control {
         asked.is_ok() && timeout(ELECTED_WITHIN, other).await.is_ok_and(|known| known.is_ok())
     }
 
-    /// Of the other voters that are up, but for these, the one whose log is longest.
+    /// Returns the reachable voter with the longest log, skipping this node and `not_to`.
     fn successor(&self, not_to: &BTreeSet<NodeId>) -> Option<NodeId> {
         let map = self.map().borrow().clone();
         let up = |n: &NodeId| map.nodes.get(n).is_some_and(|node| node.state == NodeState::Up);

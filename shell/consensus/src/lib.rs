@@ -1,14 +1,19 @@
-//! The control plane: one agreed order of commands over the cluster map.
+//! The control plane: a Raft group that orders the commands on the cluster map.
 //!
-//! openraft behind types of our own, its log and snapshots in redb. [`Control`] is a node's part in it: it
-//! proposes commands (from any node: they are forwarded to the leader), shows the map, answers its peers.
-//! [`Director`] runs the failure detector on each node and, on the leader's, proposes what follows from it.
+//! This crate wraps openraft in its own types and stores the log and snapshots in redb. [`Control`] is a
+//! node's handle to the group. It forwards proposals to the leader, publishes the map, and serves requests
+//! from peers. [`Director`] runs the failure detector on every node, and proposes the resulting commands on
+//! the leader.
 //!
-//! Promise: a command that was answered is on stable storage on a majority, and every node applies the same
-//! commands in the same order. It does not: decide what a command means (holdfast-cluster), nor reach other
-//! nodes itself (the caller gives a [`Transport`] and a [`HeartbeatNetwork`]). [`Control::map`] may be stale on
-//! any node; whatever matters is a compare-and-set. What takes time comes as a boxed future: a plain one is compiled
-//! by the crate that awaits it, and the consensus library is large.
+//! Promise: an acknowledged command is on stable storage on a majority, and every node applies the same
+//! commands in the same order. [`Control::map`] may be stale on any node, so every critical command is a
+//! compare-and-set.
+//!
+//! The meaning of commands is defined in holdfast-cluster. The caller provides the networking through a
+//! [`Transport`] and a [`HeartbeatNetwork`].
+//!
+//! Async methods return boxed futures to save compile time. An unboxed future is compiled in the crate that
+//! awaits it, and openraft is large.
 
 mod codec;
 mod control;

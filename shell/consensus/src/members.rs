@@ -1,6 +1,8 @@
-//! Who is a member of the group: nodes are let in and taken out by the leader, and one that was taken out is told so
-//! when it asks. Nothing is sent to it any more, so that it would wait for a leader for ever. One that has forgotten
-//! (standing.rs) is taken out and let in again.
+//! Membership changes of the Raft group, which the leader performs.
+//!
+//! A removed node receives no more messages and would wait for a leader forever. It therefore learns of its
+//! removal from the responses to its own requests. A node that lost its Raft state (group.rs) is removed and
+//! then readmitted.
 
 use crate::Control;
 use crate::control::{MAX_VOTERS, ResponseAction, stopped};
@@ -19,38 +21,32 @@ use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long a new member may take to catch up.
+/// Timeout for a new member to catch up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Why the group's membership was not changed.
+/// The reason why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MembershipError {
-    /// There is no leader to ask.
+    /// No leader is available.
     #[error("the cluster's control has no majority at present")]
     Unavailable,
-    /// The node did not catch up, or another change was under way for too long.
+    /// The node did not catch up, or another membership change took too long.
     #[error("node {node} could not be made a member in time")]
-    TimedOut {
-        /// Which.
-        node: NodeId,
-    },
-    /// The node keeps the log of a group that was given up, and would only be waited for.
+    TimedOut { node: NodeId },
+    /// The node still has the log of a Raft group that a recovery has replaced, so it can never catch up.
     #[error("node {node} is of a control plane that was given up: it has to be told to follow this one")]
-    OtherGroup {
-        /// Which.
-        node: NodeId,
-    },
+    OtherGroup { node: NodeId },
 }
 
 impl Control {
-    /// Makes a started node a member of the group: it catches up as a learner first, then votes if there are
-    /// fewer than seven voters. One that has forgotten what it promised is taken out of the group before. Safe to repeat.
+    /// Adds a running node to the Raft group. It catches up as a learner, then becomes a voter if there are
+    /// fewer than `MAX_VOTERS`. A node that lost its Raft state is removed first. Safe to retry.
     pub fn add_voter(&self, node: NodeId, address: String) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { self.change_members(node, Request::AddMember { node: raft_id(node), address }).await }
             .boxed()
     }
 
-    /// Takes a node out of the group. Safe to repeat.
+    /// Removes a node from the Raft group. Safe to retry.
     pub fn remove_voter(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { self.change_members(node, Request::RemoveMember { node: raft_id(node) }).await }.boxed()
     }
@@ -76,8 +72,8 @@ impl Control {
         }
     }
 
-    /// Ends a change of who votes that was interrupted half way, as it was begun: the library leaves it so.
-    /// Only the leader can. False: it is not ended yet.
+    /// Completes an interrupted voter change, which openraft would leave in joint consensus. Works only on
+    /// the leader. Returns false if the change is still incomplete.
     pub fn end_joint(&self) -> BoxFuture<'_, bool> {
         async move {
             let ended = timeout(self.timings().propose, self.lead_end_joint()).await;
@@ -86,14 +82,16 @@ impl Control {
         .boxed()
     }
 
-    /// What other nodes have said of this one: whether its control is of any use still.
+    /// Subscribes to this node's membership status, as reported by its peers.
     pub fn membership_status(&self) -> watch::Receiver<MembershipStatus> {
         self.peers.group.membership_status()
     }
 
-    /// Asks another member whether this node is one still; `turn` chooses whom. Nobody sends anything to a node that
-    /// was removed, and one that only follows would never ask of itself. One that has forgotten the group asks those that
-    /// the caller knows.
+    /// Queries one peer, selected by `turn`, to find out whether this node is still a member. The result
+    /// appears in `membership_status`.
+    ///
+    /// Without this query, a non-voting node would never learn of its removal: it receives no more messages
+    /// and sends none. A node that lost its Raft state has no member list and picks the peer from `known`.
     pub fn ask_whether_removed(&self, turn: usize, known: Vec<(NodeId, String)>) -> BoxFuture<'_, ()> {
         async move {
             let metrics = self.metrics();
@@ -106,13 +104,14 @@ impl Control {
             }
             let (to, listed) = others.swap_remove(turn % others.len());
             let address = self.peers.address(to, &listed);
-            // The answer that matters is noted where it arrives.
+            // Ignore the result. `Peers::call` itself updates the membership status if the peer responds with
+            // `Fault::Removed`.
             let _ = self.peers.call(to, address, &Request::ReadIndex, self.timings().propose).await;
         }
         .boxed()
     }
 
-    /// Waits until the node is no member of the group as this node knows it. False: it still is.
+    /// Waits until this node no longer lists `node` as a member. Returns false on timeout.
     pub fn has_left(&self, node: NodeId, wait: Duration) -> BoxFuture<'_, bool> {
         async move {
             let id = raft_id(node);
@@ -134,7 +133,7 @@ impl Control {
             false => ChangeMembers::RemoveNodes(gone),
         };
         match member_answer(self.raft.change_membership(change, false).await.map(|_| ())) {
-            // To take out one that only followed ends no other change.
+            // Removing a learner does not complete an interrupted voter change, so do that here.
             Response::MemberChanged => self.lead_end_joint().await,
             other => other,
         }
@@ -144,18 +143,21 @@ impl Control {
         if !self.metrics().joint {
             return Response::MemberChanged;
         }
-        // Nobody is added to the newest voters: the library goes on to these alone. Who is not among them was to leave.
+        // Leave joint consensus by adding an empty set of voters, which makes openraft switch to the newest
+        // voter set. This drops only voters that were already being removed.
         let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
         member_answer(self.raft.change_membership(nobody, false).await.map(|_| ()))
     }
 
-    /// The nodes that have forgotten what they promised, as they say: the leader lets them in anew.
+    /// Subscribes to the set of peers that report having lost their Raft state. The leader readmits them.
     pub fn peers_with_lost_state(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.peers.group.peers_with_lost_state()
     }
 
-    /// How often this node, while it led, found of another one that its log is shorter than it had said: its disk lost
-    /// what was flushed, or an older copy was put back. What it lacks is sent to it again.
+    /// Subscribes to per-follower counts of log reversions that this node detected as the leader.
+    ///
+    /// A reversion means that a follower's log is shorter than it acknowledged. Its disk lost flushed data,
+    /// or an older backup was restored. The missing entries are sent again.
     pub fn reversions(&self) -> watch::Receiver<BTreeMap<NodeId, u64>> {
         self.peers.group.reversions()
     }
@@ -165,7 +167,8 @@ impl Control {
         if self.is_in_newest_voter_set(node) && !forgets {
             return self.lead_end_joint().await;
         }
-        // A question that any node of this group, or of none yet, takes.
+        // Probe the node with a harmless request before adding it. The response reveals whether it belongs to
+        // another Raft group or has lost its Raft state.
         let asked =
             self.peers.call(node_id(node), address.clone(), &Request::ReadIndex, self.timings().propose);
         match asked.await {
@@ -177,7 +180,8 @@ impl Control {
                 }
             }
             Ok(_) => self.peers.group.clear_lost_state(node_id(node)),
-            // Who cannot be asked has not said that it remembers.
+            // Give up for now. The node reported the loss of its Raft state, and cannot be readmitted while
+            // it is unreachable.
             Err(_) if forgets => return Response::Unknown,
             Err(_) => {}
         }
@@ -194,8 +198,11 @@ impl Control {
         member_answer(self.raft.change_membership(voter, true).await.map(|_| ()))
     }
 
-    /// Takes a node that has forgotten out of the group, and lets that run of it take part in the next one. In this order:
-    /// what it promised before was to a group of which it is no member when it promises anew.
+    /// Removes a node that lost its Raft state from the group, then lets its current daemon incarnation
+    /// participate again.
+    ///
+    /// The order matters: the node's lost votes and acknowledgements must stop counting before it issues new
+    /// ones.
     async fn readmit(&self, node: u64, address: String, nonce: u64) -> Response {
         if self.is_member(node) {
             match self.lead_remove_member(node).await {
@@ -203,7 +210,9 @@ impl Control {
                 other => return other,
             }
         }
-        // This node leads still, after that run began: whoever led since would have had to let the run in first.
+        // Confirm with a majority that this node still leads and that the peer is no longer a member. A
+        // deposed leader must not readmit the peer, because the current leader may still count it as a
+        // member.
         if self.raft.ensure_linearizable().await.is_err() || self.is_member(node) {
             return Response::NotLeader;
         }
@@ -218,7 +227,8 @@ impl Control {
         }
     }
 
-    /// Answers while this node has forgotten: nothing, until the leader has taken it out of the group.
+    /// Handles a request while this node has lost its Raft state. Rejects everything except the leader's
+    /// `Readmit` with the current nonce.
     pub(crate) async fn serve_with_lost_state(
         &self,
         from: NodeId,
@@ -233,7 +243,8 @@ impl Control {
         if vote.leader_id.node_id != raft_id(from) {
             return Response::Fault(Fault::Impostor);
         }
-        // An append of nothing: after it the vote is on the disk, and this node votes for nobody else in that term.
+        // An empty append persists the leader's vote, so this node cannot vote for another candidate in that
+        // term.
         let append =
             AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
         if !matches!(self.peers.group.admits(group).await, Ok(true))
@@ -257,7 +268,7 @@ impl Control {
         m.membership_config.membership().voter_ids().any(|id| id == node)
     }
 
-    /// Whether it votes, and still does when a change that is half done is ended.
+    /// Returns true if the node is a voter and remains one after any voter change in progress.
     fn is_in_newest_voter_set(&self, node: u64) -> bool {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
@@ -320,7 +331,8 @@ mod tests {
             (1, Request::ReadIndex, forgot),
             (1, Request::Vote(candidate(7, 1)), forgot),
             (1, readmit(8, Vote::new_committed(7, 1)), forgot),
-            // A candidate does not lead.
+            // A readmission with an uncommitted vote must be rejected, because its sender is only a candidate
+            // and not the leader.
             (1, readmit(9, Vote::new(7, 1)), forgot),
             (3, readmit(9, Vote::new_committed(7, 1)), Fault::Impostor),
         ] {
@@ -331,14 +343,16 @@ mod tests {
         }
         let answer = ask(1, readmit(9, Vote::new_committed(7, 1))).await;
         assert!(matches!(answer, Response::MemberChanged) && !control.has_lost_state(), "{answer:?}");
-        // It may have voted for 3 in that term, or for 1, which leads: it votes for nobody else.
+        // The node may have voted in this term before it lost its state, so it must reject every candidate
+        // except the leader.
         let answer = ask(3, Request::Vote(candidate(7, 3))).await;
         assert!(matches!(&answer, Response::Vote(v) if !v.vote_granted), "{answer:?}");
         control.raft.shutdown().await.expect("it ends");
         drop(control);
-        // That is on its disk.
+        // Check that the vote was persisted.
         let file = std::fs::File::open(dir.path().join("control.redb")).expect("the database");
-        // Not on this thread, which has tasks of its to drop.
+        // Wait for the file lock, which is released when the database closes. Wait on another thread, because
+        // this thread must still drop the tasks that keep the database open.
         let closed = tokio::task::spawn_blocking(move || file.lock()).await.expect("no panic");
         closed.expect("its thread lets go of it");
         let opened = crate::store::open(dir.path(), NodeId(2)).expect("it opens");

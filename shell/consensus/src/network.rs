@@ -1,4 +1,4 @@
-//! openraft's network over a [`Transport`] of the caller's.
+//! Implements openraft's network interface on top of the caller's [`Transport`].
 
 use crate::codec;
 use crate::group::Group;
@@ -20,10 +20,10 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// Carries control's requests to other nodes.
+/// A transport for control plane requests to other nodes.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends a request to the node, which is to be found at that address, and brings its answer. The node's
-    /// [`crate::Control::serve`] gives the answer; `from` there must be a verified identity.
+    /// Sends a request to the node at `address` and returns its response. The receiver must pass the request
+    /// to [`crate::Control::serve`], with a verified identity as `from`.
     fn call(
         &self,
         to: NodeId,
@@ -32,34 +32,27 @@ pub trait Transport: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 }
 
-/// Why a request brought no answer.
+/// The error for a request that received no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("node {node} {fault}")]
 pub struct TransportError {
-    /// The node that was asked.
+    /// The destination of the request.
     pub node: NodeId,
-    /// What happened.
     pub fault: TransportFault,
 }
 
-/// What happened to a request without an answer.
+/// The reason why a request received no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TransportFault {
-    /// It was not sent: nobody listens there, or the host cannot be reached.
+    /// The request was not sent: the connection was refused, or the host is unreachable.
     #[error("cannot be reached: {why}")]
-    NotSent {
-        /// In words.
-        why: String,
-    },
-    /// It was sent, perhaps, and nothing came back.
+    NotSent { why: String },
+    /// The request may have been sent, but no response arrived.
     #[error("did not answer: {why}")]
-    NoAnswer {
-        /// In words.
-        why: String,
-    },
+    NoAnswer { why: String },
 }
 
-/// Why a request came to nothing.
+/// The reason why a call to a peer failed.
 #[derive(Debug, Error)]
 pub(crate) enum CallError {
     #[error(transparent)]
@@ -75,7 +68,7 @@ pub(crate) enum CallError {
 }
 
 impl CallError {
-    /// Whether the request certainly did not arrive.
+    /// Returns true if the request certainly did not arrive.
     pub(crate) fn not_sent(&self) -> bool {
         match self {
             CallError::Transport(e) => matches!(e.fault, TransportFault::NotSent { .. }),
@@ -85,17 +78,19 @@ impl CallError {
     }
 }
 
-/// Finds and calls the other nodes.
+/// A client that resolves the addresses of peers and sends requests to them.
 #[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
-    /// What this node speaks for. That it has no place any more it hears in no other way: nobody sends it a log.
+    /// This node's Raft group state, which records the error responses of peers. A removed node receives no
+    /// more log entries, so it learns of its removal only from these responses.
     pub(crate) group: Group,
 }
 
 impl Peers {
-    /// Where the node is: by the map when it is there, else as the group's membership says.
+    /// Returns the node's address from the map. Falls back to `otherwise`, the address in the Raft
+    /// membership.
     pub(crate) fn address(&self, node: NodeId, otherwise: &str) -> String {
         self.map.borrow().nodes.get(&node).map_or_else(|| otherwise.to_owned(), |n| n.address.clone())
     }
@@ -133,16 +128,16 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     }
 }
 
-/// One other node of the group.
+/// The Raft client for one peer.
 pub(crate) struct Peer {
     peers: Peers,
     target: u64,
     listed: String,
-    /// How far it said that its log goes.
+    /// The last log entry that the peer acknowledged.
     acknowledged: Option<LogId>,
 }
 
-/// How long to leave a node alone that could not be reached. Short: it may be back any moment.
+/// Delay before retrying an unreachable node. It is short because the node may return at any moment.
 const BACKOFF: Duration = Duration::from_millis(150);
 
 impl Peer {
@@ -159,7 +154,8 @@ impl Peer {
 }
 
 impl Peer {
-    /// Compares what it says with what it said: for as long as one node leads, a follower's log only grows.
+    /// Tracks the last entry that the follower acknowledged, and reports if the follower later lacks an
+    /// acknowledged entry. Under a single leader, a follower's log must only grow.
     fn track_append_response(
         &mut self,
         before: Option<LogId>,
@@ -180,7 +176,7 @@ impl Peer {
 
 fn unexpected<E: std::error::Error>(response: Response) -> RPCError<u64, BasicNode, E> {
     match response {
-        // It is there and cannot serve now: to be left alone for a while.
+        // The peer cannot serve the request now. Report it as unreachable, so that openraft backs off.
         Response::Fault(fault) => {
             RPCError::Unreachable(Unreachable::new(&AnyError::error(format!("{fault:?}"))))
         }

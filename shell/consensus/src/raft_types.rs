@@ -1,11 +1,11 @@
-//! openraft's types, filled in with ours. They do not leave this crate.
+//! openraft's generic types, instantiated for Holdfast. They are private to this crate.
 
 use holdfast_cluster::{Command, CommandError, CommandResult};
 use holdfast_types::NodeId;
 use std::io::Cursor;
 
 openraft::declare_raft_types!(
-    /// What our group agrees on.
+    /// The openraft type configuration of the control plane.
     pub(crate) TypeConfig:
         D = Command,
         R = Result<CommandResult, CommandError>,
@@ -23,12 +23,12 @@ pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = openraft::StoredMembership<u64, openraft::BasicNode>;
 
-/// openraft's number of a node.
+/// Converts a node ID to openraft's representation.
 pub(crate) fn raft_id(node: NodeId) -> u64 {
     u64::from(node.0)
 }
 
-/// Our number of a node. Every number in the group came from [`raft_id`]; another one is nobody's.
+/// Converts an ID from [`raft_id`] back to a node ID. Out-of-range values map to 0, which no node has.
 pub(crate) fn node_id(id: u64) -> NodeId {
     NodeId(u16::try_from(id).unwrap_or(0))
 }

@@ -1,14 +1,16 @@
-//! Control without its majority: what a stopped node's database holds, and how one node goes on alone from it.
+//! Offline recovery of the control plane after the permanent loss of its majority.
 //!
-//! A group whose majority is lost for good elects nobody ever again. [`StoppedControl::recover`] makes one node's
-//! database that of a new group, which has this node as its only member and the whole of its log as its past: an entry
-//! that no majority had may have been answered all the same. [`holdfast_cluster::recover`] sees to it that nothing is
-//! given out twice. Of several survivors it has to be the one whose log goes furthest ([`Position`]): by Raft's rule of
-//! elections (§5.4.1) it has every entry that any of them knows to be answered. The others forget theirs and follow
-//! ([`StoppedControl::follow`]): the new group lets them in as nodes that only joined.
+//! Without a majority, a Raft group can never elect a leader. [`StoppedControl::recover`] turns one stopped
+//! node's database into a new group with that node as the only member. The whole log is applied, because an
+//! entry may have been acknowledged without this node knowing it. [`holdfast_cluster::recover`] prevents the
+//! reuse of IDs and epochs.
 //!
-//! Each group has a generation. Messages of another one are not taken, so that a node that was taken for lost, and
-//! runs, can neither be led by the new group nor lead it.
+//! With several survivors, recovery must run on the node with the highest [`RaftPosition`]. By Raft's
+//! election restriction (§5.4.1), that node has every entry that any survivor knows to be committed. The
+//! other survivors discard their logs ([`StoppedControl::follow`]) and join as new members.
+//!
+//! Each group has a generation and rejects messages from other generations. A node that was wrongly declared
+//! lost can therefore neither follow nor lead the new group.
 
 use crate::codec;
 use crate::raft_types::{StoredMembership, node_id, raft_id};
@@ -24,17 +26,18 @@ use std::str::FromStr;
 use std::sync::Arc;
 use thiserror::Error;
 
-/// Where a log ends. Of two logs the one with the greater position knows everything answered that the other does.
+/// The end of a Raft log. A log with a greater position contains every committed entry of a log with a lower
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RaftPosition {
-    /// The term of its last entry.
+    /// The term of the last entry.
     pub term: u64,
-    /// The index of its last entry.
+    /// The index of the last entry.
     pub index: u64,
 }
 
 impl RaftPosition {
-    /// Before the first entry: where an empty log ends.
+    /// The position of an empty log.
     pub const NONE: RaftPosition = RaftPosition { term: 0, index: 0 };
 }
 
@@ -53,8 +56,10 @@ impl FromStr for RaftPosition {
     }
 }
 
-/// A group of control: the one that `init` made is zero, and each that was made of a survivor has a later one. The
-/// upper half counts, the lower half is drawn: two groups made of the same one are not the same.
+/// The identity of a Raft group. It is zero after `init` and increases with each recovery.
+///
+/// The upper 32 bits count recoveries. The lower 32 bits are random, so two recoveries from the same group
+/// get different generations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupGeneration(pub u64);
 
@@ -63,21 +68,23 @@ impl GroupGeneration {
         Self(((self.0 >> 32) + 1) << 32 | u64::from(drawn))
     }
 
-    /// Whether whoever is of this generation has to give way to one of the other: to a later one, and of two of the
-    /// same age to each other, for which of them is right only the operator knows.
+    /// Returns true if a node of this generation must treat its group as superseded by `other`.
+    ///
+    /// The group with more recoveries supersedes the other. Two different groups with the same recovery count
+    /// supersede each other, because only the operator knows which is right.
     pub(crate) fn gives_way_to(self, other: Self) -> bool {
         self != other && self.0 >> 32 <= other.0 >> 32
     }
 }
 
-/// What a survivor has to know to follow the one that was recovered.
+/// The information that a surviving node needs to join a recovered group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryTicket {
-    /// The node that was recovered.
+    /// The node on which the recovery ran.
     pub node: NodeId,
-    /// Where its log ended.
+    /// The position of the last entry in the Raft log of `node` at the time of the recovery.
     pub position: RaftPosition,
-    /// The new group.
+    /// The generation of the new group.
     pub generation: GroupGeneration,
 }
 
@@ -102,12 +109,12 @@ impl FromStr for RecoveryTicket {
     }
 }
 
-/// Text that is no position or ticket.
+/// The error for text that is not a valid log position or recovery ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("copy it as the command on the other node printed it")]
 pub struct ParseRecoveryError;
 
-/// A node's control while its daemon does not run. Nobody else opens the database meanwhile.
+/// Exclusive access to a node's control plane database while its daemon is stopped.
 pub struct StoppedControl {
     node: NodeId,
     dir: PathBuf,
@@ -117,7 +124,7 @@ pub struct StoppedControl {
 }
 
 impl StoppedControl {
-    /// Opens the database of that node in `dir` and reads all of it.
+    /// Opens the node's database in `dir` and applies its whole log.
     pub fn open(dir: &Path, node: NodeId) -> Result<Self, StoreError> {
         let opened = open(dir, node)?;
         let (dir, pair, loaded) = (dir.to_owned(), opened.pair, opened.loaded);
@@ -126,34 +133,36 @@ impl StoppedControl {
         let generation = loaded.generation.unwrap_or_default();
         let from = state.applied;
         for entry in loaded.log.into_values().filter(|entry| Some(entry.log_id) > from) {
-            // What a command came to was for whoever proposed it.
+            // Ignore the command's result. A rejected command leaves the map unchanged, and no proposer is
+            // waiting for the answer.
             let _ = state.apply(entry);
         }
         Ok(Self { node, dir, pair, generation, state })
     }
 
-    /// The map as the whole log makes it.
+    /// Returns the map after applying the whole log.
     pub fn map(&self) -> &ClusterMap {
         &self.state.map
     }
 
-    /// Where the log ends. None: this node was never let into a group.
+    /// Returns the end of the log, or `None` if this node was never admitted to a group.
     pub fn position(&self) -> Option<RaftPosition> {
         self.state.applied.map(|id| RaftPosition { term: id.leader_id.term, index: id.index })
     }
 
-    /// Who votes.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.state.membership.voter_ids().map(node_id).collect()
     }
 
-    /// The group.
     pub fn generation(&self) -> GroupGeneration {
         self.generation
     }
 
-    /// Makes a group of this node alone, without those that are lost. The database as it was is kept beside it; where,
-    /// is said with the ticket. None: this node has no log to go on from.
+    /// Creates a new Raft group with this node as the only member, and declares the `lost` nodes lost.
+    /// `drawn` is the random part of the new group's generation.
+    ///
+    /// Returns the ticket with which other survivors join, and the path of a backup of the old database.
+    /// Returns `None` if this node has no log.
     pub fn recover(
         mut self,
         lost: &BTreeSet<NodeId>,
@@ -176,7 +185,8 @@ impl StoppedControl {
         Ok(Some((RecoveryTicket { node: self.node, position, generation }, kept)))
     }
 
-    /// Forgets this node's log, to be let into the group of the ticket. Where the database as it was is kept.
+    /// Discards this node's log, so that the node can join the ticket's group. Returns the path of a backup
+    /// of the old database.
     pub fn follow(self, ticket: &RecoveryTicket) -> Result<PathBuf, StoreError> {
         let state = Rewritten::Empty { generation: ticket.generation };
         rewrite(&self.dir, self.pair, self.node, state)

@@ -9,12 +9,13 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_director::LeaderSearch;
 
 impl Control {
-    /// Asks all other voters at once whether they lead. Waits no longer than for a vote.
+    /// Queries all other voters concurrently for the leader. Uses the same timeout as a vote request.
     pub(crate) async fn search_leader(&self) -> LeaderSearch {
         let voters = self.metrics().voters;
         let ask = |node| async move {
             let address = self.peers.address(node, &self.listed_address(node));
-            // Only a leader that has a majority answers with an index.
+            // Use `ReadIndex` as the probe, because only a leader that has a majority answers it with an
+            // index.
             (node, self.peers.call(node, address, &Request::ReadIndex, self.timings().election_min).await)
         };
         let mut answers: FuturesUnordered<_> =

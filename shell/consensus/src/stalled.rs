@@ -1,7 +1,10 @@
-//! A node whose database cannot be written, or not now, hears of nothing more: openraft waits for each flush, as a leader and
-//! as a follower. To lead it is of no use then, and says so to whoever asks. For itself it asks the others, in turn, which of
-//! them leads, has that one decide what it proposes, and takes over the map that the leader has: what is decided is decided,
-//! whether this node has written it or not. Its vote and its log are as they were when the database goes on.
+//! Keeps a node working while its database cannot be written.
+//!
+//! openraft waits for every flush, as a leader and as a follower, so a stalled node learns of no further
+//! changes. The node therefore refuses to act as the leader. It tries the other voters in turn to find the
+//! leader, forwards its proposals there, and fetches the leader's map. This is safe because committed
+//! commands are final, whether or not this node has stored them. Its vote and log are unchanged when the
+//! database recovers.
 
 use crate::Control;
 use crate::codec;
@@ -15,14 +18,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// A write that takes longer is not waited for where another node can do without.
+/// Duration of a pending database write after which this node counts as stalled and relies on other voters.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
-/// Between looks.
+/// Polling interval while the database is stalled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Room for what surrounds a map in a response.
+/// Space reserved for the encoding overhead of a response that contains a map.
 const ENVELOPE_BYTES: usize = 1024;
 
-/// Shows a map to whoever watches, unless a newer one was shown.
+/// Publishes `map` to subscribers if it is newer than the last published map.
 pub(crate) fn publish_map(shown: &watch::Sender<Arc<ClusterMap>>, map: &Arc<ClusterMap>) {
     shown.send_if_modified(|now| {
         let is_newer = map.version > now.version;
@@ -34,7 +37,7 @@ pub(crate) fn publish_map(shown: &watch::Sender<Arc<ClusterMap>>, map: &Arc<Clus
 }
 
 impl Control {
-    /// Whether others should do without this node, if there are any.
+    /// Returns true if this node's database is stalled and there are other voters to rely on.
     pub(crate) fn is_stalled(&self) -> bool {
         self.writing.stall_reason(STALLED_AFTER).is_some()
             && self.raft.metrics().borrow().membership_config.voter_ids().count() > 1
@@ -50,7 +53,8 @@ impl Control {
         }
     }
 
-    /// The leader as far as this node knows, or, if it cannot know, whose turn it is to be asked.
+    /// Returns the node to contact as the leader. While its database is stalled, this node does not learn of
+    /// new leaders, so `turn` selects each other voter in rotation.
     pub(crate) fn presumed_leader(&self, turn: usize) -> Option<NodeId> {
         if !self.is_stalled() {
             return self.leader();
@@ -60,7 +64,8 @@ impl Control {
         others.get(turn % others.len().max(1)).copied()
     }
 
-    /// The map, for a node that stands still and has that version of it.
+    /// Builds the leader's response to a node whose database is stalled. The response contains the map if the
+    /// map is newer than version `than`.
     pub(crate) fn lead_map(&self, than: u64) -> Response {
         let map = self.peers.map.borrow().clone();
         let bytes = (map.version > than).then(|| codec::encode_in(map.format, &*map).unwrap_or_default());
@@ -68,12 +73,14 @@ impl Control {
         if is_too_long { Response::Unknown } else { Response::Map(bytes) }
     }
 
-    /// Leads no more, and takes over the leader's map, for as long as this node cannot write. Runs until it is dropped.
+    /// Suspends Raft heartbeats and polls the leader's map whenever this node's database is stalled. Runs
+    /// until dropped.
     pub fn follow_while_stalled(&self) -> BoxFuture<'_, ()> {
         async move {
             loop {
                 self.until_stalled().await;
-                // What it waits for need not be what openraft waits for: as a leader it would lead on.
+                // Stop the Raft heartbeats, so that the other voters elect a new leader if this node leads.
+                // openraft would keep sending heartbeats if it is not itself waiting for the stalled write.
                 self.raft.runtime_config().heartbeat(false);
                 while self.is_stalled() {
                     self.fetch_map().await;

@@ -1,6 +1,7 @@
-//! openraft's state machine: the cluster map, `apply`, and snapshots of it. Whoever watches the map sees each
-//! batch of applied commands as one change. It may see the leader's map before (elsewhere.rs), and never an older one after
-//! a newer.
+//! The openraft state machine, which applies commands to the cluster map and takes snapshots of it.
+//!
+//! Subscribers see each batch of applied commands as one change. On a stalled node they may see the leader's
+//! map early (stalled.rs), but the version never goes backwards.
 
 use crate::codec;
 use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
@@ -13,7 +14,7 @@ use std::io::Cursor;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// What the log makes, up to some entry of it.
+/// The state produced by applying the log up to `applied`.
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) map: Arc<ClusterMap>,
@@ -22,7 +23,7 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// As of a snapshot, or of nothing.
+    /// Restores the state from a snapshot, or returns the empty state for `None`.
     pub(crate) fn from_snapshot(snapshot: Option<&StoredSnapshot>) -> Result<Self, codec::CodecError> {
         let Some(StoredSnapshot { meta, data }) = snapshot else { return Ok(Self::default()) };
         let map = Arc::new(codec::decode(data)?);
@@ -41,19 +42,19 @@ impl State {
         }
     }
 
-    /// Of what a snapshot of it is.
+    /// Returns the metadata for a snapshot of this state.
     pub(crate) fn meta(&self) -> SnapshotMeta {
         let index = self.applied.map_or(0, |id| id.index);
         SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
-            // The same log position gives the same map, so that this names the content.
+            // Snapshots with the same ID have the same content, because the log index determines the map.
             snapshot_id: format!("{index}-{}", self.map.version),
         }
     }
 }
 
-/// The state machine.
+/// The Raft state machine, which holds the cluster map.
 pub(crate) struct StateMachine {
     writer: Writer,
     state: State,
@@ -62,7 +63,7 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// The state machine as of the stored snapshot; openraft applies the rest of the log.
+    /// Restores the state machine from the stored snapshot. openraft applies the rest of the log.
     pub(crate) fn new(
         writer: Writer,
         snapshot: Option<StoredSnapshot>,
@@ -123,7 +124,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes a snapshot of the map as it was when this was made.
+/// A snapshot builder, which captures the map at the time of its creation.
 pub(crate) struct Builder {
     map: Arc<ClusterMap>,
     meta: SnapshotMeta,
@@ -141,7 +142,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// Flushes a snapshot, then shows it: the log is purged on the strength of it, or at once with it if it replaces the log.
+/// Flushes a snapshot to disk and then makes it the current one. The order matters, because openraft purges
+/// the log entries that the current snapshot covers. With `replaces_log`, these entries are purged in the
+/// same transaction.
 async fn store(
     writer: &Writer,
     current: &std::sync::Mutex<Option<StoredSnapshot>>,
@@ -153,7 +156,8 @@ async fn store(
     let bytes = snapshot.encode().map_err(|e| StorageIOError::write_snapshot(signature.clone(), &e))?;
     let stored = writer.put_snapshot(last, bytes, replaces_log).await;
     stored.map_err(|e| StorageIOError::write_snapshot(signature, &e))?;
-    // A snapshot that was being built when a later one arrived must not take its place; the writer sees to that on the disk.
+    // A newer snapshot may have arrived while this one was being built. Keep the newer one, as the writer
+    // does on disk.
     let mut current = lock(current);
     if current.as_ref().is_none_or(|have| have.meta.last_log_id <= last) {
         *current = Some(snapshot);
@@ -162,7 +166,7 @@ async fn store(
 }
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // Nothing panics while it is held.
+    // Ignore poisoning, because no code panics while holding this lock.
     mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 

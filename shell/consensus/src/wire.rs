@@ -1,5 +1,5 @@
-//! What control's nodes say to each other: openraft's messages, and proposals on their way to the leader. Each
-//! is one request and one response, written by codec.rs.
+//! Messages between control plane nodes: openraft's RPCs, and requests forwarded to the leader. Each exchange
+//! is one request and one response, encoded by codec.rs.
 
 use crate::raft_types::{TypeConfig, Vote};
 use holdfast_cluster::{Command, CommandError, CommandResult};
@@ -10,14 +10,14 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The longest request or response that is read. Entries per append, the size of a command and the chunks of a
-/// snapshot are bounded so that none is longer.
+/// Maximum size of a request or response. The limits on entries per append, command size and snapshot chunks
+/// keep messages below it.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
-/// The longest command.
+/// Maximum encoded size of a command.
 pub(crate) const MAX_COMMAND_BYTES: usize = 256 << 10;
-/// The most entries of an append.
+/// Maximum number of log entries per append.
 pub(crate) const MAX_APPEND_ENTRIES: u64 = 16;
-/// The length of a snapshot's chunks.
+/// Size of the chunks in which a snapshot is sent.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
 const _: () = assert!(MAX_APPEND_ENTRIES as usize * MAX_COMMAND_BYTES * 3 / 2 < MAX_MESSAGE_BYTES);
@@ -28,35 +28,38 @@ pub(crate) enum Request {
     Append(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<u64>),
     Snapshot(InstallSnapshotRequest<TypeConfig>),
-    /// For the leader.
+    /// Asks the leader to commit a command.
     Propose(Command),
-    /// For the leader: the log index that a reader must have applied to miss nothing answered before.
+    /// Asks the leader for the log index that a node must have applied for a linearizable read.
     ReadIndex,
-    /// For the leader: make the node a member of the group, a voter if there is room for one.
+    /// Asks the leader to add a node to the group, as a voter if the voter limit allows.
     AddMember {
         node: u64,
         address: String,
     },
-    /// For the leader: the node leaves the group.
+    /// Asks the leader to remove a node from the group.
     RemoveMember {
         node: u64,
     },
-    /// From the leader, which is about to stop: ask for an election, my lease has run out.
+    /// Asks the receiver to start an election. A resigning leader sends this after its lease has expired.
     Elect,
-    /// From the leader, of whose group the node is no member: it may take part again in that run, and votes for nobody
-    /// else in the leader's term.
+    /// Lets a node that lost its Raft state participate again, after the leader has removed it from the
+    /// group. `nonce` identifies the daemon incarnation. The node adopts `vote`, so it votes for no other
+    /// node in that term.
     Readmit {
         nonce: u64,
         vote: Vote,
     },
-    /// For the leader: its map, if it is newer than that, for a node that cannot write what makes it.
+    /// Asks the leader for its map, if it is newer than version `than`. Used by nodes that cannot write their
+    /// log.
     Map {
         than: u64,
     },
 }
 
 impl Request {
-    /// The vote of a message that only its leader or candidate may send.
+    /// Returns the message's vote, if it has one. Only the leader or candidate named in the vote may send the
+    /// message.
     pub(crate) fn vote(&self) -> Option<&Vote> {
         match self {
             Request::Append(rpc) => Some(&rpc.vote),
@@ -77,32 +80,32 @@ pub(crate) enum Response {
     Proposed(Result<CommandResult, CommandError>),
     ReadIndex(Option<u64>),
     MemberChanged,
-    /// Ask the leader; nothing was done.
+    /// The responder is not the leader and did not execute the request.
     NotLeader,
-    /// It may have been done or not.
+    /// The request may or may not have been executed.
     Unknown,
     Fault(Fault),
-    /// An election is asked for.
+    /// The responder has triggered an election.
     Electing,
-    /// The leader's map, as a snapshot has it. None: there is no newer one.
+    /// The leader's map, encoded as in a snapshot. `None` if the leader has no newer version.
     Map(Option<Vec<u8>>),
 }
 
-/// Why a request was not even tried.
+/// The reason why a request was rejected without being attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Fault {
-    /// It cannot be read.
+    /// The request cannot be decoded.
     Malformed,
-    /// It was sent by another node than it says.
+    /// The vote in the request names a node other than the sender.
     Impostor,
-    /// This node's control has stopped.
+    /// The responder's control plane has stopped.
     Stopped,
-    /// The group has another change under way.
+    /// Another membership change is in progress.
     Busy,
-    /// Who asks was removed from the cluster.
+    /// The sender was removed from the cluster.
     Removed,
-    /// Who asks is of another group; this is the one of the node that answers.
+    /// The sender belongs to a different Raft group. `generation` identifies the responder's group.
     OtherGroup { generation: u64 },
-    /// The node that answers has forgotten what it promised; it says so in each run under another number.
+    /// The responder lost its Raft state. The nonce differs for each daemon incarnation.
     Forgot { nonce: u64 },
 }

@@ -1,5 +1,5 @@
-//! The director: a killed owner's segments are granted to another node in time, a node that is back is up
-//! again, a new run of a node takes over what its old run owned.
+//! Tests for the director. A killed owner's segments fail over in time, and a returning node is marked as up.
+//! A restarted daemon takes over the segments of its previous incarnation.
 
 mod common;
 
@@ -20,7 +20,7 @@ fn volume(cluster: &Cluster, copies: u8) {
     activate_all(cluster);
 }
 
-/// Stands in for the owners.
+/// Activates all grants, as the owners would.
 fn activate_all(cluster: &Cluster) {
     let at = *cluster.nodes.keys().next().expect("a node");
     for info in cluster.map(at.0).segments.values() {
@@ -112,7 +112,8 @@ fn a_new_run_of_a_node_is_granted_what_its_old_run_owned() {
     assert_eq!(before, 2);
     cluster.kill(victim);
     cluster.start(victim);
-    // Back before it is missed: its new run alone makes the grants.
+    // Register a new incarnation before the node is declared dead. This alone must cause new grants for the
+    // segments that the old incarnation owned.
     drop(cluster.run_node(victim, 999));
     cluster.wait("grants to the new run, or to others", |c| (owned(c, 1) == 0).then_some(()));
     cluster.wait("the node is up", |c| {
@@ -129,13 +130,15 @@ fn the_next_run_of_a_dead_node_is_not_taken_for_the_dead_one() {
     cluster.wait("down", |c| (c.map(leader).nodes[&NodeId(victim)].state == NodeState::Down).then_some(()));
     cluster.start(victim);
     drop(cluster.run_node(victim, 999));
-    // By then the director has acted on the map that has the new run.
+    // Wait until the leader accepts a heartbeat from the restarted node. Its director has then processed the
+    // map with the new incarnation.
     cluster.wait_beat(leader, victim);
     let token = Command::CreateToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) };
     cluster.propose(leader, token).expect("what the director proposed is decided");
     let node = cluster.map(leader).nodes[&NodeId(victim)].clone();
     assert_eq!(node.state, NodeState::Up);
-    // One that is found dead loses the number of its gateway, and its sessions have to be registered anew.
+    // Check that the new incarnation was never declared dead. Declaring it dead raises `highest_incarnation`
+    // and forces its sessions to register again.
     assert_eq!(node.incarnation.0, node.highest_incarnation, "this run was taken for dead meanwhile");
 }
 
@@ -162,7 +165,7 @@ fn the_cluster_goes_on_to_a_later_format_when_its_last_host_has_been_upgraded() 
     for n in 1..=3 {
         (1..=3).filter(|from| *from != n).for_each(|from| cluster.wait_beat(n, from));
     }
-    // What the leader has to say of the map by now is decided before this.
+    // Use a command as a barrier: the leader's earlier proposals are committed before it.
     let token = Command::CreateToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) };
     cluster.propose(1, token).expect("it is decided");
     assert_eq!(cluster.map(1).format, Format::FIRST, "node 3 could not read it");
@@ -172,7 +175,7 @@ fn the_cluster_goes_on_to_a_later_format_when_its_last_host_has_been_upgraded() 
     cluster.wait("the later format, on every node", |c| {
         (1..=3).all(|n| c.map(n).format == Format::KNOWN).then_some(())
     });
-    // What each has on its disk by now is read again.
+    // Restart each node to check that it can read its database in the new format.
     for n in 1..=3 {
         cluster.kill(n);
         cluster.start(n);
@@ -191,12 +194,14 @@ fn a_deaf_follower_does_not_stand_for_election() {
     let term = || cluster.nodes[&NodeId(deaf)].control.metrics().term;
     let before = term();
     cluster.deafen(deaf);
-    // Fifty heartbeats span several election timeouts.
+    // Wait for fifty heartbeats, which span several election timeouts. The deaf node's term must not rise
+    // meanwhile.
     (0..50).for_each(|_| cluster.wait_beat(leader, deaf % 3 + 1));
     assert_eq!(term(), before);
 }
 
-/// The node that returns sends no heartbeats until there is a leader, and its log is too short to win.
+/// The last running node is deaf, but must still be elected when a second node returns. The returning node
+/// sends no heartbeats until there is a leader, and its log is too short to win.
 #[test]
 fn the_last_node_alive_is_elected_when_a_node_with_a_shorter_log_returns() {
     let mut cluster = running(3);
@@ -209,7 +214,8 @@ fn the_last_node_alive_is_elected_when_a_node_with_a_shorter_log_returns() {
     assert_eq!(cluster.leader(), survivor);
 }
 
-/// A former leader with a new address is in this situation until it has announced the address.
+/// A restarted former leader that receives no incoming connections must still find the new leader and commit
+/// a proposal. This situation arises when a node has a new address that it has not announced yet.
 #[test]
 fn a_restarted_leader_that_nobody_can_reach_finds_its_successor() {
     let mut cluster = Cluster::new(3, timings());

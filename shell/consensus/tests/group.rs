@@ -1,5 +1,5 @@
-//! Control as a group: joins, forwarding, a leader that is killed, restarts from disk, partitions, a node that
-//! lags behind the log.
+//! Tests for the Raft group: joins, forwarding, leader failure, restarts from disk, partitions, and lagging
+//! nodes.
 
 mod common;
 
@@ -17,7 +17,8 @@ fn pool(name: impl Into<String>) -> Command {
 }
 
 fn address(node: u16, n: u64) -> Command {
-    // A change that may be repeated: each nonce is another run.
+    // Use `NodeStarted` as a test command because it is safe to retry, and each new nonce `n` changes the
+    // map.
     Command::NodeStarted { node: NodeId(node), boot_nonce: n, address: format!("10.0.0.{node}") }
 }
 
@@ -74,7 +75,7 @@ fn a_killed_leader_is_replaced_and_nothing_answered_is_lost() {
     let other = *cluster.nodes.keys().next().expect("two are left");
     cluster.propose(other.0, address(other.0, 77)).expect("the others elect a leader");
     println!("a killed leader cost {:?}", started.elapsed());
-    // What was answered may have been applied at the leader alone.
+    // Use a linearizable read, because only the leader may have applied the acknowledged commands so far.
     let node = &cluster.nodes[&other];
     let map = node.runtime.block_on(node.control.linearizable_map()).expect("two of three");
     assert!((0..20).all(|i| map.pools.contains_key(&format!("before-{i}"))));
@@ -87,7 +88,7 @@ fn a_killed_leader_is_replaced_and_nothing_answered_is_lost() {
 fn a_leader_that_is_to_stop_hands_the_lead_over_and_changes_go_on_at_once() {
     let mut cluster = Cluster::new(3, timings());
     for n in 1..=3 {
-        // The lead goes to a node that is up.
+        // Mark the nodes as up, because only such nodes can receive the leadership.
         cluster.propose(n, address(n, 7)).expect("a start");
     }
     let leader = cluster.leader();
@@ -100,7 +101,8 @@ fn a_leader_that_is_to_stop_hands_the_lead_over_and_changes_go_on_at_once() {
     cluster.propose(other, address(other, 78)).expect("another node leads");
     let took = started.elapsed();
     println!("after the lead was handed over, a change took {took:?}");
-    // A leader that is lost costs its lease at least.
+    // The proposal must take less than one lease period (`election_max`). Without the leadership transfer,
+    // replacing the killed leader would take at least that long.
     assert!(took < timings().election_max, "{took:?}");
 }
 
@@ -113,7 +115,8 @@ fn a_node_that_does_not_lead_or_is_alone_hands_no_lead_over() {
         node.runtime.block_on(node.control.hand_over_lead(&BTreeSet::new()))
     };
     assert!(!hands_over(3 - leader));
-    // The other one is not known to be up.
+    // The leader must not transfer its leadership either, because the map does not list the only other node
+    // as up.
     assert!(!hands_over(leader));
     assert_eq!(cluster.propose(1, pool("after")), Ok(CommandResult::Done));
 }
@@ -184,7 +187,8 @@ fn a_minority_changes_nothing_and_the_majority_goes_on() {
     cluster.heal();
     cluster
         .wait("the cut-off node hears of it", |c| c.map(leader).pools.contains_key("majority").then_some(()));
-    // What the old leader had in its log alone was answered to nobody and is cut.
+    // The pool that the old leader proposed while it was cut off must not exist. Its log entry never reached
+    // a majority and is truncated.
     assert!(!cluster.map(leader).pools.contains_key("minority"));
 }
 
@@ -204,13 +208,13 @@ fn a_node_that_missed_the_purged_log_gets_a_snapshot() {
     cluster.wait("everything", |c| (c.map(3).pools.len() == 101).then_some(()));
     let metrics = cluster.nodes[&NodeId(3)].control.metrics();
     assert!(metrics.snapshot >= Some(snapshot.min(60)), "it came by snapshot: {metrics:?}");
-    // And from its own disk: snapshot first, then the log.
+    // The node must also recover from its own disk: first the snapshot, then the log.
     cluster.kill(3);
     cluster.start(3);
     cluster.wait("everything again", |c| (c.map(3).pools.len() == 101).then_some(()));
 }
 
-/// A node is removed as the daemon does it: from the map, then from the group.
+/// Removes a node in the same order as the daemon: from the map, then from the Raft group.
 fn remove(cluster: &Cluster, by: u16, node: u16) {
     let run = cluster.map(by).nodes[&NodeId(node)].incarnation;
     cluster.propose(by, Command::NodeDown { node: NodeId(node), incarnation: run }).expect("it is down");
@@ -226,7 +230,8 @@ fn a_dead_node_that_was_removed_has_no_vote_and_learns_of_it_when_it_is_back() {
     cluster.kill(4);
     remove(&cluster, 1, 4);
     cluster.wait("three voters", |c| (c.nodes[&NodeId(1)].control.metrics().voters.len() == 3).then_some(()));
-    // Two of the four are gone: with the dead one's vote there would be no majority.
+    // Kill a second node. The proposal must still succeed, which is possible only if the removed node no
+    // longer counts as a voter.
     let leader = cluster.leader();
     cluster.kill(if leader == 3 { 2 } else { 3 });
     assert_eq!(cluster.propose(1, pool("without-it")), Ok(CommandResult::Done));
@@ -266,7 +271,8 @@ fn a_removed_node_that_only_followed_is_told_when_it_asks() {
 fn garbage_and_impostors_are_answered_and_change_nothing() {
     let cluster = Cluster::new(1, timings());
     let node = &cluster.nodes[&NodeId(1)];
-    // A leader's first entry may still be on its way after its election.
+    // Wait until the whole log is applied before recording the metrics to compare. A newly elected leader's
+    // first entry may still be in flight.
     let before = cluster.wait("all that was logged to be applied", |_| {
         let metrics = node.control.metrics();
         (metrics.is_leader && metrics.applied == metrics.last_log).then_some(metrics)
@@ -278,14 +284,15 @@ fn garbage_and_impostors_are_answered_and_change_nothing() {
     assert_eq!(node.control.metrics(), before);
 }
 
-/// Two voters, and a third one whose join was given up between its two entries in the log.
+/// Returns a cluster with two voters and a third node whose join was interrupted in joint consensus.
 fn with_an_interrupted_join() -> Cluster {
     let mut cluster = Cluster::new(2, timings());
     assert_eq!(cluster.propose(1, Command::AddNode(new_node(3))), Ok(CommandResult::Node(NodeId(3))));
     cluster.start(3);
     let node = &cluster.nodes[&NodeId(cluster.leader())];
     let mut join = node.control.add_voter(NodeId(3), "10.0.0.3".into());
-    // The second entry is written when the join is polled after the first one was decided: it is not any more.
+    // Stop polling the join once joint consensus is reached, so that it never writes the final membership
+    // entry.
     node.runtime.block_on(poll_fn(|context| match node.control.metrics().joint {
         true => Poll::Ready(()),
         false => join.as_mut().poll(context).map(|done| panic!("it was not interrupted: {done:?}")),
@@ -295,7 +302,8 @@ fn with_an_interrupted_join() -> Cluster {
     cluster
 }
 
-/// Without the end of the change both of the first two would be needed.
+/// Asserts that the voter change is complete, and that the group commits without node 2. If the group were
+/// still in joint consensus, it would need both nodes 1 and 2.
 fn goes_on_without_one_of_the_first_two(mut cluster: Cluster) {
     for n in 1..=3 {
         let metrics = |c: &Cluster| c.nodes[&NodeId(n)].control.metrics();
@@ -317,7 +325,8 @@ fn a_join_that_is_repeated_ends_what_an_interrupted_one_began() {
 #[test]
 fn the_leader_ends_a_join_that_nobody_repeats() {
     let cluster = with_an_interrupted_join();
-    // A leader that was elected meanwhile may have to hear of it first; nobody else ends it.
+    // Wait until the leader reports joint consensus, which a newly elected leader may not do at once. The
+    // wait cannot miss that state, because only `end_joint` below completes the change.
     cluster.wait("half a change", |c| c.nodes[&NodeId(c.leader())].control.metrics().joint.then_some(()));
     cluster.wait("the end of the change", |c| {
         let leader = &c.nodes[&NodeId(c.leader())];

@@ -1,4 +1,5 @@
-//! A node whose database is gone or damaged: to the group it is as one that is down, until it was let in anew.
+//! Tests for a node whose database is missing or damaged. The group treats the node as down until it is
+//! readmitted.
 
 mod common;
 
@@ -12,7 +13,7 @@ fn make_pool(cluster: &Cluster, n: u16, name: &str) -> Result<CommandResult, Pro
     cluster.propose(n, Command::CreatePool { name: name.into() })
 }
 
-/// The leader lets it in again.
+/// Waits until the leader knows that node `n` lost its Raft state, then readmits it.
 fn readmit(cluster: &Cluster, leader: u16, n: u16) {
     let node = &cluster.nodes[&NodeId(leader)];
     let heard = node.control.peers_with_lost_state();
@@ -44,7 +45,8 @@ fn a_node_that_lost_its_state_is_readmitted_as_a_voter() {
         readmit(&cluster, leader, lost);
         assert!(!cluster.nodes[&NodeId(lost)].control.has_lost_state(), "{what}");
         cluster.wait("the map", |c| c.map(lost).pools.contains_key(&format!("before-{what}")).then_some(()));
-        // Without its vote the two that are left are no majority.
+        // Kill the third node, so that the next proposal succeeds only if the readmitted node counts towards
+        // the majority.
         cluster.kill(other);
         make_pool(&cluster, leader, &format!("after-{what}")).expect("a majority");
         cluster.start(other);
@@ -53,13 +55,14 @@ fn a_node_that_lost_its_state_is_readmitted_as_a_voter() {
     }
 }
 
-/// It may have voted for the one that is gone, and acknowledged what only that one has.
+/// A node that lost its Raft state must not vote when the leader dies. It may have acknowledged entries that
+/// only the dead leader still has, and a new leader elected with its vote would lack them.
 #[test]
 fn a_node_that_lost_its_state_cannot_help_elect_a_leader() {
     let mut cluster = Cluster::new(3, timings());
     let leader = cluster.leader();
     let (lost, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    // What the leader and the one that will forget have, and the other one has not.
+    // Commit an entry that reaches `leader` and `lost`, but not `other`.
     cluster.cut(leader, other);
     make_pool(&cluster, leader, "answered").expect("a majority");
     cluster.kill(leader);
@@ -71,7 +74,7 @@ fn a_node_that_lost_its_state_cannot_help_elect_a_leader() {
     cluster.wait("it was asked for its vote", |_| heard.borrow().contains(&NodeId(lost)).then_some(()));
     assert_eq!(make_pool(&cluster, other, "more"), Err(ProposeError::Unavailable));
     assert!(cluster.nodes[&NodeId(lost)].control.has_lost_state());
-    // With the third there is a majority that knows, and whoever leads it lets the forgetful one in.
+    // Restarting the old leader restores a majority with intact state, which can readmit `lost`.
     cluster.start(leader);
     let leads = cluster.leader();
     assert_eq!(leads, leader, "the only one that has what was answered");

@@ -1,5 +1,6 @@
-//! A majority of control is lost for good: one node goes on alone from its log, others follow it, and those that were
-//! taken for lost and run can neither lead it nor be led by it.
+//! Tests for recovery after the permanent loss of the control plane's majority. A single node continues from
+//! its log, and others join it. Nodes that were wrongly declared lost can neither lead nor follow the new
+//! group.
 
 mod common;
 
@@ -13,7 +14,7 @@ fn pool(name: &str) -> Command {
     Command::CreatePool { name: name.into() }
 }
 
-/// The control of a node that was killed.
+/// Opens the database of a killed node.
 fn stopped(cluster: &Cluster, n: u16) -> StoppedControl {
     StoppedControl::open(&cluster.node_dir(n), NodeId(n)).expect("its database")
 }
@@ -55,7 +56,7 @@ fn one_of_three_goes_on_alone_with_everything_that_was_answered() {
     let map = cluster.map(1);
     assert!(map.pools.contains_key("before") && map.version > version + (1 << 31));
     assert_eq!(cluster.nodes[&NodeId(1)].control.metrics().voters, [NodeId(1)]);
-    // From its disk once more, and as another generation if it has to be.
+    // The recovered state must survive a restart, and a second recovery must yield a higher generation.
     cluster.kill(1);
     let after = stopped(&cluster, 1);
     assert_eq!((after.generation(), after.voters()), (ticket.generation, nodes([1])));
@@ -77,7 +78,8 @@ fn nodes_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     let ticket = recover(&cluster, 1, &[2, 3]);
     cluster.start(1);
     cluster.propose(1, pool("new-group")).expect("it leads itself");
-    // The majority of before is alive after all, and agrees on things among itself.
+    // Nodes 2 and 3 were declared lost, but restart and commit a command in the old group. At least one of
+    // them must learn that their group is superseded.
     cluster.start(2);
     cluster.start(3);
     cluster.propose(2, pool("old-group")).expect("two of three");
@@ -95,7 +97,7 @@ fn nodes_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     assert!(metrics.learners.is_empty(), "nobody is waited for in vain");
     assert_eq!(*first.control.membership_status().borrow(), MembershipStatus::Member);
     assert!(!cluster.map(1).pools.contains_key("old-group"));
-    // Told to follow, one of them forgets what it agreed on and gets everything from the new group.
+    // After `follow`, node 2 discards its log and receives the state of the new group.
     cluster.kill(2);
     stopped(&cluster, 2).follow(&ticket).expect("the database can be written");
     cluster.start(2);
@@ -104,7 +106,7 @@ fn nodes_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     wait_for_pool(&cluster, 2, "undisturbed");
     assert!(!cluster.map(2).pools.contains_key("old-group"));
     cluster.propose(2, pool("together")).expect("both are there");
-    // The last one of the old group speaks to both; neither takes it for one of theirs, after a restart neither.
+    // Nodes 1 and 2 must keep rejecting node 3, the last member of the old group, even after they restart.
     for n in [1, 2] {
         cluster.kill(n);
         cluster.start(n);

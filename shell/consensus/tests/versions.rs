@@ -1,6 +1,8 @@
-//! Databases of control as the first release wrote them, in `first-release/`: every later build opens them. They were made
-//! by three daemons of commit 6bee0e8 with the volumes `web` and `db`, and one that was deleted; node 3 has its whole log, node 1
-//! a snapshot, made by `holdfast recover --lost 2,3`. They are never made anew.
+//! Checks that every build can open the first release's control plane databases, stored in `first-release/`.
+//! Never regenerate these files.
+//!
+//! Three daemons at commit 6bee0e8 created them, with the volumes `web` and `db` and one deleted volume. Node
+//! 3 has its whole log. Node 1 has a snapshot created by `holdfast recover --lost 2,3`.
 
 use flate2::read::GzDecoder;
 use holdfast_cluster::{ClusterMap, Format};
@@ -9,7 +11,7 @@ use holdfast_types::NodeId;
 use std::fs::File;
 use std::path::Path;
 
-/// The map in such a database, read twice: what the first reading changed of the file is read as well.
+/// Returns the map in a fixture database. Opens it twice, because the first open may upgrade the file.
 fn map_in(file: &str, node: u16) -> ClusterMap {
     let dir = tempfile::tempdir().expect("a folder");
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/first-release").join(file);

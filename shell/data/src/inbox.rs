@@ -1,11 +1,12 @@
-//! Where the tasks of the data thread put what arrived, until the loop takes it as one burst. Bounded by its
-//! sources: each connection puts at most one buffer before it looks whether it may go on.
+//! The queue in which the data thread's tasks collect inputs until the main loop takes them as one burst. The
+//! producers bound its size: each connection adds at most one buffer before it checks whether it may
+//! continue.
 
 use holdfast_engine::Input;
 use std::cell::{Cell, RefCell};
 use tokio::sync::Notify;
 
-/// See the module's text.
+/// Engine inputs that await the main loop.
 #[derive(Default)]
 pub struct Inbox {
     inputs: RefCell<Vec<Input>>,
@@ -14,29 +15,29 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Adds a fact and wakes the loop.
+    /// Adds an input and wakes the main loop.
     pub fn put(&self, input: Input) {
         self.inputs.borrow_mut().push(input);
         self.filled.notify_one();
     }
-    /// Makes the loop look again although no fact arrived.
+    /// Wakes the main loop without adding an input.
     pub fn wake(&self) {
         self.woken.set(true);
         self.filled.notify_one();
     }
-    /// Whether it was woken since this was last asked.
+    /// Returns true if `wake` was called since the last call to this method.
     pub fn take_woken(&self) -> bool {
         self.woken.replace(false)
     }
-    /// Moves everything that arrived to `into`.
+    /// Moves all queued inputs to `into`.
     pub fn take(&self, into: &mut Vec<Input>) {
         into.append(&mut self.inputs.borrow_mut());
     }
-    /// Nothing was put, and nobody woke the loop.
+    /// Returns true if there is no queued input and no pending wake-up.
     pub fn is_empty(&self) -> bool {
         self.inputs.borrow().is_empty() && !self.woken.get()
     }
-    /// Waits until something was put. Something that is there already may be all.
+    /// Waits until the inbox is not empty. Returns immediately if it already has content.
     pub async fn filled(&self) {
         if self.is_empty() {
             self.filled.notified().await;

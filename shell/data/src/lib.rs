@@ -1,9 +1,11 @@
-//! The data thread: one engine and everything that it talks to. A current-thread runtime holds the sockets of
-//! initiators and peers and the disks; tasks put what arrives into one inbox, the loop here gives a burst of
-//! it to the engine and carries out what the engine orders. Nothing is decided here, nothing is waited for:
-//! whatever must come after something else is ordered by the engine when that something is done.
+//! The data thread, which runs one engine and its I/O. A current-thread runtime owns the disks and the
+//! sockets of initiators and peers. Tasks put incoming events into one inbox. The main loop passes them to
+//! the engine in bursts and executes the engine's outputs.
 //!
-//! The control thread talks to it through [`DataHandle`] and hears [`Report`]s.
+//! The loop makes no decisions and never waits for an operation to finish. The engine enforces ordering by
+//! emitting an output only after its prerequisites have completed.
+//!
+//! The control thread sends commands through [`DataHandle`] and receives [`Report`]s.
 
 mod clock;
 mod inbox;
@@ -34,153 +36,132 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot};
 
-/// What the control thread hears from the data thread.
+/// A message from the data thread to the control thread.
 #[derive(Debug)]
 pub enum Report {
-    /// An owner proposes something to control; the answer goes back as [`Input::Proposed`].
+    /// An owner proposes a command to the control plane. The reply is [`Input::Proposed`].
     Propose {
-        /// Comes back.
+        /// The request ID, echoed in the reply.
         number: u64,
-        /// What.
         command: SegmentCommand,
     },
-    /// The engine needs the newest map; answered by [`Input::LookedForMap`].
+    /// The engine needs the latest cluster map. The reply is [`Input::MapRefreshDone`].
     RefreshMap,
-    /// This node's gateway needs a new number.
+    /// This node's gateway needs a new ID.
     RenewGateway,
-    /// A session is to be registered; answered by [`Input::SessionRegistered`] or [`Input::SessionMoved`].
-    RegisterSession {
-        /// Which.
-        connection: ConnectionId,
-        /// What.
-        registration: Registration,
-    },
-    /// A session ended with nothing sent that is not answered.
+    /// A session must be registered. The reply is [`Input::SessionRegistered`] or [`Input::SessionMoved`].
+    RegisterSession { connection: ConnectionId, registration: Registration },
+    /// A session ended with no requests outstanding.
     EndSession(Registration),
-    /// An [`Input::FenceSession`] is answered.
+    /// The reply to [`Input::FenceSession`].
     SessionFenced {
-        /// The request's number.
+        /// The request ID.
         number: u64,
-        /// Whether the fence is committed.
+        /// True if the fence is committed.
         done: bool,
     },
     /// A deleted segment's copy is freed.
-    Freed {
-        /// Which.
-        segment: SegmentKey,
-        /// On which disk.
-        disk: DiskId,
-    },
+    Freed { segment: SegmentKey, disk: DiskId },
     /// A disk was opened.
-    DiskOpened {
-        /// Which.
-        disk: DiskId,
-        /// What was found.
-        report: OpenReport,
-    },
+    DiskOpened { disk: DiskId, report: OpenReport },
     /// A disk was refused.
-    DiskRefused {
-        /// Which.
-        disk: DiskId,
-        /// Why.
-        error: OpenError,
-    },
-    /// A check ended.
+    DiskRefused { disk: DiskId, error: OpenError },
+    /// A segment check has finished.
     Checked {
-        /// The request's number.
+        /// The request ID.
         number: u64,
-        /// None: another node owns the segment by now.
+        /// The result, or `None` if another node has become the segment's owner.
         report: Option<holdfast_replication::CheckReport>,
     },
-    /// For the event log.
+    /// An event for the event log.
     Event(EngineEvent),
 }
 
-/// The other nodes, as the map has them.
+/// The other nodes, according to the cluster map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers {
-    /// Where their data listeners are.
+    /// The address of each node's data listener.
     pub addresses: BTreeMap<NodeId, SocketAddr>,
-    /// Those that are none any more: nothing is taken from them.
+    /// Nodes that were removed from the cluster. Their frames are rejected.
     pub removed: BTreeSet<NodeId>,
 }
 
-/// What the control thread asks of the data thread.
+/// A command from the control thread to the data thread.
 pub enum Order {
-    /// A fact for the engine.
+    /// An input for the engine.
     Input(Input),
-    /// Give a disk to the engine.
+    /// Attaches a disk to the engine.
     Attach {
-        /// Which.
         disk: DiskId,
         /// The file or device.
         file: OpenDisk,
-        /// What the engine is to do with it.
+        /// The mode in which the engine opens the disk.
         open: DiskOpen,
     },
-    /// Close a disk: what was ordered of it is not answered any more.
+    /// Closes a disk. The engine receives no more completions from it.
     Detach {
-        /// Which.
         disk: DiskId,
-        /// Answered when nothing is under way on it any more, and others may open it.
+        /// Signalled when the disk has no I/O in flight and can be opened again.
         answer: oneshot::Sender<()>,
     },
-    /// Who the peers are.
+    /// Replaces the set of peers.
     Peers(Peers),
-    /// Whether the initiator of a session is still there; None: that is not known yet.
+    /// Checks whether the initiator of a session is still alive.
     PingInitiator {
-        /// Whose.
         session: SessionId,
-        /// Answered soon.
+        /// Receives the result within a short timeout. `None` means that the result is not known yet.
         answer: oneshot::Sender<Option<bool>>,
     },
-    /// How the engine is.
+    /// Queries the engine's status.
     Status(oneshot::Sender<EngineStatus>),
-    /// Answered when the engine has written back what was committed at [`Input::Checkpoint`].
+    /// Replies when the engine has written back all data committed before [`Input::Checkpoint`].
     WhenCheckpointed(oneshot::Sender<()>),
 }
 
-/// The way to the data thread. The orders' queue is unbounded: there are few of them, and none carries data.
+/// A handle for sending commands to the data thread. The queue is unbounded, because commands are rare and
+/// carry no block data.
 #[derive(Clone)]
 pub struct DataHandle {
     orders: mpsc::UnboundedSender<Order>,
 }
 
 impl DataHandle {
-    /// Gives an order. One to a thread that has ended is dropped: the process is about to end as well.
+    /// Sends a command. If the data thread has exited, the command is dropped, because the process is about
+    /// to exit too.
     pub fn order(&self, order: Order) {
         let _ = self.orders.send(order);
     }
-    /// Gives the engine a fact.
+    /// Sends an input to the engine.
     pub fn input(&self, input: Input) {
         self.order(Order::Input(input));
     }
-    /// How the engine is.
+    /// Returns the engine's status, or `None` if the data thread has exited.
     pub async fn status(&self) -> Option<EngineStatus> {
         let (answer, wait) = oneshot::channel();
         self.order(Order::Status(answer));
         wait.await.ok()
     }
-    /// Whether the initiator of a session is still there; None: ask again.
+    /// Returns whether the initiator of a session is still alive. `None` means unknown; the caller should
+    /// retry.
     pub async fn initiator_is_alive(&self, session: SessionId) -> Option<bool> {
         let (answer, wait) = oneshot::channel();
         self.order(Order::PingInitiator { session, answer });
         wait.await.ok().flatten()
     }
-    /// Opens a disk, on a thread that may wait for it, and gives it to the engine.
+    /// Opens a disk on a blocking thread and attaches it to the engine.
     pub async fn attach(&self, disk: DiskId, path: PathBuf, open: DiskOpen) -> anyhow::Result<()> {
         let open_it = move || OpenDisk::open(&path).with_context(|| format!("disk {}", path.display()));
         let file = tokio::task::spawn_blocking(open_it).await??;
         self.order(Order::Attach { disk, file, open });
         Ok(())
     }
-    /// Closes a disk, and waits until others may open it.
+    /// Closes a disk and waits until it can be opened again.
     pub async fn detach(&self, disk: DiskId) {
         let (answer, wait) = oneshot::channel();
         self.order(Order::Detach { disk, answer });
         let _ = wait.await;
     }
-    /// Writes back to the extents what is committed now.
+    /// Writes all currently committed data back to the extents.
     pub async fn checkpoint(&self) {
         let (answer, wait) = oneshot::channel();
         self.input(Input::Checkpoint);
@@ -189,28 +170,28 @@ impl DataHandle {
     }
 }
 
-/// What the data thread is started with. The listening sockets are bound by then, so that a mistake in an address
-/// is found before anything runs.
+/// Options for starting the data thread. The caller binds the listeners for initiators beforehand, so that a
+/// wrong address is detected before anything runs.
 pub struct DataOptions {
-    /// The engine's configuration.
     pub engine: EngineConfig,
     /// This node's certificate.
     pub identity: Identity,
-    /// Where peers connect for data.
+    /// The listen address for data connections from peers.
     pub peer_address: SocketAddr,
-    /// Counts whom the listeners do not let in.
+    /// Counters for the connections that the listeners reject.
     pub refusals: Refusals,
-    /// Where initiators connect.
+    /// The listeners for initiators.
     pub front_ends: Vec<Portal>,
-    /// How many of them may be connected at a time, on all of these together.
+    /// Maximum number of concurrent initiator connections across all listeners.
     pub max_initiators: usize,
-    /// How to reach the disks.
+    /// The disk I/O backend.
     pub backend: Backend,
-    /// The longest to poll before sleeping; zero: never. At most [`POLL_MOST`].
+    /// Maximum time to busy-poll before sleeping, at most [`MAX_BUSY_POLL`]. Zero disables polling.
     pub busy_poll: Duration,
 }
 
-/// Starts the data thread. The receiver of reports is bounded by what the engine has under way; events are few.
+/// Starts the data thread and returns its handle and a channel of its reports. The channel is unbounded,
+/// which is safe: most reports belong to the engine's limited in-flight operations, and events are rare.
 pub fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::UnboundedReceiver<Report>)> {
     let (orders, receive_orders) = mpsc::unbounded_channel();
     let (reports, receive_reports) = mpsc::unbounded_channel();
@@ -238,20 +219,20 @@ pub fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::Unbounde
 /// The socket of a listener for initiators.
 #[derive(Debug)]
 pub enum PortalSocket {
-    /// For everybody. It may be systemd's and listen on more than it should.
+    /// A TCP socket for any initiator. A socket inherited from systemd may listen on more addresses than
+    /// intended.
     Tcp(std::net::TcpListener),
-    /// For this host's virtual machines: nobody else gets to it.
+    /// A Unix socket that only this host's VMs can reach.
     Vms(std::os::unix::net::UnixListener),
 }
 
 /// A listener for initiators.
 #[derive(Debug)]
 pub struct Portal {
-    /// What is spoken there.
+    /// The protocol served on this listener.
     pub kind: FrontEndKind,
-    /// Its socket.
     pub listener: PortalSocket,
-    /// Initiators of other hosts are not let in.
+    /// True if initiators on other hosts are rejected.
     pub this_host_only: bool,
 }
 
@@ -267,7 +248,7 @@ struct DataThread {
     orders: mpsc::UnboundedReceiver<Order>,
     reports: mpsc::UnboundedSender<Report>,
     checkpoints: Vec<oneshot::Sender<()>>,
-    /// Disks that were let go of while something was under way on them, and who waits for its end.
+    /// Closed disks that still have I/O in flight, each with the channel to notify when that I/O completes.
     detaching: Vec<(DiskSlot, oneshot::Sender<()>)>,
 }
 
@@ -299,7 +280,7 @@ impl DataThread {
         })
     }
 
-    /// Runs until the control thread lets go of its handle.
+    /// Runs until the control thread drops its handle.
     async fn run(mut self) {
         let mut inputs = Vec::new();
         let mut outputs = Vec::new();
@@ -337,8 +318,8 @@ impl DataThread {
             for output in outputs.drain(..) {
                 self.execute(output);
             }
-            // What goes to other nodes leaves first: it has the longer way to go. A copy that has only its journal to
-            // write does that at once.
+            // Yield so that the writer tasks send frames to peers before local disk I/O starts, because
+            // replication takes longer. With nothing to send, the journal write starts immediately.
             if self.links.flush() {
                 tokio::task::yield_now().await;
             }
@@ -349,7 +330,7 @@ impl DataThread {
                     let _ = answer.send(());
                 }
             }
-            // Lets the tasks of sockets that are ready put what they have into the next burst.
+            // Let the tasks of ready sockets add their inputs to the next burst.
             tokio::task::yield_now().await;
         }
     }
@@ -369,13 +350,14 @@ impl DataThread {
         }
     }
 
-    /// Looks for work without sleeping, for as long as nobody else has use for the core. True: there is something to do.
+    /// Busy-polls for up to `window`, stopping early if another thread needs the CPU. Returns true if there
+    /// is work.
     async fn poll(&mut self, start: Time, window: Duration) -> bool {
         let until = start + window;
         let until = self.engine.next_timer().map_or(until, |timer| timer.min(until));
         let mut now = start;
         while now < until {
-            // Runs the tasks of sockets that are ready, and asks the kernel which are.
+            // Yield so that the runtime polls the kernel for ready sockets and runs their tasks.
             tokio::task::yield_now().await;
             if !self.inbox.is_empty() || self.disks.has_done() || !self.orders.is_empty() {
                 return true;
@@ -402,7 +384,7 @@ impl DataThread {
             biased;
             () = self.inbox.filled() => None,
             () = self.disks.wait() => None,
-            // None: the handle is gone, which the loop sees as well.
+            // `None` means that the handle was dropped, which the main loop also detects.
             order = self.orders.recv() => order,
             () = sleep => None,
         };
@@ -416,7 +398,9 @@ impl DataThread {
     fn order(&mut self, order: Order, inputs: &mut Vec<Input>) {
         match order {
             Order::Input(input) => {
-                // What a client left behind while this node was taken for dead does not go on under the new number.
+                // Close the sessions of disconnected clients before the gateway gets its new ID. They may
+                // have left while this node was considered down, and their leftover requests must not
+                // continue under the new ID.
                 if matches!(input, Input::GatewayRenewed(_)) {
                     inputs.extend(self.listening.take_hung_up().into_iter().map(Input::SessionClosed));
                 }
@@ -437,7 +421,8 @@ impl DataThread {
                         self.listening.watch(connection, answer);
                         inputs.push(Input::PingInitiator(connection));
                     }
-                    // It was not let in yet, so that it has sent nothing that could come late.
+                    // Report the initiator as alive without a ping. It is still waiting for its login
+                    // response, so it has sent no request that could arrive late.
                     Some(false) => _ = answer.send(Some(true)),
                     None => _ = answer.send(Some(false)),
                 }
@@ -484,14 +469,14 @@ impl DataThread {
             Output::Freed { segment, disk } => Report::Freed { segment, disk },
             Output::DiskOpened { disk, report } => Report::DiskOpened { disk, report },
             Output::DiskRefused { disk, error } => {
-                // An operator may add what is at that path now, as a new disk.
+                // Release the device, so that an operator can add it as a new disk.
                 self.close_disk(disk);
                 Report::DiskRefused { disk, error }
             }
             Output::Checked { number, report } => Report::Checked { number, report },
             Output::Event(event) => Report::Event(event),
         };
-        // A control thread that has ended takes the process with it.
+        // If the control thread has exited, the process is exiting too; ignore the error.
         let _ = self.reports.send(report);
     }
 }

@@ -1,7 +1,9 @@
-//! Links to peers. Each node dials every other one, twice: client I/O and bulk copies have a connection each, so
-//! that neither the queue nor the socket of one delays the other. What was dialled carries only what this node
-//! sends; what it receives comes over what the peers dialled. A link is up while both connections are, and is made anew
-//! when the heartbeats find that another way leads to the peer.
+//! Links to peers. Each node dials two connections to every other node, one for client I/O and one for bulk
+//! copies. Neither kind of traffic can then delay the other in a queue or a socket.
+//!
+//! A node sends only on connections that it dialled, and receives only on connections that peers dialled. A
+//! link is up while both of its connections are up. The link is re-established when the heartbeats select a
+//! different route to the peer.
 
 use crate::{Peers, inbox::Inbox};
 use bytes::Bytes;
@@ -21,11 +23,11 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-/// The pause after a failed attempt, doubled up to [`RETRY_MOST`].
+/// Initial delay after a failed connection attempt. The delay doubles up to [`MAX_RETRY_DELAY`].
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Bytes that may wait for a peer before the link counts as lost. An owner bounds what it has under way to a copy;
-/// this bounds a peer that takes nothing at all, such as a stopped process.
+/// Maximum bytes queued on a connection before the link counts as lost. Each owner already limits its
+/// in-flight data per copy. This limit covers a peer that reads nothing at all, such as a stopped process.
 const MAX_QUEUED_BYTES: usize = 48 << 20;
 
 /// The links that this node dials.
@@ -33,7 +35,7 @@ pub struct Links {
     identity: Identity,
     inbox: Rc<Inbox>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Nodes that were removed: the links that they dialled end at their next frame.
+    /// Nodes that were removed from the cluster. Their incoming connections are closed at the next frame.
     removed: Rc<RefCell<BTreeSet<NodeId>>>,
 }
 
@@ -62,12 +64,11 @@ fn lane_index(lane: Lane) -> usize {
 }
 
 impl Links {
-    /// No links yet.
     pub fn new(identity: Identity, inbox: Rc<Inbox>) -> Self {
         Self { identity, inbox, peers: BTreeMap::new(), removed: Rc::default() }
     }
 
-    /// Takes what peers send that dial `listener`, for as long as the thread lives.
+    /// Accepts peer connections on `listener` and receives their frames until the thread exits.
     pub fn serve(&self, listener: Listener) {
         let (inbox, removed) = (self.inbox.clone(), self.removed.clone());
         tokio::task::spawn_local(async move {
@@ -82,7 +83,8 @@ impl Links {
         });
     }
 
-    /// Dials new peers and those that moved, and lets go of those that left.
+    /// Dials new peers and peers with a changed address, and disconnects from peers that are no longer
+    /// listed.
     pub fn set_peers(&mut self, peers: Peers) {
         self.removed.replace(peers.removed);
         let mut peers = peers.addresses;
@@ -112,7 +114,8 @@ impl Links {
         }
     }
 
-    /// Queues a frame. One for a link that is down is dropped: the engine hears of it and sends again.
+    /// Queues a frame. If the link is down, the frame is dropped; the engine is notified of the link state
+    /// and resends.
     pub fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) {
         let Some(peer) = self.peers.get(&to) else { return };
         let queue = &peer.lanes[lane_index(lane)];
@@ -127,7 +130,7 @@ impl Links {
         queue.frames.borrow_mut().push_back(frame);
     }
 
-    /// Wakes the writers of what was queued in this burst; says whether there is any.
+    /// Wakes the writer tasks that have queued frames. Returns true if there are any.
     pub fn flush(&self) -> bool {
         let mut any = false;
         for queue in self.peers.values().flat_map(|p| &p.lanes) {
@@ -140,11 +143,12 @@ impl Links {
     }
 }
 
-/// The number of the connection that each peer made last, for I/O and for bulk copies.
+/// The ID of each peer's latest connection, for client I/O (`true`) and for bulk copies (`false`).
 type LatestConnections = RefCell<BTreeMap<(NodeId, bool), u64>>;
 
-/// Takes what a peer sends over a connection, until that ends or the peer has made another one in its place. Everything that was not
-/// answered over the old one is sent again over the new one; what the network held back of the old one would come out of turn.
+/// Receives a peer's frames until the connection closes or the peer replaces it. Late frames on a replaced
+/// connection are dropped. They would be out of order, because the peer resends all unacknowledged messages
+/// on the new connection.
 async fn receive(
     accepted: Accepted,
     number: u64,
@@ -157,10 +161,12 @@ async fn receive(
     loop {
         match reader.read().await {
             Ok(Some(_)) if removed.borrow().contains(&node) => break,
-            // The first that comes over a connection.
+            // Every connection starts with an empty frame. Record this connection as the peer's latest of its
+            // kind.
             Ok(Some(frame)) if frame.header.is_empty() => {
                 newest.borrow_mut().insert((node, is_io), number);
-                // Answers to initiators come over the other one.
+                // Notify the engine that earlier frames may be lost. Do so only for the I/O connection,
+                // because only it carries replies to client requests.
                 if is_io {
                     inbox.put(Input::PeerUp(node));
                 }
@@ -233,12 +239,12 @@ impl Dial {
     }
 }
 
-/// Writes what is queued until the connection or the queue's bound is broken.
+/// Writes queued frames until the connection fails or the queue overflows.
 async fn write(stream: NodeStream, queue: &LaneQueue) {
     let (mut read, write) = stream.into_split();
     let mut writer = FrameWriter::new(write);
     let writing = async {
-        // Empty: it tells the peer that answers come this way from now on.
+        // An empty first frame notifies the peer that all further replies use this connection.
         if writer.queue(Bytes::new(), Vec::new()).is_err() || writer.flush().await.is_err() {
             return;
         }
@@ -261,7 +267,8 @@ async fn write(stream: NodeStream, queue: &LaneQueue) {
             queue.bytes.set(queue.bytes.get().saturating_sub(bytes));
         }
     };
-    // The peer sends nothing on what we dialled: whatever this read brings is the end.
+    // Read only to detect that the connection has ended. The peer never sends on a connection that this node
+    // dialled.
     let mut byte = [0];
     tokio::select! {
         () = writing => {}

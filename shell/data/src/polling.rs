@@ -1,50 +1,52 @@
-//! Busy polling: whether to look for work for a moment before sleeping. A core that sleeps takes longer to wake than
-//! a disk takes to flush, several times for each write; a host without I/O must burn nothing, and what is polled in vain is
-//! taken from the machines on the host. So the thread polls only where that has found something lately
-//! (docs/decisions/0013).
+//! Adaptive busy polling: decides whether to poll briefly for work before sleeping. Waking a sleeping CPU
+//! takes longer than a disk flush, and happens several times per write. However, an idle host must not use
+//! CPU time, and unsuccessful polling takes time from the host's VMs. The thread therefore polls only where
+//! polling has recently found work (docs/decisions/0013).
 
 use holdfast_types::Duration;
 
-/// The longest that a configuration may ask for.
+/// Maximum configurable duration of a busy poll.
 pub const MAX_BUSY_POLL: Duration = Duration::from_micros(1000);
-/// A call to sched_yield(2) that takes longer has given the core to somebody else.
+/// Duration of a sched_yield(2) call above which another thread is assumed to have used the CPU.
 pub(crate) const CONTENDED_YIELD: Duration = Duration::from_micros(10);
-/// While polling does not pay, one in so many short waits tries it.
+/// Number of short sleeps after which busy polling is tried again, while recent polls have found no work.
 const TRY_EVERY: u32 = 16;
-/// The highest that a kind of wait is trusted, and from where on it is polled for: as a processor predicts a branch, it
-/// takes several surprises to change what is expected.
+/// Upper limit of `trust`, a counter that rises when a poll finds work and falls when it does not. Polling is
+/// enabled from `TRUST_THRESHOLD` upwards. The margin between the two keeps a few empty polls from disabling
+/// it.
 const MAX_TRUST: u32 = 7;
 const TRUST_THRESHOLD: u32 = 4;
 
-/// What is waited for: waits of one kind end alike, those of another do not.
+/// The kind of a wait. Each kind has its own statistics, because only waits of one kind have similar
+/// durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitFor {
-    /// A disk of this node has something under way, a flush mostly.
+    /// A local disk has a request in flight, usually a flush.
     Disk,
-    /// Only others can bring something: initiators, and copies that acknowledge.
+    /// Only network input is expected: initiator requests or acknowledgements from copies.
     Network,
 }
 
 #[derive(Debug, Default)]
 struct WaitStats {
     trust: u32,
-    /// Short waits that were slept through since polling was tried.
+    /// Number of short sleeps since the last poll.
     slept: u32,
 }
 
-/// For how long to poll, by what came of it before.
+/// The policy that chooses the polling duration from earlier results.
 pub(crate) struct Polling {
     max_window: Duration,
     kinds: [WaitStats; 2],
 }
 
 impl Polling {
-    /// Polls for up to `most` at a time; zero: never.
+    /// Creates a policy that polls for up to `most` at a time. Zero disables polling.
     pub(crate) fn new(most: Duration) -> Self {
         Self { max_window: most, kinds: Default::default() }
     }
 
-    /// For how long to poll now; zero: sleep at once.
+    /// Returns how long to poll before this wait. Zero means sleep immediately.
     pub(crate) fn window(&self, wait: WaitFor) -> Duration {
         let kind = &self.kinds[wait as usize];
         if kind.trust >= TRUST_THRESHOLD || kind.slept >= TRY_EVERY {
@@ -54,14 +56,15 @@ impl Polling {
         }
     }
 
-    /// Polling was over after a while, because it had found something or in vain.
+    /// Records whether a poll found work.
     pub(crate) fn polled(&mut self, wait: WaitFor, found: bool) {
         let kind = &mut self.kinds[wait as usize];
         kind.trust = if found { (kind.trust + 1).min(MAX_TRUST) } else { kind.trust.saturating_sub(1) };
         kind.slept = 0;
     }
 
-    /// A wait was slept through. Only one that polling nearly covers is worth a try: a host without I/O does not poll.
+    /// Records a sleep. After `TRY_EVERY` short sleeps, polling is tried again. Sleeps longer than twice the
+    /// polling window do not count, so an idle host never polls.
     pub(crate) fn slept(&mut self, wait: WaitFor, took: Duration) {
         if took.0 <= self.max_window.0 * 2 {
             self.kinds[wait as usize].slept += 1;

@@ -1,6 +1,6 @@
-//! Sockets of initiators: listeners, a reading task for each connection, and writing from the loop. A connection
-//! is read only while its session wants input, so that what an initiator has under way is bounded; what it does
-//! not take of our answers is bounded by that as well.
+//! Initiator sockets: the listeners, one reader task per connection, and writes from the main loop. A
+//! connection is read only while its session wants input. This bounds both an initiator's in-flight requests
+//! and the responses that it has not read.
 
 use crate::Portal;
 use crate::inbox::Inbox;
@@ -17,21 +17,21 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
-/// A buffer for reading; several reads share one.
+/// Size of a read buffer. Several reads share one buffer.
 const READ_BYTES: usize = 128 << 10;
-/// With less room left than this, the next read gets a new buffer.
+/// Minimum free space in the read buffer. With less space, the next read gets a new buffer.
 const MIN_READ_BYTES: usize = 16 << 10;
-/// Who asks whether an initiator is there has an answer after this long, if only that it is not known.
+/// Timeout for probing whether an initiator is alive. After the timeout the result is "unknown".
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Between two looks for that.
+/// Interval between socket checks while probing an initiator.
 const PROBE_INTERVAL: Duration = Duration::from_millis(1);
-/// Pieces handed to one write.
+/// Maximum number of buffers in one vectored write.
 const WRITE_SLICES: usize = 64;
-/// With more than this waiting for an initiator that does not take it, nothing more is read from it, and none of its
-/// commands is started. What is under way by then is bounded by its session.
+/// Maximum unsent bytes per initiator. Above this limit, the connection is not read and none of its commands
+/// is started. The session bounds the commands that are already in flight.
 const MAX_SESSION_OUTPUT_BYTES: usize = 8 << 20;
 
-/// The initiators' side of the data thread.
+/// The data thread's initiator connections and their listeners.
 pub struct InitiatorSockets {
     shared: Rc<Shared>,
     paused: Vec<ConnectionId>,
@@ -40,7 +40,8 @@ pub struct InitiatorSockets {
 struct Shared {
     inbox: Rc<Inbox>,
     refusals: Refusals,
-    /// So many connections; a further one is closed at once. Each costs a file, and a few KiB while it is silent.
+    /// Maximum number of connections; further connections are closed immediately. An idle connection costs a
+    /// file descriptor and a few KiB.
     max_connections: usize,
     connections: RefCell<BTreeMap<ConnectionId, Rc<Connection>>>,
     next: Cell<u64>,
@@ -54,12 +55,12 @@ struct Connection {
     stream: Stream,
     queue: RefCell<VecDeque<Bytes>>,
     queued_bytes: Cell<usize>,
-    /// What the socket took so far.
+    /// Total number of bytes written to the socket.
     written: Cell<u64>,
-    /// A task waits until the socket takes more.
+    /// True while a task waits for the socket to become writable.
     writing: Cell<bool>,
     closing: Cell<bool>,
-    /// The engine was told that the initiator takes nothing.
+    /// True if the engine was notified that the initiator is not reading its responses.
     stalled: Cell<bool>,
     paused: Cell<bool>,
     resume: Notify,
@@ -67,7 +68,7 @@ struct Connection {
 }
 
 impl InitiatorSockets {
-    /// Accepts on every listener.
+    /// Starts accepting initiators on all `portals`, up to `most` concurrent connections in total.
     pub fn start(
         portals: Vec<Portal>,
         most: usize,
@@ -105,7 +106,7 @@ impl InitiatorSockets {
         }
     }
 
-    /// Closes a connection once what was queued for it is written.
+    /// Closes a connection after its queued data has been written.
     pub fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
         let Some(open) = self.shared.connections.borrow().get(&connection).cloned() else { return };
         tracing::debug!(connection = connection.0, %reason, "session ended");
@@ -124,7 +125,9 @@ impl InitiatorSockets {
         self.shared.dirty.borrow_mut().push(connection);
     }
 
-    /// Says whether an initiator is there, as soon as its host acknowledges something that it is sent from now on.
+    /// Probes whether an initiator is alive. Sends `Some(true)` to `answer` once the initiator's host
+    /// acknowledges data written after this call. Sends `Some(false)` if the connection is closed, and `None`
+    /// on timeout.
     pub fn watch(&self, connection: ConnectionId, answer: oneshot::Sender<Option<bool>>) {
         let Some(open) = self.shared.connections.borrow().get(&connection).cloned() else {
             let _ = answer.send(Some(false));
@@ -141,7 +144,7 @@ impl InitiatorSockets {
         });
     }
 
-    /// Forgets the connections whose initiators have hung up, those included that are not read from just now.
+    /// Removes and returns the connections whose initiators have disconnected, including paused connections.
     pub fn take_hung_up(&mut self) -> Vec<ConnectionId> {
         let connections = self.shared.connections.borrow();
         let gone: Vec<_> =
@@ -151,7 +154,7 @@ impl InitiatorSockets {
         gone
     }
 
-    /// Writes what the burst queued, and pauses or resumes reading as the sessions want.
+    /// Writes the data queued during the burst, and pauses or resumes reading as each session requires.
     pub fn end_of_burst(&mut self, wants_input: impl Fn(ConnectionId) -> bool) {
         for id in self.shared.dirty.take() {
             let open = self.shared.connections.borrow().get(&id).cloned();
@@ -201,14 +204,14 @@ impl Shared {
         }
     }
 
-    /// Tells the engine when an initiator has taken enough of what waited for it.
+    /// Notifies the engine when a stalled initiator has read enough of its queued responses.
     fn notify_if_drained(&self, connection: ConnectionId, open: &Connection) {
         if open.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES / 2 && open.stalled.replace(false) {
             self.inbox.put(Input::SessionWritable { connection, takes: true });
         }
     }
 
-    /// The initiator is gone, and the engine does not know yet.
+    /// Removes a lost connection and notifies the engine.
     fn lost(&self, id: ConnectionId) {
         self.forget(id);
         self.inbox.put(Input::SessionClosed(id));
@@ -216,7 +219,7 @@ impl Shared {
 }
 
 impl Connection {
-    /// Writes as much as the socket takes. True: everything.
+    /// Writes as much as the socket accepts. Returns true if the queue is empty afterwards.
     fn write_some(&self) -> io::Result<bool> {
         let mut queue = self.queue.borrow_mut();
         while !queue.is_empty() {
@@ -246,8 +249,8 @@ impl Connection {
     }
 }
 
-/// True once the other end has acknowledged more than that, false when it has hung up. The kernel tells neither by itself while
-/// nothing is read from a connection.
+/// Returns true once the peer has acknowledged more than `than` bytes, or false if it disconnects. This must
+/// poll, because the kernel signals neither event while the connection is not being read.
 async fn acknowledges_more(open: &Connection, than: u64) -> bool {
     loop {
         if open.stream.hung_up() {
@@ -273,7 +276,7 @@ async fn write_rest(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) 
         }
     };
     open.writing.set(false);
-    // Something may be paused for what is written now.
+    // Wake the main loop, so that it resumes reading if the connection was paused for too much unsent data.
     shared.inbox.wake();
     match result {
         Ok(_) if open.closing.get() => shared.forget(id),
@@ -287,7 +290,7 @@ async fn accept(kind: FrontEndKind, listener: Acceptor, this_host_only: bool, sh
         let stream = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of descriptors, mostly: others will be closed.
+                // The usual cause is a lack of file descriptors. Wait for some to be closed.
                 tracing::warn!(%error, "cannot accept an initiator");
                 tokio::time::sleep(std::time::Duration::from_millis(50)).await;
                 continue;
@@ -340,7 +343,7 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
             break;
         }
         if buffer.capacity() < MIN_READ_BYTES {
-            // Who never says more than the beginning of something is not worth a whole buffer.
+            // Allocate a full-size buffer only after the client has sent a significant amount of data.
             buffer.reserve(if heard < MIN_READ_BYTES { MIN_READ_BYTES } else { READ_BYTES });
         }
         match open.stream.try_read_buf(&mut buffer) {
@@ -353,7 +356,7 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => continue,
             Err(_) => break,
         }
-        // One buffer, then the loop's turn: it may say that this is enough.
+        // Yield after each buffer, so that the main loop can pause this connection.
         tokio::task::yield_now().await;
     }
     open.reader.take();

@@ -1,4 +1,4 @@
-//! What an initiator is connected by: TCP, or the Unix socket for this host's virtual machines.
+//! Initiator transports: TCP, or the Unix socket for this host's VMs.
 
 use crate::PortalSocket;
 use holdfast_net::acknowledged;
@@ -8,14 +8,14 @@ use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-/// A listener that can be awaited.
+/// An asynchronous TCP or Unix listener.
 pub(crate) enum Acceptor {
     Tcp(TcpListener),
     Unix(UnixListener),
 }
 
 impl Acceptor {
-    /// To be called on the runtime that awaits it.
+    /// Wraps a listening socket. Must be called on the runtime that will accept from it.
     pub(crate) fn new(listener: PortalSocket) -> io::Result<Self> {
         match listener {
             PortalSocket::Tcp(listener) => {
@@ -37,14 +37,15 @@ impl Acceptor {
     }
 }
 
-/// A connection.
+/// A connection to an initiator.
 pub(crate) enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
 impl Stream {
-    /// Sees to it that a host which lost its power is noticed. That of a Unix socket is this one.
+    /// Configures a TCP socket to detect a peer host that has lost power. A Unix socket needs no
+    /// configuration, because its peer is local.
     pub(crate) fn configure(&self) -> io::Result<()> {
         match self {
             Stream::Tcp(stream) => configure_initiator(stream),
@@ -52,10 +53,11 @@ impl Stream {
         }
     }
 
-    /// Where the initiator is, and the address that it connected to.
+    /// Returns the initiator's address and the local address that it connected to.
     pub(crate) fn addresses(&self) -> io::Result<(SocketAddr, SocketAddr)> {
         match self {
-            // An initiator over IPv4 is told an IPv4 address, also where one socket serves both.
+            // Convert an IPv4-mapped local address to plain IPv4 with `to_canonical`. An IPv4 initiator must
+            // be given an IPv4 portal address, even on a dual-stack socket.
             Stream::Tcp(stream) => {
                 let portal = stream.local_addr()?;
                 Ok((stream.peer_addr()?, SocketAddr::new(portal.ip().to_canonical(), portal.port())))
@@ -79,7 +81,8 @@ impl Stream {
         }
     }
 
-    /// Whether the other end has acknowledged more than so many bytes. One on this host is there for as long as it has not hung up.
+    /// Returns true if the peer has acknowledged more than `than` bytes. Always true for a Unix socket, whose
+    /// peer is alive until it disconnects.
     pub(crate) fn acknowledges_more(&self, than: u64) -> bool {
         match self {
             Stream::Tcp(stream) => acknowledged(stream).is_ok_and(|bytes| bytes > than),

@@ -1,12 +1,12 @@
-//! What a disk gives by itself: the limit beside which every figure of the store is printed.
+//! Measures the raw performance of a disk, the baseline for all benchmark results of the store.
 //!
 //! ```text
 //! cargo run --release -p holdfast-disk --example raw -- FILE [SECONDS]
 //! ```
 //!
-//! FILE is made with 256 MiB when it is missing. Measures 4 KiB random durable writes and reads at depth 1 and
-//! 32 through io_uring and through threads, and writes that are linked to fdatasync instead of carrying
-//! RWF_DSYNC (why the crate uses the flag: see uring.rs).
+//! Creates FILE with 256 MiB if it does not exist. Measures random 4 KiB durable writes and reads at queue
+//! depths 1 and 32, with io_uring and with threads. Also measures writes linked to fdatasync instead of using
+//! RWF_DSYNC; `uring.rs` explains why the crate uses the flag.
 
 use bytes::Bytes;
 use holdfast_disk::{Backend, DiskError, DiskSlot, Disks, create_file, prewrite};
@@ -25,21 +25,21 @@ use std::{
 const BLOCK: u64 = 4096;
 const FILE_BYTES: u64 = 256 << 20;
 
-/// What is measured.
+/// The operation to measure.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     DurableWrite,
     Read,
 }
 
-/// A row of the table.
+/// A row of the results table.
 struct Figure {
     per_second: f64,
     p50: Duration,
     p99: Duration,
 }
 
-/// Random block numbers, the same in each run.
+/// A deterministic generator of random block numbers.
 struct Blocks(u64);
 
 impl Blocks {
@@ -100,7 +100,8 @@ async fn measure(
     }
 }
 
-/// The other way to a durable write: without a flag, linked to fdatasync. One ring, blocking waits.
+/// Measures writes that are made durable by a linked fdatasync instead of RWF_DSYNC. Uses one ring and
+/// blocking waits.
 fn measure_linked(path: &Path, depth: u64, time: Duration) -> Result<Figure, Box<dyn Error>> {
     let file = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path)?;
     let mut ring = IoUring::new(256)?;
@@ -134,7 +135,7 @@ fn measure_linked(path: &Path, depth: u64, time: Duration) -> Result<Figure, Box
             latencies.extend(sent.remove(&done.user_data()).map(|at| at.elapsed()));
         }
     }
-    // SAFETY: allocated above with this layout; nothing is under way.
+    // SAFETY: allocated above with this layout, and no request is in flight.
     unsafe { dealloc(memory, layout) };
     Ok(figure(latencies, start.elapsed()))
 }

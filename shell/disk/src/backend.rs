@@ -1,23 +1,24 @@
-//! Which way orders reach the kernel, and how that is chosen.
+//! The I/O backends and the choice between them.
 
 use crate::error::{DiskError, DiskErrorKind};
 use std::path::Path;
 
-/// The way to the kernel.
+/// The mechanism for submitting I/O to the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Backend {
-    /// One io_uring for all disks of the data thread.
+    /// A single io_uring for all disks of the data thread.
     Uring,
     /// A pool of threads with plain system calls, for hosts and containers that refuse io_uring.
     Threads,
 }
 
 impl Backend {
-    /// The environment variable that chooses.
+    /// The environment variable that selects the backend.
     pub const VARIABLE: &str = "HOLDFAST_IO";
 
-    /// The choice of `HOLDFAST_IO` (auto, uring, threads; auto when unset), with a sentence that tells which
-    /// it is and why. `uring` is taken at its word: [`crate::Disks::new`] fails where the kernel refuses it.
+    /// Returns the backend that `HOLDFAST_IO` selects (`auto`, `uring` or `threads`; default `auto`) and a
+    /// text that explains the choice. `uring` has no fallback: [`crate::Disks::new`] fails if the kernel
+    /// refuses io_uring.
     pub fn from_env() -> Result<(Backend, String), DiskError> {
         let value = std::env::var_os(Self::VARIABLE).map(|v| v.to_string_lossy().into_owned());
         Self::choose(value.as_deref())

@@ -1,5 +1,5 @@
-//! Memory that O_DIRECT accepts: aligned to a page, recycled through a bounded free list. All of it is
-//! initialised from the start, so a buffer is at any time a plain slice of bytes.
+//! Page-aligned buffers for O_DIRECT, recycled through a bounded free list. All memory is initialised on
+//! allocation, so a buffer is always a valid byte slice.
 
 use holdfast_types::BLOCK_BYTES;
 use std::{
@@ -8,11 +8,11 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-/// The alignment of every buffer: what any disk accepts.
+/// The alignment of every buffer, sufficient for any disk.
 pub(crate) const ALIGN: usize = BLOCK_BYTES;
-/// What the free list keeps at most; what comes back beyond it goes to the allocator.
+/// Maximum total size of the buffers kept for reuse, in bytes. Further buffers are returned to the allocator.
 const FREE_BYTES_MAX: usize = 16 << 20;
-/// Buffers up to a MiB come in powers of two from a block on and are recycled.
+/// Number of size classes for recycled buffers: the powers of two from one block to 1 MiB.
 const CLASSES: usize = 9;
 
 #[derive(Debug, Default)]
@@ -21,11 +21,12 @@ struct Free {
     classes: [Vec<Memory>; CLASSES],
 }
 
-/// Where buffers come from. Cheap to clone; buffers find their way back from any thread.
+/// A pool of aligned buffers. Cloning is cheap, and buffers may be returned from any thread.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BufferPool(Arc<Mutex<Free>>);
 
-/// The size class that holds `len` bytes, and its size; None where buffers are not recycled.
+/// Returns the index and size of the class that holds `len` bytes, or `None` if such buffers are too large to
+/// recycle.
 fn class_of(len: usize) -> Option<(usize, usize)> {
     let size = len.next_power_of_two().max(BLOCK_BYTES);
     let class = (size / BLOCK_BYTES).trailing_zeros() as usize;
@@ -33,7 +34,7 @@ fn class_of(len: usize) -> Option<(usize, usize)> {
 }
 
 impl BufferPool {
-    /// A buffer of `len` bytes, a positive multiple of a block. Its content is arbitrary.
+    /// Returns a buffer with arbitrary content. `len` must be a positive multiple of the block size.
     pub(crate) fn take(&self, len: usize) -> Buffer {
         assert!(len > 0 && len.is_multiple_of(BLOCK_BYTES), "a buffer holds whole blocks");
         let memory = match class_of(len) {
@@ -73,7 +74,7 @@ struct Memory {
     layout: Layout,
 }
 
-// SAFETY: the allocation is owned by this value alone, like a Box<[u8]>.
+// SAFETY: this value is the sole owner of the allocation, like a `Box<[u8]>`.
 unsafe impl Send for Memory {}
 // SAFETY: a shared reference gives shared access to the bytes only.
 unsafe impl Sync for Memory {}
@@ -97,10 +98,10 @@ impl Drop for Memory {
     }
 }
 
-/// Aligned bytes that go back to their pool when dropped.
+/// An aligned buffer that returns to its pool when dropped.
 #[derive(Debug)]
 pub(crate) struct Buffer {
-    /// Some until dropped.
+    /// Always `Some` until the buffer is dropped.
     memory: Option<Memory>,
     len: usize,
     pool: BufferPool,
@@ -120,14 +121,14 @@ impl Buffer {
     }
 
     pub(crate) fn as_mut_slice(&mut self) -> &mut [u8] {
-        // SAFETY: `len` initialised bytes start there, and `self` is borrowed exclusively.
+        // SAFETY: `start` points to `len` initialised bytes, and `self` is borrowed exclusively.
         unsafe { std::slice::from_raw_parts_mut(self.memory().start.as_ptr(), self.len) }
     }
 }
 
 impl AsRef<[u8]> for Buffer {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: `len` initialised bytes start there, and `self` is borrowed.
+        // SAFETY: `start` points to `len` initialised bytes, and `self` is borrowed.
         unsafe { std::slice::from_raw_parts(self.memory().start.as_ptr(), self.len) }
     }
 }

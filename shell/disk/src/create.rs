@@ -1,4 +1,4 @@
-//! Making the file that is to be a disk, and writing its journal once before it is used.
+//! Creation of a file to serve as a disk, and prewriting of its journal before first use.
 
 use crate::{
     buffer::BufferPool,
@@ -20,14 +20,14 @@ use std::{
     path::Path,
 };
 
-/// How much is reserved between two reports of progress.
+/// Number of bytes to allocate between two progress reports.
 const RESERVE_STEP: u64 = 256 << 20;
-/// How much is written between two reports of progress.
+/// Number of bytes to write between two progress reports.
 const WRITE_STEP: u64 = 1 << 20;
 
-/// Makes a file of `size` bytes with all its space reserved. Refuses when the file exists, when the size is not
-/// a positive multiple of a block, and when the file system lacks room; leaves nothing behind when it fails.
-/// `progress` hears how many bytes are reserved.
+/// Creates a fully allocated file of `size` bytes. Fails if the file exists, if `size` is not a positive
+/// multiple of the block size, or if the file system lacks space. A failure leaves no file behind. `progress`
+/// receives the number of bytes allocated so far.
 pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Result<(), DiskError> {
     if size == 0 || !size.is_multiple_of(BLOCK_BYTES as u64) || i64::try_from(size).is_err() {
         return Err(DiskError::new(path, DiskErrorKind::BadSize { size }));
@@ -53,7 +53,7 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
         .and_then(|()| file.sync_all())
         .and_then(|()| File::open(folder)?.sync_all());
     made.map_err(|e| {
-        // Half a disk is of no use; that it cannot be removed changes nothing about the failure.
+        // Remove the partial file. If that fails too, still report the original error.
         let _ = std::fs::remove_file(path);
         match e.raw_os_error() {
             Some(libc::ENOSPC) => DiskError::new(path, DiskErrorKind::NoSpace { need: size, free }),
@@ -66,7 +66,7 @@ fn reserve(file: &File, size: u64, progress: &mut dyn FnMut(u64)) -> io::Result<
     let mut done = 0;
     while done < size {
         let len = RESERVE_STEP.min(size - done);
-        // SAFETY: no memory is involved.
+        // SAFETY: `fallocate` takes no pointers.
         let result = unsafe { libc::fallocate(file.as_raw_fd(), 0, done as i64, len as i64) };
         if result != 0 {
             let error = io::Error::last_os_error();
@@ -85,18 +85,20 @@ fn free_bytes(folder: &Path) -> io::Result<u64> {
     let name = CString::new(folder.as_os_str().as_bytes())
         .map_err(|_| io::Error::from_raw_os_error(libc::ENOENT))?;
     let mut answer = MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: `name` ends in NUL and `answer` has room for the structure; both outlive the call.
+    // SAFETY: `name` is NUL-terminated and `answer` is large enough for the structure; both outlive the call.
     if unsafe { libc::statvfs(name.as_ptr(), answer.as_mut_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: plain integers, zeroed first and filled in by the kernel.
+    // SAFETY: the structure holds only integers. It was zeroed and then filled in by the kernel.
     let answer = unsafe { answer.assume_init() };
     Ok(answer.f_bavail.saturating_mul(answer.f_frsize))
 }
 
-/// Writes zeros to the ranges of a file, down to stable storage, so that later durable writes there change no metadata
-/// of the file system and cost one flush. A device has none, and is left as it is. The disk must not be in use. Refuses when
-/// the file has holes that its file system lacks room for. `progress` hears how many bytes of the ranges are written.
+/// Durably writes zeros to `ranges` of a file. Later durable writes to these ranges then change no file
+/// system metadata and cost only one flush. A block device is left unchanged.
+///
+/// The disk must not be in use. Fails if the file system lacks the space to fill the file's holes. `progress`
+/// receives the number of bytes written so far.
 pub fn prewrite(path: &Path, ranges: &[Range<u64>], progress: &mut dyn FnMut(u64)) -> Result<(), DiskError> {
     let disk = OpenDisk::open(path)?;
     for range in ranges {

@@ -1,4 +1,4 @@
-//! All disks of one data thread, and the queues before them.
+//! The disks of one data thread and their request queues.
 
 use crate::{
     backend::Backend,
@@ -21,31 +21,32 @@ use std::{
 };
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// Orders that one disk works on at once; a device's own queue is seldom deeper.
+/// Maximum number of requests in flight per disk. A device's own queue is rarely deeper.
 const DISK_DEPTH_MAX: usize = 128;
-/// Bytes that one disk moves at once; a single order may be larger when it goes alone.
+/// Maximum bytes in flight per disk. A larger request is allowed when it runs alone.
 const DISK_BYTES_MAX: usize = 32 << 20;
 
 const _: () = assert!(DISK_DEPTH_MAX <= uring::IN_FLIGHT_MAX);
 
-/// A disk's number, given in the order of opening and never reused.
+/// The index of a disk. Indices are assigned in the order of opening and are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiskSlot(pub usize);
 
-/// All disks of one data thread. Stays on the thread that made it: the ring belongs to that thread.
+/// The disks of one data thread. This type is not `Send`, because the io_uring belongs to the thread that
+/// created it.
 pub struct Disks {
     io_backend: IoBackend,
     disks: Vec<Disk>,
     pool: BufferPool,
-    /// Answers that need no disk, refusals mostly.
+    /// Completions that needed no disk I/O, mostly errors.
     immediate_completions: Vec<(DiskSlot, DiskDone)>,
-    /// Kept from call to call for its memory; empty between calls.
+    /// A scratch buffer, kept to reuse its allocation. Empty between calls.
     reaped: Vec<(Job, Outcome)>,
-    /// Orders in the hands of the carrier.
+    /// Number of requests that the backend is executing.
     executing: usize,
-    /// Orders submitted and not yet handed out as done.
+    /// Number of submitted requests whose completion has not been returned yet.
     in_flight: usize,
-    /// The disk that is looked at first by the next kick, so that none starves.
+    /// The disk that the next `kick` serves first. Rotates so that no disk starves.
     first: usize,
     event: Option<AsyncFd<OwnedFd>>,
     _stays_on_its_thread: PhantomData<*const ()>,
@@ -57,7 +58,7 @@ enum IoBackend {
 }
 
 struct Disk {
-    /// None: closed.
+    /// The open disk, or `None` after it was closed.
     open: Option<Arc<OpenDisk>>,
     waiting: VecDeque<DiskOrder>,
     executing: usize,
@@ -98,7 +99,7 @@ impl IoBackend {
 }
 
 impl Disks {
-    /// No disks yet, and the way to the kernel.
+    /// Initialises `backend` and returns an empty set of disks.
     pub fn new(backend: Backend) -> Result<Self, DiskError> {
         let nowhere = Path::new("");
         let carrier = match backend {
@@ -124,12 +125,12 @@ impl Disks {
         })
     }
 
-    /// Opens a disk and takes it.
+    /// Opens a disk and adds it. Returns its slot and its size in bytes.
     pub fn open(&mut self, path: &Path) -> Result<(DiskSlot, u64), DiskError> {
         Ok(self.add(OpenDisk::open(path)?))
     }
 
-    /// Takes a disk that was opened. Gives its size.
+    /// Adds an open disk. Returns its slot and its size in bytes.
     pub fn add(&mut self, open: OpenDisk) -> (DiskSlot, u64) {
         let size = open.size();
         let waiting = VecDeque::new();
@@ -137,8 +138,8 @@ impl Disks {
         (DiskSlot(self.disks.len() - 1), size)
     }
 
-    /// Lets go of a disk. What waits and what comes later is answered with ENODEV; what is under way is
-    /// finished and answered, and the disk is free for others after that.
+    /// Closes a disk. Queued and future requests fail with ENODEV. Requests in flight complete normally, and
+    /// the disk is released after that.
     pub fn close(&mut self, slot: DiskSlot) {
         let Some(disk) = self.disks.get_mut(slot.0) else { return };
         disk.open = None;
@@ -148,12 +149,12 @@ impl Disks {
         }
     }
 
-    /// Whether a disk that was closed is free for others: what was under way on it is done.
+    /// Returns true if the disk is closed and has no requests in flight, so that it can be opened again.
     pub fn is_free(&self, slot: DiskSlot) -> bool {
         self.disks.get(slot.0).is_none_or(|disk| disk.open.is_none() && disk.executing == 0)
     }
 
-    /// Queues an order. Nothing happens before [`Disks::kick`] or [`Disks::poll`].
+    /// Queues a request. No I/O starts before the next call to [`Disks::kick`] or [`Disks::poll`].
     pub fn submit(&mut self, slot: DiskSlot, order: DiskOrder) {
         self.in_flight += 1;
         let Some(disk) = self.disks.get_mut(slot.0) else {
@@ -175,7 +176,7 @@ impl Disks {
         self.immediate_completions.push((slot, DiskDone { token: order.token, result }));
     }
 
-    /// Hands what waits to the kernel, as far as the bounds allow, with one system call.
+    /// Submits queued requests to the kernel with one system call, up to the in-flight limits.
     pub fn kick(&mut self) {
         let count = self.disks.len();
         for step in 0..count {
@@ -199,7 +200,8 @@ impl Disks {
         self.io_backend.submit();
     }
 
-    /// Takes what is done, never waits, and says how much it was. Hands over what waited for a place.
+    /// Appends completions to `out` without blocking and returns their number. Also submits queued requests
+    /// for which capacity has become free.
     pub fn poll(&mut self, out: &mut Vec<(DiskSlot, DiskDone)>) -> usize {
         let before = out.len();
         out.append(&mut self.immediate_completions);
@@ -223,26 +225,28 @@ impl Disks {
         taken
     }
 
-    /// Whether [`Disks::poll`] has something to take.
+    /// Returns true if [`Disks::poll`] has completions to return.
     pub fn has_done(&mut self) -> bool {
         !self.immediate_completions.is_empty() || self.io_backend.has_done()
     }
 
-    /// Waits until [`Disks::poll`] has something to take. Dropping the future loses nothing. Needs tokio.
+    /// Waits until [`Disks::poll`] has completions to return. This method is cancel safe and requires a tokio
+    /// runtime.
     pub async fn wait(&mut self) {
         while !self.has_done() {
             let event = match &self.event {
                 Some(event) => event,
                 None => match watch(self.io_backend.event_fd()) {
                     Ok(event) => self.event.insert(event),
-                    // No memory for another descriptor: look again and again rather than give up.
+                    // The eventfd could not be registered with tokio. Fall back to polling instead of
+                    // failing.
                     Err(_) => {
                         tokio::task::yield_now().await;
                         continue;
                     }
                 },
             };
-            // The poll is edge-triggered. Cleared before the next look, so an edge after it is not missed.
+            // Readiness is edge-triggered. Clear it before the next check, so that no later edge is missed.
             let ready: io::Result<_> = event.readable().await;
             if let Ok(mut ready) = ready {
                 ready.clear_ready();
@@ -250,13 +254,13 @@ impl Disks {
         }
     }
 
-    /// How many orders were submitted and not yet handed out as done.
+    /// Returns the number of submitted requests whose completion has not been returned yet.
     pub fn in_flight(&self) -> usize {
         self.in_flight
     }
 }
 
-/// Has tokio watch a descriptor of its own of the carrier's eventfd.
+/// Registers a duplicate of the backend's eventfd with tokio.
 fn watch(event: BorrowedFd<'_>) -> io::Result<AsyncFd<OwnedFd>> {
     let own = event.try_clone_to_owned()?;
     // SAFETY: an `OwnedFd` gives the same open descriptor for as long as it lives.

@@ -1,5 +1,5 @@
-//! Why a disk cannot be opened, made or served. One line for the operator each: what is wrong, and what next.
-//! Faults of single orders are [`holdfast_types::DiskFault`], not these.
+//! Errors from opening, creating or using a disk. Each message is one line that tells the operator what is
+//! wrong and what to do. Failures of individual requests use [`holdfast_types::DiskFault`] instead.
 
 use holdfast_types::Size;
 use std::{
@@ -8,79 +8,74 @@ use std::{
 };
 use thiserror::Error;
 
-/// What went wrong, and with which disk.
+/// A disk error with the path of the affected disk.
 #[derive(Debug, Error)]
 pub struct DiskError {
-    /// The file or device; empty when it is none in particular.
+    /// The file or device. Empty if the error concerns no particular disk.
     pub path: PathBuf,
-    /// What went wrong. Part of this error's own text, thus not its source.
+    /// The cause. It is part of this error's message, so it is not also exposed as the source.
     pub kind: DiskErrorKind,
 }
 
-/// What went wrong with a disk.
+/// The cause of a [`DiskError`].
 #[derive(Debug, Error)]
 pub enum DiskErrorKind {
     /// There is no such file.
     #[error("does not exist; check the path, or make it first")]
     Missing,
-    /// Another process holds it.
+    /// Another process holds the disk.
     #[error("is in use by another process (a second daemon, or mounted); stop that one first")]
     Busy,
-    /// The file system has no O_DIRECT.
+    /// The file system does not support O_DIRECT.
     #[error(
         "lies on a file system without O_DIRECT (tmpfs, some network file systems); use ext4, xfs or a block device"
     )]
     NoDirect,
-    /// It cannot be written.
     #[error("is read-only; make it writable, or use another one")]
     ReadOnly,
-    /// This process may not open it.
+    /// This process lacks permission to open the disk.
     #[error("may not be opened by this user; run as root or give access")]
     Permission,
-    /// It is neither a file nor a block device.
+    /// The path is neither a regular file nor a block device.
     #[error("is neither a regular file nor a block device; name one")]
     WrongType,
-    /// Its size is not a multiple of a block.
+    /// The size is not a positive multiple of the block size.
     #[error("has {size} bytes, which is not a positive multiple of 4096; give it another size")]
-    BadSize {
-        /// What it has.
-        size: u64,
-    },
-    /// A file is there already.
+    BadSize { size: u64 },
+    /// The file already exists.
     #[error("exists already and is not overwritten; remove it or choose another path")]
     Exists,
-    /// The file system lacks room for it.
+    /// The file system has too little free space for the file.
     #[error(
         "needs {}, but its file system has only {} free; make room there, or give a smaller size",
         Size(*.need),
         Size(*.free)
     )]
     NoSpace {
-        /// How many bytes the file needs.
+        /// Required space in bytes.
         need: u64,
-        /// How many are free.
+        /// Free space in bytes.
         free: u64,
     },
-    /// A range reaches beyond its end.
+    /// A range extends beyond the end of the disk.
     #[error("has {size} bytes, but a range ends at byte {end}")]
     OutOfRange {
-        /// Where the range ends.
+        /// The end offset of the range.
         end: u64,
-        /// Its size.
+        /// The size of the disk in bytes.
         size: u64,
     },
-    /// io_uring was asked for and is refused.
+    /// io_uring was requested, but the kernel refuses it.
     #[error("io_uring is refused by the kernel ({0}); set HOLDFAST_IO=threads")]
     NoUring(io::Error),
-    /// HOLDFAST_IO has no known value.
+    /// `HOLDFAST_IO` has an unknown value.
     #[error("HOLDFAST_IO is {0:?}; it is one of auto, uring, threads")]
     BadSetting(String),
-    /// The operating system refused.
+    /// Any other operating system error.
     #[error("cannot {doing}: {source}; the kernel's log may say more")]
     Os {
-        /// What was tried.
+        /// The operation that failed.
         doing: &'static str,
-        /// Its answer.
         source: io::Error,
     },
 }
@@ -100,7 +95,7 @@ impl DiskError {
         Self { path: path.to_path_buf(), kind }
     }
 
-    /// An answer of the operating system, by its meaning where it has one.
+    /// Converts an operating system error, using a specific error kind where one applies.
     pub(crate) fn os(path: &Path, doing: &'static str, source: io::Error) -> Self {
         let kind = match source.raw_os_error() {
             Some(libc::ENOENT) => DiskErrorKind::Missing,

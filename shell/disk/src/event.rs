@@ -1,5 +1,5 @@
-//! An eventfd that says "something is done". It is never read: each signal wakes an edge-triggered poll, and
-//! the counter would take centuries to fill.
+//! An eventfd that signals completions. It is never read: each signal wakes an edge-triggered poll, and the
+//! counter would take centuries to overflow.
 
 use std::{
     io,
@@ -16,11 +16,11 @@ impl Event {
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: the descriptor was just made and is owned by nobody else.
+        // SAFETY: the descriptor was just created and has no other owner.
         Ok(Event(unsafe { OwnedFd::from_raw_fd(fd) }))
     }
 
-    /// Wakes whoever polls. Cannot fail in a way that matters: the counter is full only after 2^64 signals.
+    /// Wakes the polling thread. Errors are ignored, because the counter is full only after 2^64 signals.
     pub(crate) fn signal(&self) {
         let one = 1u64;
         // SAFETY: writes eight bytes from a live local variable to an open descriptor.

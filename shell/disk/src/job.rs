@@ -1,5 +1,5 @@
-//! An order on its way through the kernel, whichever way it goes: the system call that it needs next, and what
-//! the call's answer means. Short transfers go on, interrupted calls are made again.
+//! The state of a request in flight, shared by both backends. A job provides the next system call and
+//! interprets its result. Short transfers are continued and interrupted calls are retried.
 
 use crate::{
     buffer::{Buffer, BufferPool},
@@ -9,12 +9,13 @@ use bytes::Bytes;
 use holdfast_types::{BLOCK_BYTES, DiskFault, DiskOrder, DiskOrderKind, DiskToken};
 use std::{os::fd::RawFd, sync::Arc};
 
-/// How often a call that the kernel did not even try (EAGAIN, EINTR) is made again.
+/// Maximum number of retries after EAGAIN or EINTR.
 const RETRIES_MAX: u32 = 1000;
-/// More pieces than this are gathered into one: the kernel takes no more (IOV_MAX).
+/// Maximum number of buffers that the kernel accepts per write (IOV_MAX). Writes with more are copied into
+/// one buffer.
 const PIECES_MAX: usize = 1024;
 
-/// What came of an order.
+/// The result of a request.
 pub(crate) type Outcome = Result<Bytes, DiskFault>;
 
 /// The system call that a job needs next.
@@ -28,29 +29,28 @@ pub(crate) enum Call {
     Flush { fd: RawFd },
 }
 
-/// An order with the memory that it works on. The memory stays where it is when the job moves.
+/// A request together with its buffers. Moving the job does not move the buffers.
 #[derive(Debug)]
 pub(crate) struct Job {
-    /// The disk's number.
+    /// The index of the disk.
     pub(crate) slot: usize,
-    /// The order's.
     pub(crate) token: DiskToken,
-    /// What it counts against the disk's bound of bytes.
+    /// Bytes charged against the disk's in-flight limit.
     pub(crate) bytes: usize,
     disk: Arc<OpenDisk>,
     work: Work,
     retries: u32,
 }
 
-// SAFETY: the pointers in `Work::Write` lead into memory that the job itself keeps alive (`kept`, `bounce`)
-// and that nobody writes to.
+// SAFETY: the pointers in `Work::Write` point into memory that the job keeps alive (`_kept`, `_bounce`) and
+// that is never modified.
 unsafe impl Send for Job {}
 
 #[derive(Debug)]
 enum Work {
     Write {
         offset: u64,
-        /// What is still to be written; points into `_kept` and `_bounce`.
+        /// The data that remains to be written. Points into `_kept` and `_bounce`.
         pieces: Vec<libc::iovec>,
         durable: bool,
         _kept: Vec<Bytes>,
@@ -58,14 +58,14 @@ enum Work {
     },
     Read {
         offset: u64,
-        /// How much of the buffer is filled.
+        /// Number of bytes read so far.
         done: usize,
         buffer: Buffer,
     },
     Flush,
 }
 
-/// How many bytes an order moves, or why the disk of that size refuses it.
+/// Validates a request's alignment and bounds, and returns the number of bytes that it transfers.
 pub(crate) fn check(order: &DiskOrderKind, disk_size: u64) -> Result<usize, DiskFault> {
     let (offset, len) = match order {
         DiskOrderKind::Write { offset, data, .. } => {
@@ -80,7 +80,7 @@ pub(crate) fn check(order: &DiskOrderKind, disk_size: u64) -> Result<usize, Disk
     if !offset.is_multiple_of(BLOCK_BYTES as u64) || !len.is_multiple_of(BLOCK_BYTES) {
         return Err(DiskFault::Io(libc::EINVAL));
     }
-    // Checked here and not left to the kernel: it would make a file longer.
+    // Check the bounds here, because the kernel would extend a file instead of failing.
     match offset.checked_add(len as u64) {
         Some(end) if end <= disk_size => Ok(len),
         _ => Err(DiskFault::Short),
@@ -88,7 +88,8 @@ pub(crate) fn check(order: &DiskOrderKind, disk_size: u64) -> Result<usize, Disk
 }
 
 impl Job {
-    /// A job of an order that passed [`check`] and moves at least one block, or flushes.
+    /// Creates a job. The request must have passed [`check`] and must be a flush or transfer at least one
+    /// block.
     pub(crate) fn new(slot: usize, disk: &Arc<OpenDisk>, order: DiskOrder, pool: &BufferPool) -> Job {
         let (work, bytes) = match order.kind {
             DiskOrderKind::Flush => (Work::Flush, 0),
@@ -103,7 +104,8 @@ impl Job {
         Job { slot, token: order.token, bytes, disk: disk.clone(), work, retries: 0 }
     }
 
-    /// The call to make next. Its pointers are good until `answered` is called or the job is dropped.
+    /// Returns the next system call. Its pointers are valid until `handle_result` is called or the job is
+    /// dropped.
     pub(crate) fn call(&mut self) -> Call {
         let fd = self.disk.fd();
         match &mut self.work {
@@ -124,7 +126,8 @@ impl Job {
         }
     }
 
-    /// Takes the call's answer (a count, or a negative errno). None: there is another call to make.
+    /// Handles the result of a call: a byte count or a negative errno. Returns `None` if another call is
+    /// needed.
     pub(crate) fn handle_result(&mut self, result: i64) -> Option<Outcome> {
         if result < 0 {
             let errno = result.unsigned_abs() as i32;
@@ -134,7 +137,8 @@ impl Job {
             }
             return Some(Err(DiskFault::Io(errno)));
         }
-        // O_DIRECT goes on only at whole sectors; what lies behind the last whole block is done once more.
+        // Round the byte count down to whole blocks, so that a partial block is transferred again. O_DIRECT
+        // can resume only at an aligned offset.
         let moved = result as usize / BLOCK_BYTES * BLOCK_BYTES;
         match &mut self.work {
             Work::Flush => Some(Ok(Bytes::new())),
@@ -156,7 +160,7 @@ impl Job {
         }
     }
 
-    /// What the finished job hands back: for a read that succeeded, its data.
+    /// Returns the final result of the job, including the data of a successful read.
     pub(crate) fn finish(self, outcome: Outcome) -> Outcome {
         match (outcome, self.work) {
             (Ok(_), Work::Read { buffer, .. }) => Ok(Bytes::from_owner(buffer)),
@@ -165,7 +169,8 @@ impl Job {
     }
 }
 
-/// Aligned pieces go down as they are; runs of others are gathered, each byte copied once.
+/// Prepares a write. Aligned buffers are passed to the kernel directly. Unaligned buffers are copied once
+/// into a bounce buffer.
 fn write_work(offset: u64, mut data: Vec<Bytes>, durable: bool, align: usize, pool: &BufferPool) -> Work {
     data.retain(|piece| !piece.is_empty());
     let gather_all = data.len() > PIECES_MAX;
@@ -179,7 +184,8 @@ fn write_work(offset: u64, mut data: Vec<Bytes>, durable: bool, align: usize, po
         let (start, is_gathered) = match &mut bounce {
             Some(bounce) if !as_is(piece) => {
                 bounce.as_mut_slice()[filled..filled + piece.len()].copy_from_slice(piece);
-                // SAFETY: the slice above was just indexed with the same bounds.
+                // SAFETY: `filled` is within the bounce buffer, because the slice indexing above did not
+                // panic.
                 let start = unsafe { bounce.as_mut_ptr().add(filled) };
                 filled += piece.len();
                 (start.cast_const(), true)
@@ -196,7 +202,7 @@ fn write_work(offset: u64, mut data: Vec<Bytes>, durable: bool, align: usize, po
     Work::Write { offset, pieces, durable, _kept: data, _bounce: bounce }
 }
 
-/// Takes `count` bytes off the front.
+/// Removes the first `count` bytes from `pieces`.
 fn skip(pieces: &mut Vec<libc::iovec>, mut count: usize) {
     let whole = pieces
         .iter()

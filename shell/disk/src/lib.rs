@@ -1,13 +1,18 @@
-//! Carries the store's orders ([`DiskOrder`](holdfast_types::DiskOrder)) to disks, through io_uring or through
-//! threads, always with O_DIRECT.
+//! Executes the store's I/O requests ([`DiskOrder`](holdfast_types::DiskOrder)) with io_uring or a thread
+//! pool, always with O_DIRECT.
 //!
-//! Promises: each order is answered exactly once; a durable write and a flush are on stable storage when they
-//! are answered with success; a disk is held by one process only; nothing reaches beyond the size that the disk
-//! had when it was opened; memory in flight is bounded per disk. What is over the bound waits in the order
-//! given, so the giver of orders bounds how much waits. It keeps no order between orders and decides nothing: a
-//! failed order is reported once and never tried again, except where the kernel says that nothing was tried.
+//! Guarantees:
+//! - Each request completes exactly once.
+//! - A durable write or a flush has reached stable storage when it completes successfully.
+//! - Only one process holds a disk.
+//! - No request reaches beyond the size that the disk had when it was opened.
+//! - Memory in flight is limited per disk. Further requests queue in submission order, and the caller must
+//!   bound that queue.
 //!
-//! Source: io_uring(7), open(2) on O_DIRECT, pwritev2(2) on RWF_DSYNC.
+//! Requests may complete in any order. A failed request is reported once and is not retried, unless the
+//! kernel reports that it did not attempt the call.
+//!
+//! Sources: io_uring(7), open(2) on O_DIRECT, pwritev2(2) on RWF_DSYNC.
 
 mod backend;
 mod buffer;

@@ -1,4 +1,4 @@
-//! Opening a disk: exclusively, with O_DIRECT, refused by name where it cannot serve.
+//! Opening a disk exclusively and with O_DIRECT. An unsuitable disk is rejected with a specific error.
 
 use crate::{
     buffer::{ALIGN, BufferPool},
@@ -21,13 +21,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The least alignment of memory that is taken as it is: less would split blocks over many small segments.
+/// Minimum alignment for passing a buffer to the kernel without copying. A lower alignment would split blocks
+/// into many small I/O segments.
 const MEMORY_ALIGN_MIN: usize = 512;
-/// How long to wait for udev to release a device.
+/// Maximum time to wait for udev to release a device.
 const UDEV_PROBE_MAX: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
-/// A disk that this process holds. Dropping it gives the disk back.
+/// A disk that this process holds exclusively. Dropping the value releases the disk.
 #[derive(Debug)]
 pub struct OpenDisk {
     file: File,
@@ -36,8 +37,8 @@ pub struct OpenDisk {
 }
 
 impl OpenDisk {
-    /// Opens a file or block device with O_DIRECT and holds it, so that no other daemon can. On a device that hangs this
-    /// waits for as long as that does.
+    /// Opens a file or block device with O_DIRECT and locks it against other daemons. Blocks for as long as
+    /// the device hangs.
     pub fn open(path: &Path) -> Result<OpenDisk, DiskError> {
         let fail = |kind| DiskError::new(path, kind);
         let meta = std::fs::metadata(path).map_err(|e| DiskError::os(path, "look at it", e))?;
@@ -45,7 +46,8 @@ impl OpenDisk {
         if !device && !meta.is_file() {
             return Err(fail(DiskErrorKind::WrongType));
         }
-        // Root may write what nobody may: whoever took the write permission away meant it.
+        // Refuse a file without write permission, even though root could write to it. The permission was
+        // removed deliberately.
         if meta.permissions().readonly() {
             return Err(fail(DiskErrorKind::ReadOnly));
         }
@@ -55,7 +57,7 @@ impl OpenDisk {
             Err(TryLockError::WouldBlock) => return Err(fail(DiskErrorKind::Busy)),
             Err(TryLockError::Error(e)) => return Err(DiskError::os(path, "lock it", e)),
         }
-        // The end of a device, unlike its metadata, tells its size.
+        // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         if size == 0 || !size.is_multiple_of(BLOCK_BYTES as u64) {
             return Err(fail(DiskErrorKind::BadSize { size }));
@@ -91,7 +93,7 @@ impl OpenDisk {
         self.size
     }
 
-    /// Memory aligned so far is taken by the disk as it is.
+    /// Returns the alignment that a buffer needs in order to be written without copying.
     pub(crate) fn memory_align(&self) -> usize {
         self.memory_align
     }
@@ -99,13 +101,14 @@ impl OpenDisk {
 
 impl Drop for OpenDisk {
     fn drop(&mut self) {
-        // The kernel may hold the open file a little longer for requests just finished; the next owner need
-        // not wait for that. Closing unlocks too, should this fail.
+        // Unlock explicitly: the kernel may keep the file open briefly for just-completed requests, which
+        // would delay the next opener. If unlocking fails, closing the file releases the lock.
         let _ = self.file.unlock();
     }
 }
 
-/// Locks the disk. udev briefly locks a device whenever a writer has closed it, so a device is tried several times.
+/// Locks the disk. udev briefly locks a device whenever a writer has closed it, so a device is tried several
+/// times.
 fn lock(file: &File, device: bool) -> Result<(), TryLockError> {
     let deadline = Instant::now() + UDEV_PROBE_MAX;
     loop {
@@ -128,20 +131,21 @@ fn open_file(path: &Path, device: bool) -> Result<File, DiskError> {
         .open(path);
     opened.map_err(|e| match e.raw_os_error() {
         Some(libc::EINVAL) => DiskError::new(path, DiskErrorKind::NoDirect),
-        // A write-protected device answers so even to root.
+        // Report a device as read-only rather than as a permission problem. A write-protected device returns
+        // these errors even to root.
         Some(libc::EACCES | libc::EPERM) if device => DiskError::new(path, DiskErrorKind::ReadOnly),
         _ => DiskError::os(path, "open it", e),
     })
 }
 
-/// What statx(2) says of O_DIRECT on that file; a page where it says nothing.
+/// Returns the O_DIRECT memory alignment that statx(2) reports, or the page size if it reports none.
 fn memory_align(path: &Path) -> usize {
     let Ok(name) = CString::new(path.as_os_str().as_bytes()) else { return ALIGN };
     let mut answer = MaybeUninit::<libc::statx>::zeroed();
-    // SAFETY: `name` ends in NUL and `answer` has room for the structure; both outlive the call.
+    // SAFETY: `name` is NUL-terminated and `answer` is large enough for the structure; both outlive the call.
     let result =
         unsafe { libc::statx(libc::AT_FDCWD, name.as_ptr(), 0, libc::STATX_DIOALIGN, answer.as_mut_ptr()) };
-    // SAFETY: plain integers, all of them valid as zeros and filled in by the kernel on success.
+    // SAFETY: the structure holds only integers and was zeroed, so it is valid even if `statx` failed.
     let answer = unsafe { answer.assume_init() };
     if result != 0 || answer.stx_mask & libc::STATX_DIOALIGN == 0 || answer.stx_dio_mem_align == 0 {
         return ALIGN;

@@ -1,5 +1,5 @@
-//! Orders carried by threads with plain system calls, for hosts that refuse io_uring. Threads are started as
-//! they are needed, up to a bound, and end with the backend.
+//! A thread pool backend that uses blocking system calls, for hosts that refuse io_uring. Threads start on
+//! demand, up to a limit, and exit when the backend is dropped.
 
 use crate::{
     event::Event,
@@ -13,11 +13,11 @@ use std::{
     time::Duration,
 };
 
-/// As many calls go on at once; a device's own queue is seldom deeper.
+/// Maximum number of threads, and thus of concurrent calls. A device's own queue is rarely deeper.
 const THREADS_MAX: usize = 32;
-/// A thread needs no more: it makes system calls and nothing else.
+/// Stack size per thread. A small stack is enough, because the threads only make system calls.
 const STACK_BYTES: usize = 128 << 10;
-/// How long a backend that is dropped waits for calls that go on. A device that hangs longer is left behind.
+/// Time that `drop` waits for running calls. Threads that a device blocks for longer are abandoned.
 const DROP_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl Threads {
     pub(crate) fn new() -> io::Result<Threads> {
         let shared = Shared { state: Mutex::default(), wake: Condvar::new(), event: Event::new()? };
         let threads = Threads { shared: Arc::new(shared), pushed: Vec::new() };
-        // One thread at least must run, or nothing would ever be done.
+        // At least one thread must run, or no request would ever complete.
         threads.start_thread()?;
         Ok(threads)
     }
@@ -72,7 +72,7 @@ impl Threads {
         let waiting = state.queue.len();
         drop(state);
         for _ in 0..start {
-            // With fewer threads than wished the work still gets done.
+            // If no further thread can be started, leave the work to the existing threads.
             if self.start_thread().is_err() {
                 break;
             }
@@ -114,9 +114,11 @@ impl Drop for Threads {
         state.stop = true;
         state.queue.clear();
         self.shared.wake.notify_all();
-        // Each thread owns its job and its share of the state, so one that hangs may be left behind.
+        // Wait for the threads to exit, but only up to `DROP_WAIT`. Abandoning a hung thread is safe, because
+        // it owns its job and a reference to the shared state.
         let waited = self.shared.wake.wait_timeout_while(state, DROP_WAIT, |state| state.threads > 0);
-        // A thread that is just ending may hold the state longer than this; the disks are free now.
+        // Drop the finished jobs now, so that their disks are released. Otherwise, an exiting thread could
+        // keep them alive a little longer through the shared state.
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.done.clear();
     }
@@ -150,19 +152,19 @@ fn run(shared: &Shared) {
     shared.wake.notify_all();
 }
 
-/// Makes the call and gives its count or its negative errno.
+/// Executes the system call and returns its byte count or a negative errno.
 fn execute(call: Call) -> i64 {
     let result = match call {
         Call::Write { fd, pieces, count, offset, durable } => {
             let flags = if durable { libc::RWF_DSYNC } else { 0 };
-            // SAFETY: the job that gave the call is alive and keeps `count` pieces and their memory.
+            // SAFETY: the job that produced the call is alive and owns `count` iovecs and their memory.
             unsafe { libc::pwritev2(fd, pieces, count as i32, offset as i64, flags) as i64 }
         }
         Call::Read { fd, into, len, offset } => {
-            // SAFETY: the job that gave the call is alive, and `len` bytes from `into` on are its own.
+            // SAFETY: the job that produced the call is alive and owns the `len` bytes at `into`.
             unsafe { libc::pread(fd, into.cast(), len as usize, offset as i64) as i64 }
         }
-        // SAFETY: no memory is involved.
+        // SAFETY: `fdatasync` takes no pointers.
         Call::Flush { fd } => unsafe { libc::fdatasync(fd) as i64 },
     };
     if result < 0 {

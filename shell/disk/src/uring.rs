@@ -1,9 +1,8 @@
-//! Orders carried by one io_uring: everything that waits is handed over, and everything that is done taken
-//! back, with one system call.
+//! The io_uring backend. A single system call submits all queued requests or collects all completions.
 //!
-//! The kernel wakes the eventfd when there is something to take. Where it can (Linux 6.1), completions are
-//! finished by this thread when it asks for them (DEFER_TASKRUN) and never interrupt it; the ring then belongs
-//! to the thread that made it, which is why `Disks` cannot be sent to another.
+//! The kernel signals the eventfd when completions are available. On Linux 6.1 and later, completion work
+//! runs only when this thread requests it (DEFER_TASKRUN) and never interrupts the thread. The ring then
+//! belongs to the thread that created it, which is why `Disks` is not `Send`.
 
 use crate::{
     event::Event,
@@ -16,24 +15,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What the ring takes at once; all of it fits the submission queue, so that one call hands everything over.
+/// Maximum number of requests in the ring. All of them fit in the submission queue, so one call can submit
+/// them.
 pub(crate) const IN_FLIGHT_MAX: usize = 1024;
-/// How long a ring that is dropped waits for what the kernel still works on.
+/// Time that `drop` waits for requests that the kernel is still processing.
 const DROP_WAIT: Duration = Duration::from_secs(5);
-/// io_uring_enter(2): deliver what is done.
+/// The io_uring_enter(2) flag that delivers completions.
 const ENTER_GETEVENTS: u32 = 1;
 
 pub(crate) struct Uring {
     ring: IoUring,
     event: Event,
-    /// Jobs by the number that their completion carries. A job stays here while the kernel uses its memory.
+    /// Jobs indexed by the `user_data` of their completion. A job stays here while the kernel uses its
+    /// memory.
     jobs: Vec<Option<Job>>,
     free: Vec<usize>,
-    /// The kernel took less than was handed over; hand the rest over again.
+    /// True if the kernel did not accept all entries, so the rest must be submitted again.
     unsent: bool,
 }
 
-/// Whether the kernel allows a ring with all that is needed here.
+/// Checks that the kernel allows a ring with the required features.
 pub(crate) fn probe() -> io::Result<()> {
     build(8).map(drop)
 }
@@ -68,9 +69,12 @@ impl Uring {
     fn push_call(&mut self, index: usize) {
         let call = self.jobs[index].as_mut().expect("a job stays until it is done").call();
         let entry = match call {
-            // RWF_DSYNC, and not a write linked to fdatasync: one request for two, no worker thread of the ring, FUA where the
-            // device has it. By examples/raw.rs, ext4 on virtio without FUA, an idle machine of two cores: 69,416 against
-            // 52,971 a second at depth 32; at depth 1 no difference (medians of four rounds 8,544 and 8,520).
+            // Use RWF_DSYNC instead of a write linked to fdatasync. It needs one request instead of two and
+            // no io_uring worker thread, and it uses FUA if the device supports it.
+            //
+            // Measured with `examples/raw.rs` (ext4 on virtio without FUA, idle two-core machine): 69,416
+            // versus 52,971 writes per second at depth 32. There is no difference at depth 1 (8,544 versus
+            // 8,520, medians of four rounds).
             Call::Write { fd, pieces, count, offset, durable } => {
                 let flags = if durable { libc::RWF_DSYNC } else { 0 };
                 opcode::Writev::new(types::Fd(fd), pieces, count).offset(offset).rw_flags(flags).build()
@@ -83,8 +87,8 @@ impl Uring {
             }
         };
         let entry = entry.user_data(index as u64);
-        // SAFETY: what the entry points to belongs to the job, which stays in `jobs` until its completion was
-        // seen, and is leaked rather than freed when it never is (see `drop`).
+        // SAFETY: the job owns the memory that the entry points to and stays in `jobs` until its completion
+        // is seen. A job that never completes is leaked rather than freed (see `drop`).
         let pushed = unsafe { self.ring.submission().push(&entry) };
         assert!(pushed.is_ok(), "the queue holds every job there can be");
     }
@@ -95,8 +99,8 @@ impl Uring {
                 Ok(_) => self.unsent = false,
                 Err(e) if e.raw_os_error() == Some(libc::EINTR) => {}
                 Err(_) => {
-                    // The kernel lacks memory or room for completions. What it did not take stays in the queue
-                    // and is handed over at the next poll.
+                    // The kernel is short of memory or of space for completions. The remaining entries stay
+                    // queued and are submitted at the next poll.
                     self.unsent = true;
                     return;
                 }
@@ -104,10 +108,11 @@ impl Uring {
         }
     }
 
-    /// Has the kernel finish what waits for this thread to ask.
+    /// Runs the completion work that the kernel has deferred to this thread.
     fn run_deferred(&mut self) {
         if self.ring.submission().taskrun() {
-            // SAFETY: no argument is passed. An error means that nothing was delivered: asked again later.
+            // SAFETY: no pointer is passed to the kernel. Errors can be ignored: nothing was delivered, and a
+            // later call retries.
             let _ = unsafe { self.ring.submitter().enter::<libc::sigset_t>(0, 0, ENTER_GETEVENTS, None) };
         }
     }
@@ -159,11 +164,12 @@ impl Drop for Uring {
         while self.in_flight() > 0 && Instant::now() < deadline {
             let pause = types::Timespec::from(Duration::from_millis(100));
             let args = types::SubmitArgs::new().timespec(&pause);
-            // Whether it timed out or was interrupted, what is done is taken.
+            // Collect completions even after a timeout or an interruption.
             let _ = self.ring.submitter().submit_with_args(1, &args);
             self.reap(&mut done);
         }
-        // The kernel may still write to the memory of what is left: it must never be used again.
+        // Leak the jobs that have not completed. The kernel may still write to their buffers, so that memory
+        // must never be reused.
         for job in self.jobs.drain(..).flatten() {
             std::mem::forget(job);
         }

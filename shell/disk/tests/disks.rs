@@ -1,4 +1,4 @@
-//! The same promises over both ways to the kernel, on real files with O_DIRECT.
+//! Tests that both backends give the same guarantees, on real files with O_DIRECT.
 
 use bytes::Bytes;
 use holdfast_disk::{Backend, DiskErrorKind, DiskSlot, Disks, create_file, prewrite};
@@ -11,7 +11,7 @@ use std::{
 
 const BLOCK: u64 = 4096;
 
-/// A folder on a disk: the target directory, where /tmp may be memory.
+/// Creates a temporary directory under the target directory, because `/tmp` may be in memory.
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
@@ -33,7 +33,7 @@ fn flush(token: u64) -> DiskOrder {
     DiskOrder { token: DiskToken(token), kind: DiskOrderKind::Flush }
 }
 
-/// Content that tells its block and its version, in memory that is not aligned.
+/// Returns a block that encodes its number and version, in unaligned memory.
 fn content(block: u64, version: u64) -> Bytes {
     let mut bytes = vec![0u8];
     for word in 0..BLOCK / 8 {
@@ -76,7 +76,7 @@ fn written_data_is_read_back() {
         let got = finish(&mut disks).await.remove(&2).unwrap().unwrap();
         let want = [Bytes::from(vec![0; 4096]), content(3, 1), content(4, 1), content(5, 1)].concat();
         assert_eq!(got, want);
-        // The page cache has no part in it: what another descriptor reads is what is on the disk.
+        // An ordinary read of the file must also see the data, although the write bypassed the page cache.
         assert_eq!(std::fs::read(&path).unwrap()[3 * 4096..4 * 4096], content(3, 1));
     });
 }
@@ -116,7 +116,7 @@ fn aligned_and_unaligned_pieces_mix_in_one_write() {
         let (slot, _) = disks.open(&new_disk(folder.path(), "disk", 32)).unwrap();
         disks.submit(slot, write(1, 0, vec![content(0, 0), content(1, 0)], false));
         finish(&mut disks).await;
-        // What was read lies in aligned memory; it is written again between two pieces that do not.
+        // A read returns aligned memory. Write that buffer again between unaligned buffers.
         disks.submit(slot, read(2, 0, 2));
         let aligned = finish(&mut disks).await.remove(&2).unwrap().unwrap();
         let pieces =
@@ -136,7 +136,7 @@ fn large_orders_wait_for_their_place_and_all_get_done() {
         let folder = folder();
         let mut disks = Disks::new(backend).unwrap();
         let (slot, _) = disks.open(&new_disk(folder.path(), "disk", 16 * 1024)).unwrap();
-        // 48 MiB in one order, more than the bound, and others behind it.
+        // Submit a 48 MiB request, which exceeds the in-flight limit, followed by other requests.
         let big: Vec<Bytes> = (0..12 * 1024).map(|block| content(block, 5)).collect();
         disks.submit(slot, write(1, 0, big, true));
         disks.submit(slot, write(2, 12 * 1024, vec![content(1, 6)], true));

@@ -1,12 +1,14 @@
-//! Sockets that systemd holds for us (sd_listen_fds(3)): initiators that connect while the daemon restarts
-//! wait in the kernel instead of being refused. To be taken once, at the start, before any thread runs; a
-//! socket is then picked by its name (`FileDescriptorName=` of the unit) or by its address.
+//! systemd socket activation (sd_listen_fds(3)). Initiators that connect during a daemon restart wait in the
+//! kernel instead of being refused.
+//!
+//! Take the sockets once at startup, before spawning any thread. Then pick each by its name
+//! (`FileDescriptorName=` in the unit) or its address.
 
 use listenfd::ListenFd;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 
-/// The listening sockets that were handed to this process.
+/// The listening sockets that systemd passed to this process.
 #[derive(Debug, Default)]
 pub struct ActivatedSockets {
     sockets: Vec<Socket>,
@@ -19,8 +21,8 @@ struct Socket {
 }
 
 impl ActivatedSockets {
-    /// Takes the sockets that the environment speaks of; none when it speaks of none or means another process.
-    /// What is not a TCP listening socket is left alone, with a warning.
+    /// Takes the sockets listed in the environment, unless they are meant for another process. Descriptors
+    /// other than TCP listeners are skipped with a warning.
     pub fn take() -> Self {
         let names = std::env::var("LISTEN_FDNAMES").unwrap_or_default();
         let mut names = names.split(':');
@@ -37,8 +39,8 @@ impl ActivatedSockets {
         Self { sockets }
     }
 
-    /// The socket for `address`: one of that name, else one bound to the address, else one bound to the port
-    /// on every address. Non-blocking, ready for an async runtime. A socket is given once.
+    /// Removes and returns a socket, set to non-blocking mode. Matches first by `name`, then by exact
+    /// `address`, then by a wildcard address with the same port.
     pub fn pick(&mut self, name: &str, address: SocketAddr) -> Option<TcpListener> {
         let bound = |s: &Socket| s.listener.local_addr().ok();
         let by_name = |s: &Socket| !name.is_empty() && s.name == name;
@@ -61,7 +63,7 @@ impl ActivatedSockets {
         }
     }
 
-    /// The socket for `address` that was handed over, or a new one.
+    /// Returns the socket that systemd passed for `address`, or binds a new one.
     pub fn listen(&mut self, name: &str, address: SocketAddr) -> io::Result<tokio::net::TcpListener> {
         if let Some(listener) = self.pick(name, address) {
             return tokio::net::TcpListener::from_std(listener);
@@ -75,7 +77,7 @@ impl ActivatedSockets {
         socket.listen(BACKLOG)
     }
 
-    /// What was handed over and not picked, for a line in the log.
+    /// Describes the sockets that were not picked, for logging.
     pub fn left_over(&self) -> Vec<String> {
         let name = |s: &Socket| match s.listener.local_addr() {
             Ok(address) => format!("{} ({address})", s.name),
@@ -85,5 +87,5 @@ impl ActivatedSockets {
     }
 }
 
-/// Connections that the kernel keeps until they are accepted.
+/// Length of the kernel's accept queue.
 const BACKLOG: u32 = 1024;

@@ -1,9 +1,10 @@
-//! Files that are written whole or not at all. [`write`] is the one way by which this project puts a small
-//! file in place: after a crash at any moment the old content or the new one is there, never a mixture and
-//! never an empty file. [`write_checked`] adds a checksum and keeps the content before, for the formats that
-//! are ours; a rotten file is then recognised and the one before it is used.
+//! Atomic file replacement.
 //!
-//! Not for data on the I/O path: each write costs two flushes.
+//! All small files in this project are written with [`write`]. After a crash the file has either the old or
+//! the new content, and is never mixed or empty. For Holdfast's own formats, [`write_checked`] adds a
+//! checksum and keeps the previous version as a fallback against corruption.
+//!
+//! Do not use this on the I/O path: each write costs two flushes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -16,26 +17,26 @@ use thiserror::Error;
 pub const PRIVATE: u32 = 0o600;
 /// Mode of a file that anybody may read.
 pub const PUBLIC: u32 = 0o644;
-/// The longest checked file that is read.
+/// Maximum size of a checksummed file.
 const MAX_CHECKED_BYTES: u64 = 16 << 20;
 
-/// Two writers of the same path in one process do not share a temporary file.
+/// Counter that gives concurrent writers in one process distinct temporary files.
 static SERIAL: AtomicU64 = AtomicU64::new(0);
 
-/// Puts `content` at `path` with `mode`: temporary file beside it, fsync, rename, fsync of the folder.
+/// Atomically replaces `path`. Writes and fsyncs a temporary file, renames it, and fsyncs the directory.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let folder = parent_dir(path);
     let temporary = folder.join(temporary_name(path)?);
     let result = write_new(&temporary, content, mode).and_then(|()| fs::rename(&temporary, path));
     if result.is_err() {
-        // The temporary file is of no use to anybody; that it may not be there is no news.
+        // Best-effort cleanup; the temporary file may not exist.
         let _ = fs::remove_file(&temporary);
         return result;
     }
     sync_dir(&folder)
 }
 
-/// Makes entries of `folder` (creations, renames, removals) durable.
+/// Makes creations, renames and removals in a directory durable.
 pub fn sync_dir(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
@@ -55,88 +56,78 @@ fn temporary_name(path: &Path) -> io::Result<String> {
 }
 
 fn write_new(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    // Never through what lies there, be it of an earlier run or a link of somebody else who may write to the folder.
+    // Remove anything at `path` and create a new file. An existing entry may be a stale file or a symlink
+    // planted by another user.
     let _ = fs::remove_file(path);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
     file.write_all(content)?;
     file.sync_all()
 }
 
-/// Why a checked file could not be read.
+/// The reason why a checksummed file could not be read.
 #[derive(Debug, Error)]
 pub enum CheckedError {
-    /// Neither the file nor the one before it exists.
+    /// Neither the file nor its previous version exists.
     #[error("{path}: no such file")]
-    Missing {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file system said no.
+    Missing { path: PathBuf },
     #[error("{path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
-    /// The file and the one before it fail their checksums.
+    Io { path: PathBuf, source: io::Error },
+    /// Neither the file nor its previous version is intact.
     #[error("{path}: {reason}, and no good copy of it at {previous}")]
     Corrupt {
-        /// The file.
         path: PathBuf,
-        /// Where the copy was looked for.
+        /// The path of the previous version.
         previous: PathBuf,
-        /// What is wrong with the file.
         reason: Damage,
     },
 }
 
-/// What is wrong with a checked file.
+/// The reason why a checksummed file is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Damage {
-    /// It does not look like one.
+    /// The JSON envelope around the content, which holds the format version and checksum, is malformed.
     #[error("damaged (its first or last line is not as written)")]
     Malformed,
-    /// A later version wrote it.
+    /// A newer version of Holdfast wrote the file.
     #[error("written in format {0}, which this version does not know")]
     Version(u32),
-    /// The checksum is that of another content.
+    /// The checksum does not match the content.
     #[error("damaged (checksum {found:08x}, its content has {computed:08x})")]
     Checksum {
-        /// What the file says.
+        /// The checksum stored in the file.
         found: u32,
-        /// What its content has.
+        /// The checksum of the actual content.
         computed: u32,
     },
-    /// It is longer than any file of this kind.
+    /// The file exceeds the size limit.
     #[error("longer than {MAX_CHECKED_BYTES} bytes")]
     TooLong,
-    /// Absent, while the one before it is there.
+    /// The file is missing, but its previous version exists.
     #[error("missing")]
     Missing,
 }
 
-/// The content of a checked file.
+/// The content of a checksummed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
     /// The JSON text that was given to [`write_checked`].
     pub content: String,
-    /// When set, the file itself was unusable for this reason and the content is the one before.
+    /// The reason why the file was unusable, if `content` comes from its previous version.
     pub fell_back: Option<Damage>,
 }
 
 /// Version of the envelope that [`write_checked`] writes.
 const ENVELOPE_VERSION: u32 = 1;
 
-/// Where the content before the last write is kept.
+/// Returns the path where the previous version of a file is kept.
 pub fn previous_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".prev");
     PathBuf::from(name)
 }
 
-/// Puts JSON text at `path`, wrapped with its checksum so that the whole is JSON still; what was there before,
-/// when it was good, stays as `<path>.prev`.
+/// Writes JSON text to `path`, inside a JSON envelope with a checksum. If the old file is intact, it is kept
+/// as `<path>.prev`.
 pub fn write_checked(path: &Path, content: &str, mode: u32) -> io::Result<()> {
     if let Ok(old) = fs::read(path)
         && unwrap(&old).is_ok()
@@ -146,7 +137,7 @@ pub fn write_checked(path: &Path, content: &str, mode: u32) -> io::Result<()> {
     write(path, wrap(content).as_bytes(), mode)
 }
 
-/// Reads what [`write_checked`] wrote, or the content before it when the file is damaged.
+/// Reads a file written by [`write_checked`]. Falls back to the previous version if the file is damaged.
 pub fn read_checked(path: &Path) -> Result<Checked, CheckedError> {
     let damage = match read_one(path)? {
         Ok(content) => return Ok(Checked { content, fell_back: None }),
@@ -218,7 +209,7 @@ mod tests {
     #[test]
     fn a_write_that_fails_leaves_the_old_content_and_no_temporary_file() {
         let folder = tempfile::tempdir().unwrap();
-        // A folder in the place of the file: the rename fails after the content was written.
+        // A directory at the target path makes the rename fail after the content is written.
         let path = folder.path().join("file");
         fs::create_dir(&path).unwrap();
         assert!(write(&path, b"x", PUBLIC).is_err());
@@ -239,7 +230,8 @@ mod tests {
             bad[at] ^= 1 << (at % 7);
             fs::write(&path, &bad).unwrap();
             let checked = read_checked(&path).unwrap();
-            // A hexadecimal digit may change its case and stay the same digit.
+            // Expect the previous version, unless the flip only changed the case of a hex digit in the
+            // checksum.
             let harmless = checked.fell_back.is_none() && checked.content == "{\"n\": 2}";
             assert!(harmless || checked.content == "{\"n\": 1}", "byte {at}");
         }

@@ -1,9 +1,9 @@
-//! The cluster's certificate authority: one self-signed certificate made by `init`, and the certificates that
-//! it issues to nodes. ECDSA P-256 throughout.
+//! The cluster's certificate authority (CA). `init` creates its self-signed certificate, and the CA issues
+//! the node certificates. All keys are ECDSA P-256.
 //!
-//! Every node holds the authority's key, so that any node can admit another and renew its own certificate
-//! while the rest is down. Whoever reads `ca.key` can therefore join the cluster; the file is as secret as the
-//! disks themselves, which the same reader could open anyway.
+//! Every node holds the CA key, so any node can admit another or renew its own certificate while the others
+//! are down. Anyone who can read `ca.key` can therefore issue certificates. The file is as sensitive as the
+//! disks, which the same user could read anyway.
 
 use crate::roster::PUBLIC_KEY_BYTES;
 use crate::{atomic, name};
@@ -19,33 +19,26 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use time::{Duration, OffsetDateTime};
 
-/// How long an authority's certificate is valid.
+/// Lifetime of the CA certificate.
 const AUTHORITY_DAYS: i64 = 3650;
-/// How long a node's certificate is valid. Renewed when a third of it is left: `Identity::renew_if_due`.
+/// Lifetime of a node certificate. `Identity::renew_if_due` renews the certificate when a third remains.
 pub const NODE_DAYS: i64 = 365;
-/// Certificates are valid from this long before they are made: clocks of hosts differ.
+/// Amount by which certificates are backdated, because host clocks differ.
 const CLOCK_SKEW: Duration = Duration::DAY;
 
-/// Why a certificate or key could not be made, read or written.
+/// An error in creating, reading or writing a certificate or key.
 #[derive(Debug, Error)]
 pub enum PkiError {
-    /// The file system said no.
     #[error("{path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
-    /// A file does not hold what its name promises.
+    Io { path: PathBuf, source: io::Error },
+    /// A file does not have the expected kind of content.
     #[error("{path}: not {expected}")]
     Malformed {
-        /// The file.
         path: PathBuf,
-        /// What should be in it.
+        /// A description of the expected content.
         expected: &'static str,
     },
-    /// `ca.key` is not the key of `ca.pem`, or `node.key` not that of `node.pem`.
+    /// `ca.key` does not match `ca.pem`, or `node.key` does not match `node.pem`.
     #[error("{path}: this key belongs to another certificate")]
     KeyMismatch {
         /// The key file.
@@ -54,22 +47,20 @@ pub enum PkiError {
     /// A public key is not an uncompressed P-256 point.
     #[error("the public key is not a P-256 point")]
     PublicKey,
-    /// The library could not make the certificate.
+    /// `rcgen` could not generate the certificate or key.
     #[error("cannot make a certificate: {0}")]
     Make(#[from] rcgen::Error),
 }
 
-/// From when to when a certificate is valid.
+/// The validity period of a certificate, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// The first moment.
     pub from: OffsetDateTime,
-    /// The last moment.
     pub until: OffsetDateTime,
 }
 
 impl Validity {
-    /// From now (a day ago, for clocks that differ) for `days`.
+    /// Returns a period that ends in `days` days. It starts one day in the past, to allow for clock skew.
     pub fn days_from_now(days: i64) -> Self {
         let now = OffsetDateTime::now_utc();
         Self { from: now - CLOCK_SKEW, until: now + Duration::days(days) }
@@ -80,20 +71,19 @@ impl Validity {
 pub struct NodeKey(KeyPair);
 
 impl NodeKey {
-    /// A new key.
     pub fn generate() -> Result<Self, PkiError> {
         Ok(Self(KeyPair::generate()?))
     }
-    /// The public half: what a joining node sends. It is no proof of possession, and needs none: a certificate
-    /// for a key that one does not hold is of no use.
+    /// Returns the public key, which a joining node sends to obtain its certificate. The node need not prove
+    /// that it holds the private key, because the certificate is useless without it.
     pub fn public(&self) -> &[u8] {
         self.0.public_key_raw()
     }
-    /// The private half as PEM.
+    /// Returns the private key as PEM.
     pub fn to_pem(&self) -> String {
         self.0.serialize_pem()
     }
-    /// Reads what [`NodeKey::to_pem`] made.
+    /// Loads a key in the format of [`NodeKey::to_pem`].
     pub fn load(path: &Path) -> Result<Self, PkiError> {
         let pem = read_text(path)?;
         let malformed = || PkiError::Malformed { path: path.into(), expected: "a private key in PEM" };
@@ -101,7 +91,7 @@ impl NodeKey {
     }
 }
 
-/// A public key of another node, as it came over the wire.
+/// Another node's public key, as received over the network.
 struct PublicPoint<'a>(&'a [u8]);
 
 impl PublicKeyData for PublicPoint<'_> {
@@ -122,7 +112,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes the authority of a new cluster.
+    /// Creates the CA for a new cluster.
     pub fn create(cluster: ClusterId) -> Result<Self, PkiError> {
         let key = KeyPair::generate()?;
         let params = authority_params(cluster);
@@ -135,7 +125,7 @@ impl Authority {
         })
     }
 
-    /// Reads `ca.pem` and `ca.key` from an identity folder.
+    /// Reads `ca.pem` and `ca.key` from an identity directory.
     pub fn load(folder: &Path) -> Result<Self, PkiError> {
         let path = folder.join("ca.pem");
         let pem = read_text(&path)?;
@@ -152,7 +142,7 @@ impl Authority {
         })
     }
 
-    /// The authority from its two files' content; how a joining node gets it.
+    /// Parses the contents of `ca.pem` and `ca.key`. A joining node receives the CA in this form.
     pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, AuthorityPemError> {
         let certificate = CertificateDer::from_pem_slice(certificate_pem.as_bytes());
         let certificate = certificate.map_err(|_| AuthorityPemError::Certificate)?.into_owned();
@@ -165,40 +155,37 @@ impl Authority {
         Ok(Self { cluster, certificate, certificate_pem: certificate_pem.to_owned(), issuer })
     }
 
-    /// Writes `ca.pem` and `ca.key` into an identity folder.
+    /// Writes `ca.pem` and `ca.key` into an identity directory.
     pub fn save(&self, folder: &Path) -> Result<(), PkiError> {
         write(&folder.join("ca.key"), &self.key_pem(), atomic::PRIVATE)?;
         write(&folder.join("ca.pem"), &self.certificate_pem, atomic::PUBLIC)
     }
 
-    /// Whose authority it is.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
-    /// Its certificate as PEM.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
-    /// Its certificate.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
-    /// Its key as PEM: a secret.
+    /// Returns the CA's private key as PEM. The result is secret.
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
     }
 
-    /// A secret that every node makes of the authority's key, for that purpose and no other.
+    /// Derives a secret specific to `purpose` from the CA key. All nodes get the same value.
     pub fn secret_for(&self, purpose: &str) -> String {
         crate::pin::hmac_sha256(self.issuer.key().serialized_der(), purpose.as_bytes())
     }
 
-    /// A certificate for `node` with that public key ([`NodeKey::public`]), as PEM.
+    /// Issues a PEM certificate for `node` and its public key ([`NodeKey::public`]).
     pub fn issue(&self, node: NodeId, public_key: &[u8]) -> Result<String, PkiError> {
         self.issue_for(node, public_key, Validity::days_from_now(NODE_DAYS))
     }
 
-    /// The same with a validity of the caller's.
+    /// Issues a certificate like [`Self::issue`], with an explicit validity period.
     pub fn issue_for(&self, node: NodeId, public_key: &[u8], validity: Validity) -> Result<String, PkiError> {
         if public_key.len() != PUBLIC_KEY_BYTES || public_key[0] != 4 {
             return Err(PkiError::PublicKey);
@@ -217,16 +204,14 @@ impl Authority {
     }
 }
 
-/// What is wrong with an authority given as text.
+/// An error in parsing a CA from PEM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum AuthorityPemError {
-    /// The certificate.
     #[error("not the certificate of an authority")]
     Certificate,
-    /// The key.
     #[error("not a private key in PEM")]
     Key,
-    /// The key is not that of the certificate.
+    /// The key does not match the certificate.
     #[error("the key belongs to another certificate")]
     Mismatch,
 }
@@ -246,12 +231,12 @@ fn authority_params(cluster: ClusterId) -> CertificateParams {
     params
 }
 
-/// The cluster that an authority's certificate says.
+/// Returns the cluster ID in a CA certificate.
 pub(crate) fn authority_cluster(certificate: &CertificateDer<'_>) -> Option<ClusterId> {
     dns_names(certificate).iter().find_map(|n| name::parse_api_name(n))
 }
 
-/// The DNS names in a certificate; none when it is no certificate.
+/// Returns the DNS names in a certificate, or an empty list if it cannot be parsed.
 pub(crate) fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     match webpki::EndEntityCert::try_from(certificate) {
         Ok(cert) => cert.valid_dns_names().map(str::to_owned).collect(),
@@ -259,17 +244,17 @@ pub(crate) fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     }
 }
 
-/// Whether the certificate's public key is that of `key`.
+/// Returns true if the certificate's public key matches `key`.
 pub(crate) fn certificate_has_key(certificate: &CertificateDer<'_>, key: &KeyPair) -> bool {
     match webpki::EndEntityCert::try_from(certificate) {
-        // The subject's public key info ends with the point itself.
+        // `SubjectPublicKeyInfo` ends with the raw curve point.
         Ok(cert) => cert.subject_public_key_info().ends_with(key.public_key_raw()),
         Err(_) => false,
     }
 }
 
 impl NodeKey {
-    /// Whether `certificate` is for this key.
+    /// Returns true if `certificate` was issued for this key.
     pub(crate) fn is_key_of(&self, certificate: &CertificateDer<'_>) -> bool {
         certificate_has_key(certificate, &self.0)
     }

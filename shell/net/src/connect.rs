@@ -1,6 +1,8 @@
-//! Dialling a peer. A connection counts only when the peer's certificate names the node that was meant and the
-//! peer said welcome; every other outcome is an error that says which it was, because "nobody listens there"
-//! is a fact about a process while "no answer" is not.
+//! Connects to a peer.
+//!
+//! A connection succeeds only if the peer's certificate names the intended node and the peer accepts the
+//! hello. Errors distinguish the causes: a refused connection shows that the process is not running, while a
+//! timeout shows nothing.
 
 use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
 use crate::roster::{Membership, key_of};
@@ -17,131 +19,94 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// How long the TCP connection, and then the handshake, may take.
+/// Timeout for the TCP connection, and separately for the handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a connection to a node did not come about.
+/// The reason why connecting to a node failed. In each variant, `node` and `address` identify the intended
+/// peer.
 #[derive(Debug, Error)]
 pub enum ConnectError {
-    /// The host answered that nobody listens there: the process is gone.
+    /// The host refused the TCP connection, so the daemon is not running.
     #[error("node {node} at {address}: nobody listens there")]
-    Refused {
-        /// The node that was meant.
-        node: NodeId,
-        /// Where.
-        address: SocketAddr,
-    },
-    /// No answer in time; says nothing about the process.
+    Refused { node: NodeId, address: SocketAddr },
+    /// The attempt timed out. The daemon may or may not be running.
     #[error("node {node} at {address}: no answer in time ({stage})")]
-    TimedOut {
-        /// The node that was meant.
-        node: NodeId,
-        /// Where.
-        address: SocketAddr,
-        /// What was waited for.
-        stage: ConnectStage,
-    },
-    /// The network said no.
+    TimedOut { node: NodeId, address: SocketAddr, stage: ConnectStage },
+    /// Any other network error.
     #[error("node {node} at {address}: {source}")]
-    Network {
-        /// The node that was meant.
-        node: NodeId,
-        /// Where.
-        address: SocketAddr,
-        /// What it said.
-        source: io::Error,
-    },
-    /// What answers there is not the node that was meant.
+    Network { node: NodeId, address: SocketAddr, source: io::Error },
+    /// The peer at this address is not the intended node.
     #[error("node {node} at {address}: {reason}")]
-    NotThePeer {
-        /// The node that was meant.
-        node: NodeId,
-        /// Where.
-        address: SocketAddr,
-        /// How it differs.
-        reason: PeerMismatch,
-    },
-    /// The path to it is broken, and none of the nodes that were asked to relay reaches it.
+    NotThePeer { node: NodeId, address: SocketAddr, reason: PeerMismatch },
+    /// The direct path is broken, and none of the relays that were tried can reach the node.
     #[error("node {node} at {address}: it is not reached directly, and no other node relays to it")]
-    NoRelay {
-        /// The node that was meant.
-        node: NodeId,
-        /// Where.
-        address: SocketAddr,
-    },
-    /// The peer does not take this node.
+    NoRelay { node: NodeId, address: SocketAddr },
+    /// The peer rejected this node.
     #[error("node {node} at {address} refuses this node: {reason}")]
-    PeerRefuses {
-        /// The node that was meant.
-        node: NodeId,
-        /// Where.
-        address: SocketAddr,
-        /// Why.
-        reason: Rejection,
-    },
+    PeerRefuses { node: NodeId, address: SocketAddr, reason: Rejection },
 }
 
-/// What was waited for when the time was up.
+/// The stage at which a connection attempt timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ConnectStage {
     /// The TCP connection.
     #[error("connecting")]
     Connect,
-    /// TLS and the hello.
+    /// The TLS handshake and the hello exchange.
     #[error("handshake")]
     Handshake,
 }
 
-/// How the one that answered differs from the one that was meant.
+/// The reason why a peer is not accepted as the intended node.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum PeerMismatch {
-    /// Its certificate is not of this cluster.
+    /// The peer's certificate was not issued by this cluster.
     #[error("its certificate is not of this cluster")]
     OtherCluster,
-    /// Its certificate is of this cluster and names another node.
+    /// The peer's certificate names another node of this cluster.
     #[error("its certificate names another node")]
     OtherNode,
-    /// Its certificate names the node, and its key is not that node's.
+    /// The certificate names the intended node, but its key is not the one recorded in the member list.
     #[error("its key is not that of the node which its certificate names")]
     OtherKey,
-    /// This node knows no member of that number.
+    /// The intended node is not in this node's member list.
     #[error("it is no member of this cluster")]
     NotAMember,
-    /// Its certificate is past its end or before its start; the host's clock may be wrong.
+    /// The peer's certificate has expired or is not valid yet. A host's clock may be wrong.
     #[error("its certificate has expired or is not valid yet (check the clocks of both hosts)")]
     Expired,
-    /// It does not speak our protocol.
+    /// The peer does not speak the Holdfast protocol.
     #[error("it does not speak this protocol: {0}")]
     NotHoldfast(rustls::Error),
 }
 
-/// Why the peer does not take this node.
+/// The reason why the peer rejected this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Rejection {
-    /// This node's certificate is of another cluster.
+    /// This node's certificate belongs to another cluster.
     #[error("this node's certificate is of another cluster")]
     OtherCluster,
-    /// This node's certificate is not valid now.
+    /// This node's certificate has expired or is not valid yet.
     #[error("this node's certificate has expired or is not valid yet (check the clocks of both hosts)")]
     Expired,
-    /// This node's certificate names another node than it says it is.
+    /// This node's certificate and its `Hello` message name different nodes.
     #[error("this node's certificate names another node")]
     OtherNode,
-    /// The peer knows no member of this node's number, or not with its key.
+    /// The peer's member list has no entry with this node's ID and key.
     #[error("this node is no member of the cluster there, or not with its key")]
     NotAMember,
-    /// The peer speaks another version.
+    /// The peer uses another protocol version.
     #[error("it speaks version {0} of the protocol")]
     Version(u16),
-    /// Some other reason of TLS.
+    /// Any other TLS alert.
     #[error("TLS alert {0:?}")]
     Alert(AlertDescription),
-    /// It answered something that is not an answer.
+    /// The peer did not understand the hello, or its response was invalid.
     #[error("its answer is garbled")]
     Garbled,
 }
 
-/// Connects to node `to` at `address` for `purpose`, as run `incarnation` of this node.
+/// Connects directly to node `to` at `address`. `incarnation` identifies this node's daemon incarnation.
 pub async fn connect(
     identity: &Identity,
     to: NodeId,
@@ -159,7 +124,7 @@ pub async fn connect(
     connect_over(identity, to, address, socket, hello).await
 }
 
-/// The same over what leads there already.
+/// Performs the handshake with node `to` over an already connected `socket`.
 pub(crate) async fn connect_over(
     identity: &Identity,
     to: NodeId,
@@ -173,7 +138,7 @@ pub(crate) async fn connect_over(
         .map_err(|_| attempt.timed_out(ConnectStage::Handshake))?
 }
 
-/// Whom this is about, for every error on the way.
+/// The intended peer of a connection attempt, used as context for errors.
 #[derive(Clone, Copy)]
 struct Attempt {
     node: NodeId,
@@ -230,7 +195,7 @@ impl Attempt {
         ConnectError::NotThePeer { node: self.node, address: self.address, reason }
     }
 
-    /// An I/O error of a TLS stream, which may carry one of TLS.
+    /// Classifies an I/O error from a TLS stream, which may wrap a TLS error.
     fn tls(self, error: io::Error) -> ConnectError {
         let Some(tls) = tls_error(&error) else {
             return ConnectError::Network { node: self.node, address: self.address, source: error };
@@ -243,14 +208,15 @@ impl Attempt {
     }
 }
 
-/// The error of TLS inside an I/O error.
+/// Returns the TLS error that an I/O error wraps, if any.
 pub(crate) fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
 
 fn rejection(alert: AlertDescription) -> Rejection {
     match alert {
-        // A certificate of another authority shows as either, by whether the authorities' names are the same.
+        // The peer sends one of these alerts if this node's certificate comes from a CA other than its own.
+        // The exact alert depends on whether the two CAs have the same name.
         AlertDescription::UnknownCA | AlertDescription::DecryptError | AlertDescription::BadCertificate => {
             Rejection::OtherCluster
         }
@@ -259,7 +225,7 @@ fn rejection(alert: AlertDescription) -> Rejection {
     }
 }
 
-/// What is wrong with a peer's certificate.
+/// Classifies an error in a peer's certificate.
 pub(crate) fn mismatch(error: &CertificateError) -> PeerMismatch {
     match error {
         CertificateError::Expired

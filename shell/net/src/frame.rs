@@ -1,9 +1,9 @@
-//! Frames: `{header_len u32, payload_len u32, header, payload}`, lengths little-endian. The header is a message
-//! of the core's codec, the payload the blocks that go with it.
+//! Message framing: `{header_len u32, payload_len u32, header, payload}`, with little-endian lengths. The
+//! header is a message in the core's codec, and the payload holds its data blocks.
 //!
-//! The reader hands out each payload in one buffer of exactly its size. The writer sends as many queued frames
-//! with one system call as the socket takes, without copying a payload. Both keep their place in themselves,
-//! so that a read or flush may be dropped at any point and taken up again. Neither knows what a frame says.
+//! The reader returns each payload in one buffer of exactly its size. The writer batches queued frames into
+//! vectored writes without copying payloads. Both store their progress, so a read or flush can be cancelled
+//! and resumed at any point. Neither interprets the frames.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
@@ -11,59 +11,51 @@ use std::io::{self, IoSlice};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The longest header.
 pub const MAX_HEADER_BYTES: usize = 1 << 20;
-/// The longest payload.
 pub const MAX_PAYLOAD_BYTES: usize = 8 << 20;
-/// What a writer holds at most before its peer has to take some. Far above what the core has in flight.
+/// Maximum amount of unsent data in a writer. This is far more than the core keeps in flight.
 pub const MAX_QUEUED_BYTES: usize = 64 << 20;
 const LENGTHS: usize = 8;
-/// What the memory of direct I/O is aligned to on most disks: the size of a sector.
+/// Memory alignment that most disks require for direct I/O: the sector size.
 const ALIGN: usize = 512;
-/// Shorter payloads are gathered for the disk: copying them costs less than more pieces do.
+/// Minimum payload size that gets a buffer aligned for direct I/O. Shorter payloads need none: they are
+/// merged into one buffer before the disk write, which is cheaper than one I/O vector each.
 const ALIGNED_FROM: usize = 16 << 10;
-/// Slices given to one system call; IOV_MAX is 1024.
+/// Maximum number of slices per system call. `IOV_MAX` is 1024.
 const MAX_SLICES: usize = 64;
 
 const _: () = assert!(MAX_QUEUED_BYTES > MAX_HEADER_BYTES + MAX_PAYLOAD_BYTES);
 const _: () = assert!(MAX_PAYLOAD_BYTES >= holdfast_types::MAX_RECORD_BYTES);
 
-/// A frame as it was received.
+/// A received frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frame {
-    /// The message.
+    /// The encoded message.
     pub header: Bytes,
-    /// The data that goes with it.
+    /// The data blocks of the message.
     pub payload: Bytes,
 }
 
-/// Why a frame was not read or written.
+/// An error in reading or writing a frame.
 #[derive(Debug, Error)]
 pub enum FrameError {
-    /// The peer announces a header longer than any.
+    /// The header length exceeds [`MAX_HEADER_BYTES`].
     #[error("a frame with a header of {announced} bytes, at most {MAX_HEADER_BYTES} are allowed")]
-    HeaderTooLong {
-        /// How long.
-        announced: u64,
-    },
-    /// The peer announces a payload longer than any.
+    HeaderTooLong { announced: u64 },
+    /// The payload length exceeds [`MAX_PAYLOAD_BYTES`].
     #[error("a frame with a payload of {announced} bytes, at most {MAX_PAYLOAD_BYTES} are allowed")]
-    PayloadTooLong {
-        /// How long.
-        announced: u64,
-    },
-    /// The peer went away in the middle of a frame.
+    PayloadTooLong { announced: u64 },
+    /// The connection closed in the middle of a frame.
     #[error("the connection ended inside a frame")]
     Truncated,
-    /// More is queued than a peer that is alive would leave.
+    /// The send queue is full, which does not happen with a responsive peer.
     #[error("{MAX_QUEUED_BYTES} bytes are queued already")]
     QueueFull,
-    /// The stream failed.
     #[error("the connection failed: {0}")]
     Stream(#[from] io::Error),
 }
 
-/// Reads frames.
+/// A reader that splits a byte stream into frames.
 pub struct FrameReader<R> {
     stream: R,
     state: Reading,
@@ -80,13 +72,13 @@ impl Reading {
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// Reads from `stream`, which is at the start of a frame.
+    /// Creates a reader. `stream` must be at the start of a frame.
     pub fn new(stream: R) -> Self {
         Self { stream, state: Reading::START }
     }
 
-    /// The next frame; none when the peer closed the connection between two. After an error the stream is of
-    /// no more use. Safe to cancel.
+    /// Returns the next frame, or `None` if the peer closed the connection between frames. After an error the
+    /// stream is unusable. Cancel safe.
     pub async fn read(&mut self) -> Result<Option<Frame>, FrameError> {
         loop {
             match &mut self.state {
@@ -138,8 +130,8 @@ fn lengths(bytes: &[u8; LENGTHS]) -> Result<(usize, usize), FrameError> {
     Ok((header, payload))
 }
 
-/// An empty buffer with room for a payload. A long one is aligned as most disks want it for direct I/O: what is
-/// received into it goes to the disk without another copy.
+/// Allocates an empty buffer for a payload. Large buffers are aligned for direct I/O, so that the data
+/// reaches the disk without another copy.
 fn payload_buffer(len: usize) -> BytesMut {
     if len < ALIGNED_FROM {
         return BytesMut::with_capacity(len);
@@ -151,7 +143,7 @@ fn payload_buffer(len: usize) -> BytesMut {
     buffer
 }
 
-/// Reads once towards `want` bytes in `buffer`, never more.
+/// Reads once into `buffer`, up to a total length of `want`.
 async fn fill<R: AsyncRead + Unpin>(
     stream: &mut R,
     buffer: &mut BytesMut,
@@ -165,27 +157,25 @@ async fn fill<R: AsyncRead + Unpin>(
     }
 }
 
-/// Writes frames.
+/// A writer that queues frames and sends them in batches.
 pub struct FrameWriter<W> {
     stream: W,
-    /// What is to be sent, in order; the first may be sent in part. None is empty.
+    /// Unsent buffers in order, all non-empty. The first may be the rest of a partially sent buffer.
     queue: VecDeque<Bytes>,
     queued_bytes: usize,
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
-    /// Writes to `stream`.
     pub fn new(stream: W) -> Self {
         Self { stream, queue: VecDeque::new(), queued_bytes: 0 }
     }
 
-    /// What it writes to.
     pub fn get_ref(&self) -> &W {
         &self.stream
     }
 
-    /// Queues a frame; the pieces of the payload follow each other. Nothing is sent before [`Self::flush`].
-    /// A frame that is refused leaves the queue as it was.
+    /// Queues a frame whose payload is the concatenation of `payload`. Nothing is sent before
+    /// [`Self::flush`]. On error the queue is unchanged.
     pub fn queue(&mut self, header: Bytes, payload: Vec<Bytes>) -> Result<(), FrameError> {
         let payload_len: usize = payload.iter().map(Bytes::len).sum();
         if header.len() > MAX_HEADER_BYTES {
@@ -198,7 +188,8 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         if self.queued_bytes + total > MAX_QUEUED_BYTES {
             return Err(FrameError::QueueFull);
         }
-        // Lengths and header go as one piece: one slice less, and headers are small.
+        // Copy the lengths and the header into one buffer. Headers are small, and this saves one slice in the
+        // vectored write.
         let mut first = BytesMut::with_capacity(LENGTHS + header.len());
         first.extend_from_slice(&(header.len() as u32).to_le_bytes());
         first.extend_from_slice(&(payload_len as u32).to_le_bytes());
@@ -209,12 +200,11 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         Ok(())
     }
 
-    /// Bytes that are queued and not sent.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
-    /// Sends everything that is queued. Safe to cancel: what was not sent stays queued.
+    /// Sends all queued data. Cancel safe: unsent data stays queued.
     pub async fn flush(&mut self) -> Result<(), FrameError> {
         while !self.queue.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
@@ -237,7 +227,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         assert!(sent <= self.queued_bytes, "more was sent than was queued");
         self.queued_bytes -= sent;
         while sent > 0 {
-            // The sum of the queue is `queued_bytes`, so it does not run out before `sent` does.
+            // The queue cannot be empty here: the assertion above showed that it holds at least `sent` bytes.
             let front = self.queue.front_mut().expect("the queue holds what was sent");
             let step = sent.min(front.len());
             front.advance(step);

@@ -1,45 +1,46 @@
-//! The first words on a connection between nodes, after TLS: the dialler's hello says for what the connection
-//! is and which run of which node speaks; the other side answers whether it takes it, and why not. 18 bytes
-//! there, 8 back; the node id in the hello must be the one in the certificate.
+//! The hello exchange that follows the TLS handshake between nodes.
+//!
+//! The connecting node sends 18 bytes with the connection's purpose, its node ID and its daemon incarnation.
+//! The ID must match its certificate. The peer replies with 8 bytes that accept the connection or give the
+//! reason for rejecting it.
 
 use holdfast_types::{NodeId, PeerPath, ProcessIncarnation};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Version of what nodes say to each other, frames included.
+/// Version of the protocol between nodes, including the frames.
 pub const WIRE_VERSION: u16 = 1;
 const HELLO_MAGIC: [u8; 4] = *b"HFhi";
 const ANSWER_MAGIC: [u8; 4] = *b"HFok";
-/// A node's data listener has the port that follows its own.
+/// Offset of a node's data port from its main port.
 pub const DATA_PORT_OFFSET: u16 = 1;
-/// Bytes of a hello on the wire.
+/// Size of an encoded hello.
 pub const HELLO_BYTES: usize = 18;
-/// Bytes of the answer on the wire.
+/// Size of an encoded response to a hello.
 pub const ANSWER_BYTES: usize = 8;
 
-/// For what a connection is. Each kind has its own, so that none waits behind another.
+/// The kind of traffic on a connection. Each kind has its own connection to avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Purpose {
     /// The I/O of initiators: appends, acknowledgements, forwarded requests.
     Data,
-    /// Copies for resync.
+    /// Resync data.
     Bulk,
     /// Consensus and proposals.
     Control,
     /// Heartbeats, and nothing that could delay them.
     Heartbeat,
-    /// A connection to a third node, which the one that accepts is to carry on.
+    /// A connection that the accepting node forwards to a third node.
     Relay,
-    /// The serial console of a virtual machine.
+    /// The serial console of a VM.
     Console,
-    /// The memory of a virtual machine that moves.
+    /// The memory of a migrating VM.
     Memory,
-    /// The screen of a virtual machine.
+    /// The screen of a VM.
     Screen,
 }
 
 impl Purpose {
-    /// Every purpose.
     pub const ALL: [Purpose; 8] = [
         Purpose::Data,
         Purpose::Bulk,
@@ -51,7 +52,8 @@ impl Purpose {
         Purpose::Screen,
     ];
 
-    /// Where a node listens for such connections whose address is `node`: those with data have a port of their own.
+    /// Returns the address for this purpose, given a node's main address. `Data` and `Bulk` use a separate
+    /// port.
     pub fn address(self, node: SocketAddr) -> Option<SocketAddr> {
         let offset = if matches!(self, Purpose::Data | Purpose::Bulk) { DATA_PORT_OFFSET } else { 0 };
         Some(SocketAddr::new(node.ip(), node.port().checked_add(offset)?))
@@ -89,32 +91,30 @@ impl fmt::Display for Purpose {
     }
 }
 
-/// What the dialler says.
+/// The first message from the connecting node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// For what the connection is.
     pub purpose: Purpose,
-    /// Who speaks.
+    /// The connecting node.
     pub node: NodeId,
-    /// In which run of its daemon.
+    /// The connecting node's daemon incarnation.
     pub incarnation: ProcessIncarnation,
-    /// Which way it comes.
+    /// The kind of path that the connection takes: direct or relayed.
     pub path: PeerPath,
 }
 
-/// Why a hello is not understood.
+/// The reason why a hello cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadHello {
-    /// It is something else.
+    /// The bytes are not a hello.
     Garbage,
-    /// The peer speaks another version.
+    /// The peer uses another protocol version.
     Version(u16),
-    /// A purpose of a later version.
+    /// An unknown purpose, presumably from a newer version.
     Purpose(u8),
 }
 
 impl Hello {
-    /// The hello as bytes.
     pub fn encode(&self) -> [u8; HELLO_BYTES] {
         let mut out = [0; HELLO_BYTES];
         out[0..4].copy_from_slice(&HELLO_MAGIC);
@@ -126,7 +126,6 @@ impl Hello {
         out
     }
 
-    /// Reads a hello.
     pub fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, BadHello> {
         let path = match bytes[7] {
             0 => PeerPath::Direct,
@@ -152,25 +151,24 @@ impl Hello {
     }
 }
 
-/// What the accepting side answers.
+/// The response to a hello or to a relay request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HelloResponse {
-    /// The connection stands.
+    /// The connection is accepted.
     Welcome,
-    /// The other side speaks this version.
+    /// The responder uses this protocol version instead.
     OtherVersion(u16),
-    /// The certificate names another node than the hello.
+    /// The certificate and the hello name different nodes.
     OtherNode,
-    /// The hello was not understood otherwise.
+    /// The hello was invalid for another reason.
     Garbage,
-    /// Who speaks is no member of the cluster, or not with that key.
+    /// The connecting node is not a cluster member, or its key does not match.
     NotAMember,
-    /// Of one that is asked to relay: it does not reach the other node either.
+    /// The relay cannot forward the connection to the requested node.
     Unreachable,
 }
 
 impl HelloResponse {
-    /// The answer as bytes.
     pub fn encode(self) -> [u8; ANSWER_BYTES] {
         let (code, version) = match self {
             HelloResponse::Welcome => (0u8, WIRE_VERSION),
@@ -184,7 +182,7 @@ impl HelloResponse {
         [ANSWER_MAGIC[0], ANSWER_MAGIC[1], ANSWER_MAGIC[2], ANSWER_MAGIC[3], v[0], v[1], code, 0]
     }
 
-    /// Reads an answer; none when it is something else.
+    /// Decodes a response. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8; ANSWER_BYTES]) -> Option<Self> {
         if bytes[0..4] != ANSWER_MAGIC || bytes[7] != 0 {
             return None;

@@ -1,8 +1,8 @@
-//! A node's identity: its certificate, its key and the authority that it trusts, read from the folder
-//! `identity/` of the data directory. Node and cluster are what the certificate says; there is no second
-//! place that could say otherwise.
+//! A node's identity: its certificate, its key and the CA that it trusts. They are read from `identity/` in
+//! the data directory. The certificate is the only source of the node ID and cluster ID.
 //!
-//! TLS 1.3 only, both sides show a certificate, no session is resumed: each connection is verified in full.
+//! Peers use TLS 1.3 with mutual authentication. Session resumption is disabled, so every connection is fully
+//! verified.
 
 use crate::ca::{Authority, NodeKey, PkiError, dns_names, read_text, write};
 use crate::paths::Paths;
@@ -22,10 +22,10 @@ use std::sync::{Arc, RwLock};
 use std::time::{Duration, SystemTime};
 use thiserror::Error;
 
-/// A certificate is renewed when less than this is left of its validity.
+/// Remaining validity below which a certificate is renewed.
 const RENEW_BEFORE: Duration = Duration::from_secs(crate::ca::NODE_DAYS as u64 * 24 * 3600 / 3);
 
-/// Why an identity cannot be used.
+/// The reason why an identity cannot be used.
 #[derive(Debug, Error)]
 pub enum IdentityError {
     /// A file could not be read, written or understood.
@@ -37,27 +37,26 @@ pub enum IdentityError {
         /// The certificate file.
         path: PathBuf,
     },
-    /// The certificate is of one cluster and the authority of another.
+    /// The certificate and the CA belong to different clusters.
     #[error("{path}: the certificate is of cluster {certificate}, the authority of {authority}")]
     OtherCluster {
         /// The certificate file.
         path: PathBuf,
-        /// The cluster that the certificate says.
+        /// The cluster named in the node certificate.
         certificate: ClusterId,
-        /// The cluster that the authority says.
+        /// The cluster named in the CA certificate.
         authority: ClusterId,
     },
     /// TLS cannot be set up with these files.
     #[error("the identity in {folder} is not usable for TLS: {source}")]
     Tls {
-        /// The identity folder.
+        /// The identity directory.
         folder: PathBuf,
-        /// What the library says.
         source: rustls::Error,
     },
 }
 
-/// Who this node is to its peers. Cheap to clone.
+/// This node's credentials for connections with its peers. Cheap to clone.
 #[derive(Clone)]
 pub struct Identity(Arc<Inner>);
 
@@ -75,7 +74,7 @@ struct Inner {
 }
 
 impl Identity {
-    /// Writes a new identity into `folder`: key, certificate, authority with its key.
+    /// Creates a new identity in `folder`: the node's key and certificate, and the CA's key and certificate.
     pub fn create(folder: &Path, authority: &Authority, node: NodeId) -> Result<Self, IdentityError> {
         let key = NodeKey::generate()?;
         let certificate = authority.issue(node, key.public())?;
@@ -84,7 +83,7 @@ impl Identity {
         Self::load(folder)
     }
 
-    /// Writes key and certificate into `folder`, where the authority already is.
+    /// Writes the node's key and certificate into `folder`, which must already contain the CA.
     pub fn store(folder: &Path, key: &NodeKey, certificate_pem: &str) -> Result<(), IdentityError> {
         write(&folder.join("node.key"), &key.to_pem(), atomic::PRIVATE)?;
         write(&folder.join("node.pem"), certificate_pem, atomic::PUBLIC)?;
@@ -126,8 +125,8 @@ impl Identity {
         })))
     }
 
-    /// Issues a new certificate for the same key when the present one nears its end. To be called at start and
-    /// once a day. Connections made from then on show the new one. Says whether it did.
+    /// Issues a new certificate for the same key if the current one expires soon, and returns true if it did.
+    /// New connections use the new certificate. Call this at startup and once a day.
     pub fn renew_if_due(&self, now: SystemTime) -> Result<bool, IdentityError> {
         if !self.0.current.due(now) {
             return Ok(false);
@@ -145,45 +144,43 @@ impl Identity {
         Ok(true)
     }
 
-    /// When the certificate ends that this node shows now.
+    /// Returns the expiry time of the current certificate.
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.0.current.get().cert.first().and_then(not_after)
     }
 
-    /// The cluster.
     pub fn cluster(&self) -> ClusterId {
         self.0.cluster
     }
-    /// The node.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
-    /// The hash of this node's key.
+    /// Returns the hash of this node's public key.
     pub fn key(&self) -> KeyHash {
         self.0.key
     }
-    /// Whom this node takes for members of its cluster.
+    /// Returns this node's view of the cluster membership.
     pub fn members(&self) -> &Members {
         &self.0.members
     }
-    /// The ways to the other nodes.
+    /// Returns the paths to the other nodes.
     pub fn paths(&self) -> &Paths {
         &self.0.paths
     }
-    /// The authority's certificate.
+    /// Returns the CA certificate.
     pub fn authority(&self) -> &CertificateDer<'static> {
         &self.0.authority
     }
-    /// TLS as one who connects to a peer.
+    /// Returns the TLS configuration for connecting to peers.
     pub fn connector(&self) -> Arc<ClientConfig> {
         self.0.connector.clone()
     }
-    /// TLS as one to whom peers connect: they must show a certificate of this cluster.
+    /// Returns the TLS configuration for accepting peers, which must present a certificate of this cluster.
     pub fn acceptor(&self) -> Arc<ServerConfig> {
         self.0.acceptor.clone()
     }
-    /// TLS for the API: the node shows its certificate, and the authority's with it so that a client that
-    /// knows only its hash can check the chain; the client proves itself by a token.
+    /// Returns the TLS configuration for the API server. Its certificate chain includes the CA certificate,
+    /// so a client that knows only the CA's hash can verify the server. Clients authenticate with a token.
     pub fn api_acceptor(&self) -> Result<Arc<ServerConfig>, IdentityError> {
         let tls = |source| IdentityError::Tls { folder: self.0.folder.clone(), source };
         let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
@@ -196,13 +193,13 @@ impl Identity {
     }
 }
 
-/// The certificate and key that are shown now; replaced by a renewal.
+/// The current certificate and key. A renewal replaces them.
 #[derive(Debug)]
 struct CurrentKey(RwLock<Arc<CertifiedKey>>);
 
 impl CurrentKey {
     fn get(&self) -> Arc<CertifiedKey> {
-        // Nothing panics while holding it, and the value is whole at any moment.
+        // Poisoning is harmless: the value is always consistent.
         self.0.read().unwrap_or_else(|e| e.into_inner()).clone()
     }
     fn replace(&self, key: CertifiedKey) {
@@ -231,16 +228,18 @@ impl ResolvesClientCert for CurrentKey {
     }
 }
 
-/// When a certificate ends. Read from the DER by hand: `webpki` checks validity but does not tell it, and a
-/// parser of certificates for one field is a large dependency. The validity is the first SEQUENCE of exactly
-/// two times in a certificate (RFC 5280 4.1); names before it hold no times.
+/// Returns the expiry time of a certificate.
+///
+/// The DER is scanned by hand: `webpki` does not expose the validity, and a full parser is a large dependency
+/// for one field. The validity is the first SEQUENCE of exactly two times (RFC 5280 4.1). The names before it
+/// contain no times.
 fn not_after(certificate: &CertificateDer<'static>) -> Option<SystemTime> {
     let der = certificate.as_ref();
     let at = der.windows(2).enumerate().position(|(i, w)| w == [0x30, 0x1e] && is_utc_pair(&der[i + 2..]))?;
     let text = std::str::from_utf8(der.get(at + 2 + 15 + 2..at + 2 + 30)?).ok()?;
     let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<u16>().ok();
     let year = number(0..2)?;
-    // RFC 5280 4.1.2.5.1: two digits from 50 on are of the century before.
+    // RFC 5280 4.1.2.5.1: two-digit years of 50 or more mean 19xx.
     let year = i32::from(year) + if year >= 50 { 1900 } else { 2000 };
     let month = time::Month::try_from(number(2..4)? as u8).ok()?;
     let date = time::Date::from_calendar_date(year, month, number(4..6)? as u8).ok()?;
@@ -249,7 +248,7 @@ fn not_after(certificate: &CertificateDer<'static>) -> Option<SystemTime> {
     Some(time::PrimitiveDateTime::new(date, clock).assume_utc().into())
 }
 
-/// Whether two UTCTime values of 13 characters follow.
+/// Returns true if `der` starts with two 13-character UTCTime values.
 fn is_utc_pair(der: &[u8]) -> bool {
     let one = |d: &[u8]| d.starts_with(&[0x17, 13]) && d.get(14) == Some(&b'Z');
     one(der) && der.get(15..).is_some_and(one)
@@ -288,8 +287,8 @@ pub(crate) fn roots(authority: &CertificateDer<'static>) -> Result<Arc<RootCertS
     Ok(Arc::new(roots))
 }
 
-/// The ciphers of the links between nodes: AES-128 first, which protects as well as anything and costs less than
-/// AES-256 for each byte that is replicated.
+/// Returns the crypto provider for connections between nodes. It prefers AES-128, which is secure enough and
+/// cheaper per replicated byte than AES-256.
 fn peer_provider() -> CryptoProvider {
     use ring::cipher_suite::{TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384};
     let cipher_suites = vec![TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384];
@@ -309,7 +308,7 @@ fn client_config(
     Ok(config)
 }
 
-/// A client's TLS that shows no certificate and checks the server's by `verifier`.
+/// Returns a TLS client configuration without a client certificate. `verifier` checks the server.
 pub(crate) fn anonymous_client(verifier: Arc<dyn ServerCertVerifier>) -> Result<ClientConfig, rustls::Error> {
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?

@@ -1,11 +1,14 @@
-//! Certificates, mutual TLS, frames and listeners: how bytes get from one node to another and nothing of what
-//! they mean.
+//! Transport between nodes: certificates, mutual TLS, frames and listeners.
 //!
-//! Promises: a stream handed out by [`connect`] or [`Listener`] leads to a node of this cluster whose
-//! certificate names it and whose key is the one that the [`Roster`] has of it; a frame arrives whole, in
-//! order, or not at all; a stranger, a garbled or a silent connection costs a bounded amount for a bounded
-//! time. Does not retry, does not keep connections alive beyond what TCP does, and does not know what a frame
-//! says. (A node that was removed gets through to [`Purpose::Control`], where it is told so.)
+//! Guarantees:
+//! - A stream from [`connect`] or [`Listener`] leads to a node of this cluster. The certificate names that
+//!   node, and its key matches the [`Roster`].
+//! - Frames arrive complete and in order, or not at all.
+//! - An unauthenticated, malformed or silent connection uses bounded resources for a bounded time.
+//!
+//! As an exception, a removed node may connect for [`Purpose::Control`], so that it can learn of its removal.
+//!
+//! This crate does not retry, adds no keepalive beyond TCP's, and does not interpret frames.
 #![deny(unsafe_code)]
 
 pub mod activation;

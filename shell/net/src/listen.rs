@@ -1,7 +1,9 @@
-//! Accepting peers. Handshakes run side by side and are bounded in number and time; when there are too many,
-//! the oldest is dropped, so that a thousand silent connections cannot keep out one that speaks. What is not
-//! a node of this cluster gets nothing but a TLS alert or a one-word answer, and is counted (`refusals.rs`). What is
-//! to be relayed is carried on here; nobody else hears of it.
+//! Accepts connections from peers.
+//!
+//! Handshakes run concurrently and are limited in number and duration. At the limit the oldest is dropped, so
+//! that silent connections cannot lock out a real peer. A client that is not a cluster member gets only a TLS
+//! alert or a short rejection, and is counted (`refusals.rs`). Relay connections are handled here and never
+//! reach the caller.
 
 use crate::ca::dns_names;
 use crate::connect::{PeerMismatch, mismatch, tls_error};
@@ -24,36 +26,31 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-/// How many handshakes run at a time.
+/// Maximum number of concurrent handshakes.
 pub const MAX_HANDSHAKES: usize = 128;
-/// How long one may take.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections that are through and wait for [`Listener::accept`].
+/// Maximum number of authenticated connections waiting for [`Listener::accept`].
 const ACCEPT_QUEUE: usize = 64;
-/// Out of descriptors or memory: nothing but time helps.
+/// Delay after a failed accept. If descriptors or memory are exhausted, only waiting helps.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why no listening socket could be had.
+/// An error in binding a listening socket.
 #[derive(Debug, Error)]
 #[error("cannot listen on {address}: {source}")]
 pub struct ListenError {
-    /// Where.
     pub address: SocketAddr,
-    /// What the kernel said.
     pub source: io::Error,
 }
 
-/// A peer that is through.
+/// An authenticated incoming connection.
 pub struct Accepted {
-    /// The node that its certificate names.
+    /// The node named in the peer's certificate.
     pub node: NodeId,
-    /// For what the connection is.
     pub purpose: Purpose,
-    /// The run of its daemon, as it says.
+    /// The daemon incarnation that the peer reported.
     pub incarnation: ProcessIncarnation,
-    /// Which way it comes.
+    /// The kind of path that the connection takes: direct or relayed.
     pub path: PeerPath,
-    /// The stream.
     pub stream: NodeStream,
 }
 
@@ -65,7 +62,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens on `address` as `identity`, and counts what it does not let in. Must be called inside a runtime.
+    /// Listens on `address` and counts rejected connections in `refusals`. Must be called inside a tokio
+    /// runtime.
     pub async fn bind(
         address: SocketAddr,
         identity: &Identity,
@@ -79,16 +77,17 @@ impl Listener {
         Ok(Self { address, accepted: tokio::sync::Mutex::new(receiver), task })
     }
 
-    /// Where it listens, the port resolved.
+    /// Returns the bound address, with the actual port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The next peer that is through. Safe to cancel.
+    /// Waits for the next authenticated connection. Cancel safe.
     pub async fn accept(&self) -> Accepted {
         match self.accepted.lock().await.recv().await {
             Some(accepted) => accepted,
-            // The task ends only by being aborted, in our own drop.
+            // The channel cannot close while `self` exists: the task that feeds it ends only when `drop`
+            // aborts it.
             None => std::future::pending().await,
         }
     }
@@ -100,7 +99,7 @@ impl Drop for Listener {
     }
 }
 
-/// The handshakes that run, oldest first. They end with it.
+/// The handshakes in progress, oldest first. Dropping this aborts them.
 struct Handshakes(VecDeque<AbortHandle>);
 
 impl Drop for Handshakes {
@@ -140,7 +139,7 @@ async fn accept_loop(
                     let identity = identity.clone();
                     tokio::spawn(async move { relay::serve(accepted.stream, &identity).await });
                 } else {
-                    // Closed only when the listener is dropped; then nobody cares.
+                    // Sending fails only if the listener was dropped.
                     let _ = sender.send(accepted).await;
                 }
                 Ok(())
@@ -191,7 +190,7 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     Ok(Accepted { node, purpose, incarnation, path, stream })
 }
 
-/// Why who says `hello` is not taken for the node that its certificate names.
+/// Checks the peer against the roster. Returns the reason to reject it, if any.
 async fn membership_refusal(
     identity: &Identity,
     certificate: &CertificateDer<'_>,
@@ -199,7 +198,8 @@ async fn membership_refusal(
 ) -> Option<RefusalReason> {
     match identity.members().membership(hello.node, key_of(certificate)).await {
         Membership::Member => None,
-        // What it asks for is refused with a word that tells it so, which it needs.
+        // Accept control connections from a removed node, so that it learns of its removal. The control plane
+        // tells the node when it rejects its requests.
         Membership::Removed if hello.purpose == Purpose::Control => None,
         Membership::Removed | Membership::Unknown => Some(RefusalReason::NotAMember),
         Membership::OtherKey => Some(RefusalReason::OtherKey),

@@ -1,23 +1,25 @@
-//! The names in certificates. A node's certificate says `node-<id>.<cluster>.holdfast` and
-//! `api.<cluster>.holdfast`, the cluster as 32 hexadecimal digits: the first is who it is to its peers, the
-//! second what a client of the API asks for, to whom every node is as good. Addresses are never in there.
+//! The DNS names in certificates.
+//!
+//! A node certificate contains `node-<id>.<cluster>.holdfast` and `api.<cluster>.holdfast`, with the cluster
+//! ID as 32 hex digits. Peers verify the first name. API clients verify the second, because any node can
+//! serve them. Certificates never contain addresses.
 
 use holdfast_types::{ClusterId, NodeId};
 use rustls_pki_types::ServerName;
 
 const SUFFIX: &str = "holdfast";
 
-/// The name of a node to its peers.
+/// Returns the name that identifies a node to its peers.
 pub fn node_name(cluster: ClusterId, node: NodeId) -> String {
     format!("node-{node}.{cluster}.{SUFFIX}")
 }
 
-/// The name that every node of the cluster answers to as the API.
+/// Returns the API name, which all nodes of a cluster share.
 pub fn api_name(cluster: ClusterId) -> String {
     format!("api.{cluster}.{SUFFIX}")
 }
 
-/// The node and the cluster that a certificate's name says.
+/// Parses a name created by [`node_name`].
 pub fn parse_node_name(name: &str) -> Option<(ClusterId, NodeId)> {
     let (first, cluster) = split(name)?;
     let digits = first.strip_prefix("node-")?;
@@ -25,7 +27,7 @@ pub fn parse_node_name(name: &str) -> Option<(ClusterId, NodeId)> {
     Some((cluster, NodeId(node)))
 }
 
-/// The cluster that an API name says.
+/// Parses a name created by [`api_name`].
 pub fn parse_api_name(name: &str) -> Option<ClusterId> {
     split(name).filter(|(first, _)| *first == "api").map(|(_, cluster)| cluster)
 }
@@ -40,9 +42,9 @@ fn split(name: &str) -> Option<(&str, ClusterId)> {
     Some((first, ClusterId(u128::from_str_radix(cluster, 16).ok()?)))
 }
 
-/// `name` as TLS wants it. Names made by this module are always valid DNS names.
+/// Converts `name` to a TLS server name. Names created by this module are always valid.
 pub(crate) fn server_name(name: String) -> ServerName<'static> {
-    // Labels of letters, digits and inner hyphens, each at most 32 characters long: a DNS name.
+    // Each label has at most 32 letters, digits and inner hyphens, so this is a valid DNS name.
     ServerName::try_from(name).expect("names of this module are DNS names")
 }
 

@@ -1,5 +1,8 @@
-//! The paths to other nodes, for all that dial them: what the heartbeats found out is told here once, and whoever has
-//! a connection that went the other way lets go of it and dials again. And how much this node relays for others.
+//! The shared table of paths to other nodes.
+//!
+//! The heartbeat code publishes here whether each node is reachable directly or through a relay. Users of a
+//! connection on an outdated path close it and reconnect. This module also limits how many connections this
+//! node relays for others.
 
 use crate::Purpose;
 use holdfast_types::{NodeId, PeerPath};
@@ -9,28 +12,30 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-/// How often a node that is not heard is looked for by a detour.
+/// Minimum interval between attempts to connect through a relay to a node that heartbeats do not reach.
 const DETOUR_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How many connections a node relays at a time. One more is refused.
+/// Maximum number of connections that a node relays at a time. Further requests are refused.
 pub const MAX_RELAYS: usize = 256;
 
-/// See the module's text. Cheap to clone; the clones are one.
+/// The table of paths to other nodes. Clones are cheap and share the same state.
 #[derive(Clone)]
 pub struct Paths(Arc<Inner>);
 
-/// What the heartbeats say of each node that they were sent to. None: it is not heard by any way.
+/// The path to each node that this node has sent heartbeats to. `None` means that no path reaches that node.
 type PathTable = BTreeMap<NodeId, Option<PeerPath>>;
 
 struct Inner {
     known: watch::Sender<PathTable>,
-    /// When a node that is not heard was last looked for by a detour.
+    /// The time of the last attempt to connect through a relay, for each unreachable node and purpose.
     last_detour_attempt: Mutex<BTreeMap<(NodeId, Purpose), Instant>>,
-    /// How many connections to each node make a detour.
+    /// Number of detours to each node: connections that use a relay although heartbeats have found no broken
+    /// path.
     detours: Mutex<BTreeMap<NodeId, usize>>,
     relays: Arc<Semaphore>,
 }
 
-/// A connection that makes a detour, for as long as it does.
+/// A guard that counts one detour until it is dropped. A detour is a connection that uses a relay although
+/// heartbeats have found no broken path.
 pub(crate) struct Detour {
     paths: Paths,
     to: NodeId,
@@ -46,17 +51,16 @@ impl Drop for Detour {
     }
 }
 
-/// The way that a connection goes.
+/// The route that a connection takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// The node that relays it, if it does not go directly.
+    /// The relaying node, or `None` for a direct connection.
     pub relay: Option<NodeId>,
-    /// It goes through a relay although the heartbeats know of no broken path.
+    /// True if the connection uses a relay although heartbeats have found no broken path.
     pub is_detour: bool,
 }
 
 impl Route {
-    /// Directly or not.
     pub fn path(self) -> PeerPath {
         if self.relay.is_some() { PeerPath::Relayed } else { PeerPath::Direct }
     }
@@ -75,14 +79,14 @@ impl Default for Paths {
 }
 
 impl Paths {
-    /// This way leads to the node, or none does.
+    /// Records the path to a node. `None` means that the node is unreachable.
     pub fn set(&self, to: NodeId, path: Option<PeerPath>) {
         self.0.known.send_modify(|known| {
             known.insert(to, path);
         });
     }
 
-    /// There are no other nodes than these.
+    /// Removes the entries of all nodes except `nodes`.
     pub fn retain(&self, nodes: &BTreeSet<NodeId>) {
         self.0.known.send_if_modified(|known| {
             let before = known.len();
@@ -96,13 +100,15 @@ impl Paths {
             .retain(|(node, _), _| nodes.contains(node));
     }
 
-    /// The way to the node, if its heartbeats show one.
+    /// Returns the path to a node, if heartbeats have found one.
     pub fn get(&self, to: NodeId) -> Option<PeerPath> {
         self.0.known.borrow().get(&to).copied().flatten()
     }
 
-    /// Whether a connection that comes about in no direct way may make a detour. To a node that is not heard, seldom: it
-    /// is most likely gone. It may also be one that has just started and sends no heartbeats yet.
+    /// Returns true if a failed direct connection may be retried through a relay.
+    ///
+    /// If heartbeats do not reach the node, it is probably down, so retries are rate-limited. They are not
+    /// forbidden, because the node may have just started.
     pub(crate) fn may_make_detour(&self, to: NodeId, purpose: Purpose) -> bool {
         let is_heard = self.0.known.borrow().get(&to).is_none_or(Option::is_some);
         if is_heard {
@@ -117,7 +123,7 @@ impl Paths {
         is_due
     }
 
-    /// The nodes that are not reached directly, or not for every purpose.
+    /// Returns the nodes that need a relay for at least one purpose.
     pub fn relayed(&self) -> Vec<NodeId> {
         let known = self.0.known.borrow();
         let broken =
@@ -126,21 +132,23 @@ impl Paths {
         broken.chain(detours.keys().copied()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// To be held by who has a connection that makes a detour.
+    /// Records that a connection to `to` fell back to a relay ([`Route::is_detour`]). Hold the guard for the
+    /// lifetime of the connection.
     pub(crate) fn detour(&self, to: NodeId) -> Detour {
         *self.0.detours.lock().unwrap_or_else(|e| e.into_inner()).entry(to).or_default() += 1;
         Detour { paths: self.clone(), to }
     }
 
-    /// Returns once the heartbeats find that another path than that of a connection leads to the node. Safe to cancel.
+    /// Waits until heartbeats report a path to `to` other than `used`. Cancel safe.
     pub(crate) async fn path_changed(&self, used: PeerPath, to: NodeId) {
         let is_other = |known: &PathTable| known.get(&to).copied().flatten().is_some_and(|path| path != used);
         let mut known = self.0.known.subscribe();
-        // `self` holds the sender.
+        // The wait cannot fail, because `self` keeps the channel's sender alive.
         let _ = known.wait_for(is_other).await;
     }
 
-    /// Returns once the heartbeats do not reach the relay of a route any more that they did reach. Safe to cancel.
+    /// Waits until heartbeats stop reaching the route's relay node directly, after having reached it. Never
+    /// returns for a route without a relay. Cancel safe.
     pub async fn relay_lost(&self, route: Route) {
         let Some(relay) = route.relay else { return std::future::pending().await };
         let mut was_reached = false;
@@ -153,12 +161,12 @@ impl Paths {
         let _ = known.wait_for(is_lost).await;
     }
 
-    /// How many connections this node relays for others now.
+    /// Returns the number of connections that this node is relaying for others.
     pub fn relays(&self) -> usize {
         MAX_RELAYS - self.0.relays.available_permits()
     }
 
-    /// The right to relay one, if there are not too many.
+    /// Returns a permit to relay one connection, or `None` at the limit.
     pub(crate) fn relay_permit(&self) -> Option<OwnedSemaphorePermit> {
         self.0.relays.clone().try_acquire_owned().ok()
     }

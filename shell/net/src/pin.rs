@@ -1,5 +1,5 @@
-//! Trust by hash: a client that knows only the SHA-256 of the cluster's authority (from a join token or an
-//! admin token) checks the chain that a node shows against it. Any node of that cluster will do.
+//! CA pinning. A client knows only the SHA-256 of the cluster's CA certificate, from a join token or admin
+//! token. It verifies a node's certificate chain against that hash and accepts any node of the cluster.
 
 use crate::ca::dns_names;
 use crate::identity::{anonymous_client, roots};
@@ -14,28 +14,28 @@ use std::str::FromStr;
 use std::sync::Arc;
 use thiserror::Error as ThisError;
 
-/// The SHA-256 of an authority's certificate.
+/// The SHA-256 of a CA certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CaPin(pub [u8; 32]);
 
-/// A text that is not 64 hexadecimal digits.
+/// The error for a pin that is not 64 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 #[error("not a SHA-256 of 64 hexadecimal digits")]
 pub struct ParsePinError;
 
 impl CaPin {
-    /// The pin of that authority.
+    /// Computes the pin of a CA certificate.
     pub fn from_certificate(authority: &CertificateDer<'_>) -> Self {
         Self(sha256(authority))
     }
 
-    /// TLS towards a node of the cluster with this authority, showing no certificate of one's own.
+    /// Returns a TLS configuration that trusts any node with a certificate from the pinned CA. It sends no
+    /// client certificate.
     pub fn client(self) -> Result<Arc<ClientConfig>, Error> {
         Ok(Arc::new(anonymous_client(Arc::new(PinVerifier { pin: self }))?))
     }
 }
 
-/// The SHA-256 of `data`.
 pub fn sha256(data: &[u8]) -> [u8; 32] {
     let digest = ::ring::digest::digest(&::ring::digest::SHA256, data);
     let mut out = [0; 32];
@@ -43,21 +43,21 @@ pub fn sha256(data: &[u8]) -> [u8; 32] {
     out
 }
 
-/// The HMAC of `data` under `key` (RFC 2104, with SHA-256), as hexadecimal digits.
+/// Returns the HMAC-SHA-256 (RFC 2104) of `data` in hexadecimal.
 pub fn hmac_sha256(key: &[u8], data: &[u8]) -> String {
     let key = ::ring::hmac::Key::new(::ring::hmac::HMAC_SHA256, key);
     ::ring::hmac::sign(&key, data).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Fills `out` with what cannot be guessed.
+/// Fills `out` with cryptographically secure random bytes.
 pub fn random(out: &mut [u8]) {
     use ::ring::rand::SecureRandom;
-    // getrandom(2) with these arguments cannot fail on any kernel that the project runs on; to go on with a
-    // guessable secret would be worse than to stop.
+    // getrandom(2) cannot fail with these arguments on any supported kernel. A panic is better than a
+    // guessable secret.
     ::ring::rand::SystemRandom::new().fill(out).expect("the kernel gives random bytes");
 }
 
-/// Whether two secrets are equal, in a time that does not depend on where they differ.
+/// Compares two secrets in a time that does not depend on where they differ.
 pub fn same_secret(a: &[u8], b: &[u8]) -> bool {
     let (a, b) = (sha256(a), sha256(b));
     a.iter().zip(b).fold(0, |acc, (x, y)| acc | (x ^ y)) == 0
@@ -80,7 +80,7 @@ impl FromStr for CaPin {
     }
 }
 
-/// Finds the pinned authority in the chain and lets webpki verify the rest of it.
+/// A verifier that finds the pinned CA in the chain and lets webpki verify the rest.
 #[derive(Debug)]
 struct PinVerifier {
     pin: CaPin,

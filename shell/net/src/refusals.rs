@@ -1,5 +1,5 @@
-//! What this node's listeners did not let in, counted by reason. Every listener of a node counts into the same
-//! table; whoever tells an operator waits for more.
+//! Counts refused connections by reason. All listeners of a node share one table. The task that reports
+//! refusals to the operator waits for changes to it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,37 +7,36 @@ use std::sync::{Arc, Mutex};
 use thiserror::Error;
 use tokio::sync::Notify;
 
-/// Why a connection was not taken.
+/// The reason why a connection was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
 pub enum RefusalReason {
-    /// Not TLS, or not as we speak it.
+    /// The client does not speak TLS or the Holdfast protocol.
     #[error("it does not speak this protocol")]
     NotHoldfast,
-    /// No certificate.
     #[error("it showed no certificate")]
     NoCertificate,
-    /// A certificate of another cluster.
+    /// The certificate belongs to another cluster.
     #[error("its certificate is of another cluster")]
     OtherCluster,
-    /// A certificate that is not valid now.
+    /// The certificate has expired or is not valid yet.
     #[error("its certificate has expired or is not valid yet")]
     Expired,
-    /// A certificate that names another node than the hello.
+    /// The certificate and the hello name different nodes.
     #[error("its certificate names another node than it says it is")]
     OtherNode,
-    /// A certificate of this cluster, of a node that was removed or never admitted.
+    /// The certificate belongs to this cluster, but its node was removed or never admitted.
     #[error("it is no member of this cluster")]
     NotAMember,
-    /// A certificate of this cluster that names a member, with another key than the member has.
+    /// The certificate names a member, but its key is not the one recorded in the member list.
     #[error("its key is not that of the node which its certificate names")]
     OtherKey,
     /// Another version of the protocol.
     #[error("it speaks another version of the protocol")]
     OtherVersion,
-    /// Not through in time, or dropped for newer ones.
+    /// The handshake timed out or was dropped in favour of newer ones.
     #[error("it did not finish its handshake in time")]
     TooSlow,
-    /// It hung up.
+    /// The client closed the connection.
     #[error("it closed the connection")]
     Closed,
     /// An initiator without the right CHAP secret.
@@ -46,13 +45,12 @@ pub enum RefusalReason {
     /// An initiator from another host, while no CHAP secret is set.
     #[error("initiators of other hosts need CHAP, and no secret is set")]
     ChapNotSet,
-    /// One initiator more than this node has room for.
+    /// This node has reached its limit of initiator connections.
     #[error("as many initiators are connected as this node has files for")]
     TooMany,
 }
 
 impl RefusalReason {
-    /// Every reason.
     pub const ALL: [RefusalReason; 13] = [
         RefusalReason::NotHoldfast,
         RefusalReason::NoCertificate,
@@ -69,7 +67,7 @@ impl RefusalReason {
         RefusalReason::TooMany,
     ];
 
-    /// As a metric's label.
+    /// Returns the label value for metrics.
     pub fn label(self) -> &'static str {
         match self {
             RefusalReason::NotHoldfast => "not-holdfast",
@@ -89,16 +87,16 @@ impl RefusalReason {
     }
 }
 
-/// The connections that were refused for one reason.
+/// Statistics of the connections that were refused for one reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusalStats {
-    /// How many, since the start.
+    /// Number of refusals since the daemon started.
     pub count: u64,
-    /// Where the last one came from.
+    /// The source address of the latest refused connection.
     pub last: SocketAddr,
 }
 
-/// See the module's text. Cheap to clone; the clones are one table.
+/// The table of refused connections. Clones are cheap and share the same state.
 #[derive(Clone, Default)]
 pub struct Refusals(Arc<Table>);
 
@@ -109,7 +107,7 @@ struct Table {
 }
 
 impl Refusals {
-    /// One more.
+    /// Records a refused connection.
     pub fn count(&self, refusal: RefusalReason, from: SocketAddr) {
         tracing::debug!(%from, %refusal, "connection refused");
         let mut refused = self.0.refused.lock().unwrap_or_else(|e| e.into_inner());
@@ -118,12 +116,12 @@ impl Refusals {
         self.0.more.notify_one();
     }
 
-    /// What was refused since the start.
+    /// Returns the statistics since the daemon started.
     pub fn snapshot(&self) -> BTreeMap<RefusalReason, RefusalStats> {
         self.0.refused.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
-    /// Returns once something was refused since the last call. One may wait at a time. Safe to cancel.
+    /// Waits until a connection has been refused since the last call. Supports only one waiter. Cancel safe.
     pub async fn changed(&self) {
         self.0.more.notified().await;
     }

@@ -1,12 +1,12 @@
-//! Connections through a third node, for two that do not reach one another.
+//! Relays connections through a third node when two nodes cannot reach each other.
 //!
-//! Who dials opens a connection to the relay, asks it to go on to the node that is meant, and does its handshake with
-//! that node inside: TLS within TLS, so that the relay is trusted with nothing but to carry. It carries for members
-//! only, to members only, and always directly: there is no second relay on the way.
+//! The caller connects to the relay and asks it to connect to the destination. The caller then runs a second
+//! TLS handshake with the destination inside that connection, so the relay is trusted only to forward bytes.
+//! A relay forwards only between members, and never through a second relay.
 //!
-//! Which way leads to a node is not decided here (`paths.rs` has what the heartbeats found). Only where they know of no
-//! break and the direct way brings nothing all the same, for a daemon that has just started or a port that something
-//! blocks, a connection makes a detour for itself.
+//! Heartbeats normally determine the path (see `paths.rs`). A direct connection can still fail when they show
+//! no problem, for example just after a daemon starts or if a port is blocked. The connection then uses a
+//! relay on its own initiative, which is called a detour.
 
 use crate::connect::{CONNECT_TIMEOUT, ConnectError, connect, connect_over};
 use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
@@ -21,30 +21,31 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// How many nodes are asked at once to relay; the first that gets through is taken.
+/// Number of relays that are tried concurrently. The first to succeed is used.
 const RELAY_CANDIDATES: usize = 3;
-/// How long a relay tries to reach the node that is meant; less than it is waited for.
+/// Timeout for a relay to connect to the destination. It is shorter than `CONNECT_TIMEOUT`, for which the
+/// requesting node waits.
 const REACH_TIMEOUT: Duration = Duration::from_millis(500);
-/// When who makes a detour looks whether the direct way is free: soon, as for a daemon that has just started it is, and then after
-/// pauses that double up to the most.
+/// Initial delay before a connection that fell back to a relay tries the direct path again. The delay is
+/// short, because a daemon that has just started soon becomes reachable. It doubles up to
+/// `DIRECT_PROBE_MAX_DELAY`.
 const DIRECT_PROBE_MIN_DELAY: Duration = Duration::from_millis(250);
 const DIRECT_PROBE_MAX_DELAY: Duration = Duration::from_secs(10);
-/// How long a relay waits to hear who is meant.
+/// Timeout for a relay to receive the request that names the destination.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// What a relay holds of each direction.
+/// A relay's buffer size per direction.
 const RELAY_BUFFER_BYTES: usize = 64 << 10;
-/// Bytes of what a relay is asked.
+/// Size of an encoded relay request.
 const REQUEST_BYTES: usize = 4;
 
-/// A connection, and which way it goes.
+/// An outgoing connection and its route.
 pub struct Dialled {
-    /// The stream.
     pub stream: NodeStream,
-    /// How it gets there.
     pub route: Route,
 }
 
-/// Connects to node `to` the way that leads there. `address` is its own, with the port for that purpose.
+/// Connects to node `to`, directly or through a relay as needed. `address` is the node's own address, with
+/// the port for `purpose`.
 pub async fn dial(
     identity: &Identity,
     to: NodeId,
@@ -61,7 +62,8 @@ pub async fn dial(
     };
     let is_of_the_way = match &error {
         ConnectError::TimedOut { .. } | ConnectError::Network { .. } => true,
-        // Its heartbeats come: not its process is gone, but something between refuses for it.
+        // After a refusal, try a relay only if heartbeats reach the node. Its daemon is then running, so
+        // something on the path must have refused the connection.
         ConnectError::Refused { .. } => known.is_some(),
         ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. } | ConnectError::NoRelay { .. } => {
             false
@@ -76,8 +78,8 @@ pub async fn dial(
     Ok(dialled)
 }
 
-/// Returns once a connection is to be made anew: another way leads to the node, or its relay is lost. To be waited for as
-/// long as the connection lasts. Safe to cancel.
+/// Waits until a connection should be replaced, because the path has changed or its relay is lost. Poll this
+/// for the lifetime of the connection. Cancel safe.
 pub async fn outdated(identity: &Identity, route: Route, to: NodeId, address: SocketAddr, purpose: Purpose) {
     let paths = identity.paths();
     let other_way = async {
@@ -100,7 +102,7 @@ pub async fn outdated(identity: &Identity, route: Route, to: NodeId, address: So
     }
 }
 
-/// Connects to node `to` through whichever node gets there first.
+/// Connects to node `to` through the first relay that succeeds.
 pub async fn dial_relayed(
     identity: &Identity,
     to: NodeId,
@@ -118,7 +120,8 @@ pub async fn dial_relayed(
     while let Some(ended) = attempts.join_next().await {
         match ended {
             Ok(Ok(dialled)) => return Ok(dialled),
-            // Nobody else is there who could be the one that is meant.
+            // Give up if the peer is the wrong node or rejects this node. Trying another relay would lead to
+            // the same peer.
             Ok(Err(error @ (ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. }))) => {
                 return Err(error);
             }
@@ -128,7 +131,8 @@ pub async fn dial_relayed(
     Err(ConnectError::NoRelay { node: to, address })
 }
 
-/// Whom to ask to relay, and where: those that are reached directly first, each node beginning with another one.
+/// Returns the relay candidates and their addresses, directly reachable nodes first. The member list is
+/// rotated by the two node IDs, so different pairs of nodes prefer different relays.
 fn relays(identity: &Identity, to: NodeId, purpose: Purpose) -> Vec<(NodeId, SocketAddr)> {
     let Some(roster) = identity.members().roster() else { return Vec::new() };
     let me = identity.node();
@@ -185,7 +189,7 @@ fn request(to: NodeId, purpose: Purpose) -> [u8; REQUEST_BYTES] {
     [purpose.code(), 0, low, high]
 }
 
-/// Carries on what a member sends that asked for it, until either side ends.
+/// Serves a member's relay request, forwarding bytes until either side closes.
 pub(crate) async fn serve(mut stream: NodeStream, identity: &Identity) -> std::io::Result<()> {
     let mut request = [0; REQUEST_BYTES];
     timeout(REQUEST_TIMEOUT, stream.read_exact(&mut request)).await??;
@@ -205,7 +209,8 @@ pub(crate) async fn serve(mut stream: NodeStream, identity: &Identity) -> std::i
     Ok(())
 }
 
-/// Where to: only to another member that is reached directly, and to no port but those of nodes.
+/// Returns the destination address of a relay request, or `None` if the request is not allowed. The
+/// destination must be another cluster member, and this node must not need a relay to reach it.
 fn target(request: &[u8; REQUEST_BYTES], identity: &Identity) -> Option<SocketAddr> {
     let [code, zero, low, high] = *request;
     let node = NodeId(u16::from_le_bytes([low, high]));

@@ -1,9 +1,10 @@
-//! Whom a node takes for a member of its cluster: the roster. It has each member's address and the hash of its key, so
-//! that a certificate of the cluster's authority alone lets nobody in: every node holds the authority's key, also a
-//! host that was removed since.
+//! The roster: a node's list of cluster members, with their addresses and key hashes.
 //!
-//! A roster may be late: a node that was away knows nothing of hosts that joined meanwhile. Who is not known yet is
-//! kept waiting for a moment in which the roster's keeper may learn of it from members that are known.
+//! A certificate from the cluster's CA is not enough to be admitted. Every node holds the CA key, including
+//! hosts that have since been removed.
+//!
+//! A roster can be stale: a node that was down does not know the hosts that joined in the meantime. An
+//! unknown peer therefore waits briefly, so that the node can refresh its roster from known members.
 
 use holdfast_types::{KeyHash, NodeId};
 use rustls_pki_types::CertificateDer;
@@ -14,48 +15,50 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-/// How long who is not known is kept waiting; less than a handshake may take.
+/// Time to wait for an updated member list before an unknown peer is rejected. It is shorter than the
+/// handshake timeout.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(700);
-/// An uncompressed P-256 point, with which the public key info of a certificate of ours ends.
+/// Size of a public key as an uncompressed P-256 point. These are the last bytes of a node certificate's
+/// `SubjectPublicKeyInfo`.
 pub(crate) const PUBLIC_KEY_BYTES: usize = 65;
 
-/// The members of a cluster, at one time.
+/// A snapshot of the cluster membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Roster {
-    /// The version of the cluster map that this is of.
+    /// The version of the cluster map that this roster was taken from.
     pub version: u64,
-    /// The number that the next node gets: who has this or a higher one is not known yet, not removed.
+    /// The next node ID to be assigned. A node with this or a higher ID counts as unknown rather than
+    /// removed.
     pub next_node: u16,
     /// Every node that was admitted and not removed.
     pub members: BTreeMap<NodeId, Member>,
 }
 
-/// What is known of a member.
+/// A member's entry in the roster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Where its peers reach it, with the port.
+    /// The address and port at which peers reach the member.
     pub address: String,
-    /// Its key.
+    /// The hash of the member's public key.
     pub key: KeyHash,
 }
 
-/// What a roster says of somebody.
+/// The result of looking up a peer in the roster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// A member.
     Member,
-    /// It was one.
+    /// The node is a former member.
     Removed,
-    /// It has the number of a member and another key.
+    /// The ID belongs to a member, but the key does not match.
     OtherKey,
-    /// It has a number that was not given out yet.
+    /// The ID has not been assigned yet.
     Unknown,
 }
 
 impl Roster {
-    /// What it says of `node` with that key.
+    /// Returns the membership status of `node` with `key`.
     pub fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
         match self.members.get(&node) {
             Some(member) if member.key == key => Membership::Member,
@@ -66,23 +69,24 @@ impl Roster {
     }
 }
 
-/// The hash of the key of a certificate.
+/// Returns the hash of a certificate's public key.
 pub fn key_of(certificate: &CertificateDer<'_>) -> KeyHash {
     let point = webpki::EndEntityCert::try_from(certificate).ok().and_then(|cert| {
         let info = cert.subject_public_key_info();
         let info: &[u8] = info.as_ref();
         Some(info[info.len().checked_sub(PUBLIC_KEY_BYTES)?..].to_vec())
     });
-    // What is no such certificate has the key of nobody.
+    // An invalid certificate gets a hash that matches no member.
     point.map_or(KeyHash::default(), |point| key_hash(&point))
 }
 
-/// The hash of a public key, an uncompressed P-256 point.
+/// Hashes a public key, given as an uncompressed P-256 point.
 pub fn key_hash(point: &[u8]) -> KeyHash {
     KeyHash(crate::pin::sha256(point))
 }
 
-/// The roster that is in force. Cheap to clone; the clones are one. Until there is one, everybody waits.
+/// A shared handle to the current [`Roster`], the list of cluster members. Cheap to clone. No peer is
+/// accepted until the first roster is set.
 #[derive(Clone)]
 pub struct Members(Arc<Inner>);
 
@@ -98,23 +102,24 @@ impl Default for Members {
 }
 
 impl Members {
-    /// Puts a roster in force.
+    /// Replaces the current roster.
     pub fn set(&self, roster: Roster) {
         self.0.roster.send_replace(Some(Arc::new(roster)));
     }
 
-    /// The one in force.
+    /// Returns the current roster, if one has been set.
     pub fn roster(&self) -> Option<Arc<Roster>> {
         self.0.roster.borrow().clone()
     }
 
-    /// Returns once somebody came since the last call whom the roster does not know, or not with that key. One may wait
-    /// at a time. Safe to cancel.
+    /// Waits until a peer with an unknown ID or key has been seen since the last call. Supports only one
+    /// waiter. Cancel safe.
     pub async fn unknown_peer_seen(&self) {
         self.0.unknown_peer.notified().await;
     }
 
-    /// What is to be thought of `node` with that key, when the roster's keeper had its moment to learn more.
+    /// Returns the membership status of `node` with `key`. If either is unknown, first waits briefly for a
+    /// roster refresh.
     pub(crate) async fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
         let mut rosters = self.0.roster.subscribe();
         let mut judged = Membership::Unknown;
@@ -127,7 +132,7 @@ impl Members {
                         Membership::OtherKey | Membership::Unknown => self.0.unknown_peer.notify_one(),
                     }
                 }
-                // `self` holds the sender.
+                // The wait cannot fail, because `self` keeps the channel's sender alive.
                 let _ = rosters.changed().await;
             }
         };

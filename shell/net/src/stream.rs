@@ -1,8 +1,8 @@
-//! A stream between two nodes: bytes over mutual TLS. Small frames leave at once (no Nagle), and a peer whose
-//! host is gone is noticed by the kernel within seconds even when nothing is sent.
+//! A mutual TLS stream between two nodes. Nagle's algorithm is disabled, so small frames are sent
+//! immediately. TCP keepalive detects a dead host within seconds, even on an idle connection.
 //!
-//! The TLS library takes 4 KiB at a time from what it reads from, so the socket is read through a buffer: one
-//! system call for what arrived, not one for each 4 KiB and one more to hear that there is nothing left.
+//! The TLS library reads only 4 KiB at a time, so the socket is buffered. A single system call then fetches
+//! all available data.
 
 use crate::tcp_info;
 use holdfast_types::Packets;
@@ -15,33 +15,36 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-/// Unacknowledged bytes older than this break the connection. Failure detection is faster and has connections
-/// of its own; this is for what it cannot see: one flow of packets that is lost while others pass.
+/// Time after which unacknowledged data breaks the connection (`TCP_USER_TIMEOUT`). The failure detector
+/// notices a dead node sooner, but watches only its own connections. This timeout catches a single broken TCP
+/// flow to a node that is otherwise reachable.
 const USER_TIMEOUT_MS: u32 = 2_000;
-/// An idle connection is probed after this long, then every [`KEEPALIVE_INTERVAL`].
+/// Idle time before the first keepalive probe. Further probes follow every [`KEEPALIVE_INTERVAL`].
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
-/// Between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Unanswered probes that break the connection.
+/// Number of unanswered probes that breaks the connection.
 const KEEPALIVE_COUNT: u32 = 5;
-/// The same for initiators, whose hosts may lose the network for a while: one that is gone for two minutes is gone. While something
-/// is on its way to it the kernel sends that again instead, for a quarter of an hour (tcp_retries2), as it would for one that stands still.
+/// Idle time before the first keepalive probe to an initiator. Together with the probes, this breaks a dead
+/// connection only after two minutes, so that the initiator survives a brief network outage.
+///
+/// Keepalive does not apply while data is in flight. The kernel then retransmits for about 15 minutes
+/// (`tcp_retries2`).
 const INITIATOR_IDLE: Duration = Duration::from_secs(60);
-/// Between probes.
+/// Interval between keepalive probes to an initiator.
 const INITIATOR_INTERVAL: Duration = Duration::from_secs(10);
-/// Unanswered probes that break the connection.
+/// Number of unanswered probes that breaks an initiator's connection.
 const INITIATOR_COUNT: u32 = 6;
-/// What one system call takes from a socket at most.
+/// Maximum number of bytes read from a socket per system call.
 const RECEIVE_BYTES: usize = 64 << 10;
 
-/// What is below TLS between two nodes.
+/// The transport underneath TLS between two nodes.
 pub(crate) enum Wire {
     Tcp(TcpStream),
-    /// A stream to a third node, which carries on what it is given. It sees no more of it than a wire does.
+    /// A stream to a relay, which forwards the data and sees only ciphertext.
     Relayed(Box<NodeStream>),
 }
 
-/// The same, read through a buffer.
+/// A [`Wire`] with a read buffer.
 pub(crate) type Socket = BufReader<Wire>;
 
 /// A verified stream to a node of this cluster.
@@ -52,7 +55,7 @@ impl NodeStream {
         Self(stream.into())
     }
 
-    /// The packets that were sent so far; none where a third node relays.
+    /// Returns the packet counters, or `None` for a relayed connection.
     pub fn packets(&self) -> Option<Packets> {
         match self.0.get_ref().0.get_ref() {
             Wire::Tcp(socket) => tcp_info::packets(socket).ok(),
@@ -60,20 +63,21 @@ impl NodeStream {
         }
     }
 
-    /// The two directions, to be used by two tasks.
+    /// Splits the stream into a read half and a write half for use by separate tasks.
     pub fn into_split(self) -> (ReadHalf<NodeStream>, WriteHalf<NodeStream>) {
         tokio::io::split(self)
     }
 }
 
-/// Sets what every socket between nodes has set.
+/// Sets the socket options for a connection between nodes.
 pub fn configure(socket: &TcpStream) -> io::Result<()> {
     keep_alive(socket, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_COUNT)?;
     sockopt::set_tcp_user_timeout(socket, USER_TIMEOUT_MS)?;
     Ok(())
 }
 
-/// Sets what an initiator's socket has set: a host that lost its power does not hang up.
+/// Sets the socket options for an initiator's connection. Keepalive is needed because a host that loses power
+/// does not close its connections.
 pub fn configure_initiator(socket: &TcpStream) -> io::Result<()> {
     keep_alive(socket, INITIATOR_IDLE, INITIATOR_INTERVAL, INITIATOR_COUNT)
 }
@@ -87,13 +91,13 @@ fn keep_alive(socket: &TcpStream, idle: Duration, interval: Duration, count: u32
     Ok(())
 }
 
-/// What TLS between nodes runs over.
+/// Prepares a direct TCP connection as the transport for TLS between nodes.
 pub(crate) fn between_nodes(socket: TcpStream) -> io::Result<Socket> {
     configure(&socket)?;
     Ok(BufReader::with_capacity(RECEIVE_BYTES, Wire::Tcp(socket)))
 }
 
-/// What TLS with a node runs over that a third one relays to.
+/// Wraps a stream to a relay as the transport for TLS with the destination.
 pub(crate) fn relayed(stream: NodeStream) -> Socket {
     BufReader::with_capacity(RECEIVE_BYTES, Wire::Relayed(Box::new(stream)))
 }

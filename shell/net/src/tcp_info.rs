@@ -1,4 +1,4 @@
-//! What the kernel counts of a TCP connection: tcp(7), TCP_INFO.
+//! The kernel's statistics for a TCP connection: `TCP_INFO` in tcp(7).
 #![allow(unsafe_code)]
 
 use holdfast_types::Packets;
@@ -7,15 +7,16 @@ use std::mem::{MaybeUninit, size_of};
 use std::os::fd::AsRawFd;
 use tokio::net::TcpStream;
 
-/// The packets with data that were sent over a connection since it was made. Those that had to be sent again count as lost,
-/// but for those of which the other end said that they had arrived.
+/// Returns the number of data packets sent and lost on a connection. A retransmission counts as a loss,
+/// unless the peer reported it as a duplicate (D-SACK).
 pub(crate) fn packets(socket: &TcpStream) -> io::Result<Packets> {
     let info = info(socket)?;
     let lost = info.tcpi_total_retrans.saturating_sub(info.tcpi_dsack_dups);
     Ok(Packets { sent: info.tcpi_data_segs_out, lost })
 }
 
-/// How many bytes the other end has acknowledged. A closed socket acknowledges nothing that comes after that.
+/// Returns the number of bytes that the peer has acknowledged. A peer acknowledges no data that arrives after
+/// it closed its socket.
 pub fn acknowledged(socket: &TcpStream) -> io::Result<u64> {
     Ok(info(socket)?.tcpi_bytes_acked)
 }
@@ -24,13 +25,14 @@ fn info(socket: &TcpStream) -> io::Result<libc::tcp_info> {
     let mut info = MaybeUninit::<libc::tcp_info>::zeroed();
     let mut len = size_of::<libc::tcp_info>() as libc::socklen_t;
     let fd = socket.as_raw_fd();
-    // SAFETY: `info` has room for `len` bytes, and the kernel writes no more; both outlive the call.
+    // SAFETY: `info` is `len` bytes long, and the kernel writes no more than that. Both outlive the call.
     let result = unsafe {
         libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, info.as_mut_ptr().cast(), &mut len)
     };
     if result != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: plain integers, zeroed first; an older kernel fills in fewer.
+    // SAFETY: The struct holds only integers and was zeroed, so it is valid even if an older kernel fills in
+    // fewer fields.
     Ok(unsafe { info.assume_init() })
 }

@@ -1,5 +1,5 @@
-//! Sockets handed over by systemd: the test runs itself again under systemd-socket-activate, which listens
-//! first and starts the process at the first connection.
+//! Tests socket activation. The test re-executes itself under `systemd-socket-activate`, which listens first
+//! and starts the process on the first connection.
 
 use holdfast_net::activation::ActivatedSockets;
 use std::io::{Read, Write};
@@ -13,13 +13,13 @@ struct Killed(Child);
 
 impl Drop for Killed {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // Ignore errors: the process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What the started process does: answers one connection on the second socket, picked by name.
+/// Runs in the activated process. Serves one connection on the second socket, picked by name.
 fn inside(address: SocketAddr) {
     let mut sockets = ActivatedSockets::take();
     let other: SocketAddr = "127.0.0.1:1".parse().unwrap();

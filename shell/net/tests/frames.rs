@@ -1,4 +1,4 @@
-//! Frames over pipes of every awkwardness: small buffers, cancelled reads and flushes, garbage.
+//! Tests framing with small pipe buffers, cancelled reads and flushes, and invalid input.
 
 use bytes::Bytes;
 use holdfast_net::frame::{MAX_HEADER_BYTES, MAX_PAYLOAD_BYTES, MAX_QUEUED_BYTES};
@@ -18,8 +18,8 @@ fn joined(pieces: &[Vec<u8>]) -> Vec<u8> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever is queued comes out the same and in order, through a pipe of any width, although every read
-    /// and flush is dropped and taken up again whenever it has to wait.
+    /// Frames arrive unchanged and in order for any pipe size, even if every pending read and flush is
+    /// cancelled and restarted.
     #[test]
     fn frames_arrive_whole_and_in_order_through_any_pipe(
         frames in prop::collection::vec(
@@ -54,7 +54,8 @@ proptest! {
         prop_assert_eq!(got, want);
     }
 
-    /// Bytes from anywhere end in an error, in frames, or in the end: never in a panic or a huge buffer.
+    /// Arbitrary input yields frames, an error or end of stream. It never causes a panic or a huge
+    /// allocation.
     #[test]
     fn garbage_is_refused_or_read_and_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
         block_on(async {
@@ -118,7 +119,7 @@ fn frames_beyond_the_limits_are_not_queued() {
 
 #[test]
 fn many_small_frames_leave_in_few_writes() {
-    /// Counts the calls that a socket would see.
+    /// A writer that counts write calls.
     struct Counting(usize);
     impl tokio::io::AsyncWrite for Counting {
         fn poll_write(
@@ -174,7 +175,7 @@ fn a_long_payload_is_aligned_for_direct_io() {
         let (near, far) = tokio::io::duplex(1 << 20);
         let mut writer = FrameWriter::new(near);
         let mut reader = FrameReader::new(far);
-        // All of them are held, so that each has memory of its own.
+        // Keep all frames alive, so that each gets a different allocation.
         let mut held = Vec::new();
         for len in [16 << 10, 20 << 10, 128 << 10, 132 << 10] {
             let sent = Bytes::from((0..len).map(|i| (i % 251) as u8).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! Connections through a third node: real ends over TCP, in one process.
+//! Tests relayed connections with real TCP endpoints in one process.
 
 use holdfast_net::connect::{ConnectError, PeerMismatch};
 use holdfast_net::{
@@ -17,7 +17,7 @@ struct Node {
     _folder: TempDir,
 }
 
-/// Nodes of one cluster, each listening, of which each knows the others at these addresses.
+/// Starts `count` listening nodes of one cluster, each with a complete roster.
 async fn cluster(count: u16) -> Vec<Node> {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let mut nodes = Vec::new();
@@ -35,7 +35,7 @@ async fn cluster(count: u16) -> Vec<Node> {
     nodes
 }
 
-/// What `node` knows of the others from now on.
+/// Sets the roster of `node` to the members listed in `addresses`.
 fn set_roster(node: &Node, nodes: &[Node], addresses: &BTreeMap<NodeId, SocketAddr>) {
     let member = |n: &Node| {
         let address = addresses.get(&n.identity.node())?.to_string();
@@ -54,7 +54,7 @@ async fn a_relay_forwards_frames_in_both_directions() {
     assert_eq!((accepted.node, accepted.purpose), (NodeId(1), Purpose::Control));
     assert_eq!(accepted.path, PeerPath::Relayed);
     assert_eq!((one.identity.paths().relays(), three.identity.paths().relays()), (0, 1));
-    // Both ways, and more than any buffer on the way holds.
+    // In both directions, send more than any buffer on the path holds.
     let payload = bytes::Bytes::from((0..3 << 20).map(|i| ((i * 7) >> 3) as u8).collect::<Vec<u8>>());
     let dialled = dialled.unwrap();
     assert_eq!(dialled.route.relay, Some(NodeId(3)));
@@ -83,7 +83,7 @@ async fn a_relay_forwards_frames_in_both_directions() {
 async fn a_relay_goes_to_members_only() {
     let nodes = cluster(3).await;
     let [one, two, three] = &nodes[..] else { unreachable!() };
-    // The relay knows no node 2.
+    // Remove node 2 from the member list of node 3, the only relay. Node 3 must then refuse to relay to it.
     let addresses = [one, three].map(|n| (n.identity.node(), n.listener.address())).into();
     set_roster(three, &nodes, &addresses);
     let refused = dial_relayed(&one.identity, NodeId(2), two.listener.address(), Purpose::Control).await;
@@ -95,7 +95,8 @@ async fn a_relay_goes_to_members_only() {
 async fn a_relayed_peer_must_prove_its_identity() {
     let nodes = cluster(4).await;
     let [one, two, three, four] = &nodes[..] else { unreachable!() };
-    // The relays, or whoever has the addresses of the network, lead to another member.
+    // Make the relays connect to node 4 instead of node 2, as if node 2's address had been hijacked. Node 1
+    // must notice that it reached the wrong node.
     let mut addresses: BTreeMap<NodeId, SocketAddr> =
         nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();
     addresses.insert(NodeId(2), four.listener.address());
@@ -121,7 +122,7 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         let Dialled { route, .. } = dial(&one.identity, NodeId(2), address, Purpose::Control).await.unwrap();
         route.path()
     };
-    // Somebody takes them.
+    // Accept and drop incoming connections.
     let accept = async {
         loop {
             drop(two.listener.accept().await);
@@ -132,21 +133,22 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         paths.set(NodeId(2), Some(PeerPath::Relayed));
         assert_eq!(taken(at).await, PeerPath::Relayed);
         assert_eq!(paths.relayed(), [NodeId(2)]);
-        // Whoever dialled otherwise hears of it.
+        // A direct connection is reported as outdated after the path changes.
         let is_outdated = |route| outdated(&one.identity, route, NodeId(2), at, Purpose::Control);
         is_outdated(Route::default()).await;
-        // So does who goes through a relay that is not reached any more.
+        // A relayed connection is outdated once its relay becomes unreachable.
         let mut relayed = std::pin::pin!(is_outdated(Route { relay: Some(NodeId(3)), is_detour: false }));
         assert!(still_waits(&mut relayed).await);
         paths.set(NodeId(3), Some(PeerPath::Direct));
         assert!(still_waits(&mut relayed).await);
         paths.set(NodeId(3), None);
         relayed.await;
-        // The kernel takes the connection, and nobody ever says a word.
+        // Simulate a blocked direct path with a socket that accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let nowhere = silent.local_addr().unwrap();
         paths.set(NodeId(2), Some(PeerPath::Direct));
-        // It makes a detour, and is counted for as long as it does.
+        // The direct attempt times out, so `dial` falls back to a relay (a detour). Node 2 is listed in
+        // `relayed()` only while `outdated` is polled for that connection.
         let dialled = dial(&one.identity, NodeId(2), nowhere, Purpose::Control).await.unwrap();
         assert!(dialled.route.is_detour && dialled.route.path() == PeerPath::Relayed);
         assert!(paths.relayed().is_empty());
@@ -156,10 +158,12 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
             assert_eq!(paths.relayed(), [NodeId(2)]);
         }
         assert!(paths.relayed().is_empty());
-        // Where the direct way is free by now, as to a daemon that has just started, it ends soon.
+        // The direct path to `at` works, so a connection that fell back to a relay must become outdated
+        // within a second. This case occurs shortly after a daemon starts.
         let detour = is_outdated(Route { relay: Some(NodeId(3)), is_detour: true });
         tokio::time::timeout(Duration::from_secs(1), detour).await.expect("it looks soon");
-        // Who is not heard is looked for so as well, and seldom.
+        // If heartbeats do not reach the node, the first `dial` still falls back to a relay. The second must
+        // fail, because these fallbacks are rate-limited.
         paths.set(NodeId(2), None);
         assert_eq!(taken(nowhere).await, PeerPath::Relayed);
         let again = dial(&one.identity, NodeId(2), nowhere, Purpose::Control).await.err().unwrap();

@@ -1,4 +1,4 @@
-//! Who is let in and who is not: two real ends over TCP, with every kind of wrong certificate.
+//! Tests peer authentication over real TCP connections, with every kind of invalid certificate.
 
 use holdfast_net::ca::Validity;
 use holdfast_net::connect::{ConnectStage, PeerMismatch, Rejection};
@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 const RUN: ProcessIncarnation = ProcessIncarnation(7);
 
-/// A node's folder and identity.
+/// A node's directory and identity.
 struct Member {
     folder: TempDir,
     identity: Identity,
@@ -38,14 +38,14 @@ fn member_valid(authority: &Authority, node: u16, validity: Validity) -> Member 
     Member { identity, ..member }
 }
 
-/// A roster of these, in which every number below `next_node` was given out.
+/// Builds a roster of `members`, in which every ID below `next_node` has been assigned.
 fn roster(next_node: u16, members: &[&Member]) -> Roster {
     let entry = |m: &Member| holdfast_net::Member { address: String::new(), key: m.identity.key() };
     let members = members.iter().map(|m| (m.identity.node(), entry(m))).collect();
     Roster { version: 1, next_node, members }
 }
 
-/// All of them know all of them.
+/// Gives each of `members` a roster that lists them all.
 fn share_roster(members: &[&Member]) {
     let next = members.iter().map(|m| m.identity.node().0 + 1).max().unwrap_or(1);
     members.iter().for_each(|m| m.identity.members().set(roster(next, members)));
@@ -56,7 +56,7 @@ fn yesterday() -> Validity {
     Validity { from: now - time::Duration::days(9), until: now - time::Duration::days(1) }
 }
 
-/// A listener, and what it refuses.
+/// Starts a listener and returns it with its table of refusals.
 async fn listen(identity: &Identity) -> (Listener, Refusals) {
     let refusals = Refusals::default();
     let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), identity, &refusals).await.unwrap();
@@ -84,7 +84,8 @@ async fn two_nodes_of_a_cluster_know_each_other_and_carry_frames() {
     let (one, two) = (member(&authority, 1), member(&authority, 2));
     share_roster(&[&one, &two]);
     let (listener, _) = listen(&two.identity).await;
-    // What is to be relayed is carried on by the listener itself (`relayed.rs`).
+    // Skip `Purpose::Relay`: the listener serves those connections itself and never returns them from
+    // `accept` (see `relayed.rs`).
     for purpose in Purpose::ALL.into_iter().filter(|p| *p != Purpose::Relay) {
         let dialled = connect(&one.identity, NodeId(2), listener.address(), purpose, RUN);
         let (dialled, accepted) = tokio::join!(dialled, listener.accept());
@@ -104,7 +105,7 @@ async fn two_nodes_of_a_cluster_know_each_other_and_carry_frames() {
 
 #[tokio::test]
 async fn a_node_of_another_cluster_is_refused_on_both_sides() {
-    // The same cluster id, to be sure that it is the authority's key that counts.
+    // A node with another CA must be refused even if it uses the same cluster ID, 5.
     for other in [ClusterId(6), ClusterId(5)] {
         let two = member(&Authority::create(ClusterId(5)).unwrap(), 2);
         let stranger = member(&Authority::create(other).unwrap(), 1);
@@ -112,7 +113,7 @@ async fn a_node_of_another_cluster_is_refused_on_both_sides() {
         let error = dial(&stranger, 2, listener.address()).await.err().unwrap();
         let reason = PeerMismatch::OtherCluster;
         assert!(matches!(&error, ConnectError::NotThePeer { reason: r, .. } if *r == reason), "{error:?}");
-        // A stranger that does not check whom it talks to gets no further.
+        // A foreign node is rejected even if it trusts the server's CA.
         let trusting = trusting_stranger(&two, &stranger);
         share_roster(&[&two, &trusting]);
         let error = dial(&trusting, 2, listener.address()).await.err().unwrap();
@@ -122,13 +123,14 @@ async fn a_node_of_another_cluster_is_refused_on_both_sides() {
     }
 }
 
-/// The certificate of `stranger` with the trust of `of`.
+/// Builds an identity with the certificate of `stranger` that trusts the CA of `of`.
 fn trusting_stranger(of: &Member, stranger: &Member) -> Member {
     let folder = tempfile::tempdir().unwrap();
     for (from, file) in [(of, "ca.pem"), (stranger, "node.pem"), (stranger, "node.key")] {
         std::fs::copy(from.folder.path().join(file), folder.path().join(file)).unwrap();
     }
-    // The authority's cluster and the certificate's differ unless the ids are the same.
+    // Loading fails if the CA and the certificate have different cluster IDs. In that case, retry with a
+    // certificate from a foreign CA that uses the same ID.
     match Identity::load(folder.path()) {
         Ok(identity) => Member { folder, identity },
         Err(holdfast_net::IdentityError::OtherCluster { .. }) => {
@@ -168,7 +170,7 @@ async fn a_hello_with_another_nodes_name_is_refused() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
     let (listener, refusals) = listen(&two.identity).await;
-    // By hand: our own dialler says only what its certificate says.
+    // Connect manually to claim a false node ID. `connect` always sends the ID from the node's certificate.
     let connector = tokio_rustls::TlsConnector::from(one.identity.connector());
     let socket = TcpStream::connect(listener.address()).await.unwrap();
     let name = holdfast_net::name::node_name(ClusterId(5), NodeId(2)).try_into().unwrap();
@@ -193,7 +195,8 @@ async fn the_ca_key_alone_does_not_grant_membership() {
     let (one, two) = (member(&authority, 1), member(&authority, 2));
     share_roster(&[&one, &two]);
     let (listener, refusals) = listen(&two.identity).await;
-    // As a member, and as one whose number nobody has.
+    // An impostor with a valid certificate from the cluster's CA claims first a member's ID and then an
+    // unassigned ID. Both must be refused.
     for (node, refusal) in [(1, RefusalReason::OtherKey), (9, RefusalReason::NotAMember)] {
         let impostor = member(&authority, node);
         impostor.identity.members().set(roster(3, &[&one, &two]));
@@ -206,7 +209,7 @@ async fn the_ca_key_alone_does_not_grant_membership() {
         refused(&refusals, refusal).await;
         assert_eq!(refusals.snapshot()[&refusal].count, Purpose::ALL.len() as u64);
     }
-    // Nor is it taken for the member that is dialled.
+    // An impostor is also rejected when it is the listening side.
     let false_two = member(&authority, 2);
     false_two.identity.members().set(roster(3, &[&one, &false_two]));
     let (listener, _) = listen(&false_two.identity).await;
@@ -303,7 +306,7 @@ async fn a_certificate_is_renewed_in_its_last_third_without_a_restart() {
     let before = std::fs::read(one.folder.path().join("node.pem")).unwrap();
     assert!(one.identity.renew_if_due(now + day * 300).unwrap());
     assert_ne!(std::fs::read(one.folder.path().join("node.pem")).unwrap(), before);
-    // An expired one that is renewed is taken by peers at once.
+    // Peers accept a node as soon as it has renewed its expired certificate.
     let old = member_valid(&authority, 2, yesterday());
     share_roster(&[&one, &old]);
     let (listener, _) = listen(&one.identity).await;

@@ -1,9 +1,11 @@
-//! The data folder of a node and what lies in it. `holdfast.toml` is the operator's: small, read at the start,
-//! every mistake answered with its line and what is allowed. `disks.json` and `bootstrap.json` are ours:
-//! checksummed, replaced as a whole, the one before kept.
+//! The data directory of a node and its files.
 //!
-//! Promises: nothing here changes a file that it did not write. Does not know what the control plane or the
-//! disks hold.
+//! The operator edits `holdfast.toml`, which is read at startup. Every error in it is reported with the line
+//! number and the allowed values. Holdfast itself maintains `disks.json` and `bootstrap.json`. These files
+//! are checksummed and replaced atomically, and the previous version is kept.
+//!
+//! This module never changes a file that it did not write. It knows nothing about the contents of the control
+//! plane or the disks.
 
 mod file;
 
@@ -22,85 +24,83 @@ use thiserror::Error;
 
 pub use file::{EXPLANATION, render};
 
-/// The data folder when none is named.
+/// Default data directory.
 pub const DEFAULT_DIR: &str = "/var/lib/holdfast";
-/// The pool that `init` makes.
+/// Name of the pool that `init` creates.
 pub const DEFAULT_POOL: &str = "default";
-/// For how long the data thread polls before it sleeps when nothing else is set.
+/// Default time for which the data thread polls before it sleeps.
 pub const BUSY_POLL: Duration = Duration::from_micros(100);
-/// The longest name of a node, cluster, pool or volume.
+/// Maximum length of a node, cluster, pool or volume name.
 pub const MAX_NAME: usize = 63;
 
-/// The files of a data folder, by name.
+/// A node's data directory, with accessors for the files in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDir(PathBuf);
 
 impl DataDir {
-    /// The data folder at `path`.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
     }
-    /// The folder itself.
     pub fn path(&self) -> &Path {
         &self.0
     }
-    /// The operator's configuration. It is written last: a folder with it is in use.
+    /// Returns the path of the operator's configuration. Setup writes this file last, so its presence marks
+    /// the directory as in use.
     pub fn config_file(&self) -> PathBuf {
         self.0.join("holdfast.toml")
     }
-    /// Certificates and keys.
+    /// Returns the directory for certificates and keys.
     pub fn identity(&self) -> PathBuf {
         self.0.join("identity")
     }
-    /// The log and snapshots of consensus.
+    /// Returns the directory for the Raft log and snapshots.
     pub fn control(&self) -> PathBuf {
         self.0.join("control")
     }
-    /// The event log.
     pub fn events(&self) -> PathBuf {
         self.0.join("events")
     }
-    /// What lives as long as the daemon.
+    /// Returns the directory for runtime files, which are valid only while the daemon runs.
     pub fn run(&self) -> PathBuf {
         self.0.join("run")
     }
-    /// The socket of the API.
     pub fn api_socket(&self) -> PathBuf {
         self.run().join("api.sock")
     }
-    /// The token of the API.
     pub fn admin_token_file(&self) -> PathBuf {
         self.0.join("admin.token")
     }
-    /// Which disks this node carries.
+    /// Returns the path of the file that lists this node's disks.
     pub fn disks_file(&self) -> PathBuf {
         self.0.join("disks.json")
     }
-    /// The processes of virtual machines, a folder for each.
+    /// Returns the directory that has one subdirectory per VM process.
     pub fn vms(&self) -> PathBuf {
         self.0.join("vms")
     }
-    /// The socket at which they have their disks, in a folder of its own: each process sees that.
+    /// Returns the path of the socket that serves VM disks. Every VM process can see the socket's directory,
+    /// so that directory holds nothing else.
     pub fn vm_disks(&self) -> PathBuf {
         self.vms().join(DISKS_DIR).join(DISKS)
     }
-    /// What this host was like, second by second.
+    /// Returns the path of the flight recorder's ring file.
     pub fn recorder(&self) -> PathBuf {
         self.0.join("recorder.ring")
     }
-    /// Up to when everything that was due to be scrubbed is.
+    /// Returns the path of the file that stores the scrub progress.
     pub fn scrub_file(&self) -> PathBuf {
         self.0.join("scrub.json")
     }
-    /// The last boots of this host.
+    /// Returns the path of the file that lists this host's recent boots.
     pub fn boots_file(&self) -> PathBuf {
         self.0.join("boots.json")
     }
-    /// Whom this node took for members of its cluster when it last knew.
+    /// Returns the path of the file that stores the last known cluster members.
     pub fn members_file(&self) -> PathBuf {
         self.0.join("members.json")
     }
-    /// What the first run is to do; gone once done.
+    /// Returns the path of the file in which `init` or `join` leaves instructions for the daemon's first
+    /// start. The daemon deletes the file after executing them.
     pub fn bootstrap_file(&self) -> PathBuf {
         self.0.join("bootstrap.json")
     }
@@ -118,7 +118,6 @@ impl DataDir {
         file::parse(&text).map_err(|(line, reason)| ConfigError::Invalid { path, line, reason })
     }
 
-    /// Reads the token of the API.
     pub fn load_admin_token(&self) -> Result<AdminToken, ConfigError> {
         let path = self.admin_token_file();
         let text = fs::read_to_string(&path);
@@ -126,54 +125,49 @@ impl DataDir {
         text.parse().map_err(|_| ConfigError::AdminToken { path })
     }
 
-    /// Writes it.
     pub fn save_admin_token(&self, token: &AdminToken) -> Result<(), ConfigError> {
         let path = self.admin_token_file();
         let written = atomic::write(&path, format!("{token}\n").as_bytes(), atomic::PRIVATE);
         written.map_err(|source| ConfigError::Io { path, source })
     }
 
-    /// Reads which disks this node carries; none when the file was never written.
+    /// Reads the list of this node's disks. The list is empty if the file was never written.
     pub fn load_disks(&self) -> Result<Vec<LocalDisk>, ConfigError> {
         Ok(self.load(&self.disks_file())?.unwrap_or_default())
     }
-    /// Writes which disks this node carries.
     pub fn save_disks(&self, disks: &[LocalDisk]) -> Result<(), ConfigError> {
         self.save(&self.disks_file(), &disks)
     }
-    /// Reads up to when everything that was due to be scrubbed is; none before the first scrub.
+    /// Reads the scrub progress. Returns `None` before the first scrub.
     pub fn load_scrub(&self) -> Result<Option<ScrubState>, ConfigError> {
         self.load(&self.scrub_file())
     }
-    /// Writes it.
     pub fn save_scrub(&self, state: ScrubState) -> Result<(), ConfigError> {
         self.save(&self.scrub_file(), &state)
     }
-    /// Reads the last boots of this host; none before the first.
+    /// Reads this host's recent boots. The list is empty before the first start.
     pub fn load_boots(&self) -> Result<Vec<Boot>, ConfigError> {
         Ok(self.load(&self.boots_file())?.unwrap_or_default())
     }
-    /// Writes them.
     pub fn save_boots(&self, boots: &[Boot]) -> Result<(), ConfigError> {
         self.save(&self.boots_file(), boots)
     }
-    /// Reads whom this node took for members when it last knew.
+    /// Reads the last known cluster members.
     pub fn load_members(&self) -> Result<Option<Roster>, ConfigError> {
         self.load(&self.members_file())
     }
-    /// Writes it.
     pub fn save_members(&self, members: &Roster) -> Result<(), ConfigError> {
         self.save(&self.members_file(), members)
     }
-    /// Reads what the first run is to do; none when it is done.
+    /// Reads the instructions that `init` or `join` left for the daemon's first start. Returns `None` once
+    /// that start has completed.
     pub fn load_bootstrap(&self) -> Result<Option<Bootstrap>, ConfigError> {
         self.load(&self.bootstrap_file())
     }
-    /// Writes what the first run is to do.
     pub fn save_bootstrap(&self, bootstrap: &Bootstrap) -> Result<(), ConfigError> {
         self.save(&self.bootstrap_file(), bootstrap)
     }
-    /// The first run is done: forgets what it was to do.
+    /// Deletes `bootstrap.json` and its previous version after the first start has completed.
     pub fn remove_bootstrap(&self) -> Result<(), ConfigError> {
         let path = self.bootstrap_file();
         for path in [atomic::previous_path(&path), path] {
@@ -187,8 +181,8 @@ impl DataDir {
         atomic::sync_dir(&self.0).map_err(|source| ConfigError::Io { path: self.0.clone(), source })
     }
 
-    /// Takes the data folder for this process; a second daemon on it is refused. Held until dropped, and
-    /// released by the kernel however the process ends.
+    /// Locks the data directory, so that a second daemon cannot use it. The lock is released when the guard
+    /// is dropped or the process exits for any reason.
     pub fn lock(&self) -> Result<DirLock, ConfigError> {
         let run = self.run();
         let path = run.join("lock");
@@ -223,76 +217,54 @@ impl DataDir {
     }
 }
 
-/// The data folder, taken.
+/// Guard that holds the exclusive lock on the data directory.
 #[derive(Debug)]
 pub struct DirLock {
     _file: File,
 }
 
-/// Why a file of the data folder cannot be used.
+/// An error in accessing a file of the data directory.
 #[derive(Debug, Error)]
 pub enum ConfigError {
-    /// There is no configuration.
+    /// The configuration file does not exist.
     #[error("{dir} is not the data folder of a node; make one with `holdfast init` or `holdfast join`")]
-    NotSetUp {
-        /// The folder.
-        dir: PathBuf,
-    },
-    /// Another daemon has the folder.
+    NotSetUp { dir: PathBuf },
+    /// Another daemon has locked the directory.
     #[error("{dir} is in use by another daemon; stop that one first")]
-    InUse {
-        /// The folder.
-        dir: PathBuf,
-    },
-    /// A mistake in the configuration.
+    InUse { dir: PathBuf },
+    /// The configuration contains an error.
     #[error("{path}, line {line}: {reason}")]
     Invalid {
-        /// The file.
         path: PathBuf,
-        /// The line, from 1.
+        /// Line number, starting at 1.
         line: usize,
-        /// What is wrong and what is allowed.
+        /// Description of the error and the allowed values.
         reason: String,
     },
-    /// `admin.token` holds something else.
+    /// `admin.token` does not contain a valid token.
     #[error("{path}: not an admin token; copy the file from another node")]
-    AdminToken {
-        /// The file.
-        path: PathBuf,
-    },
-    /// A file of ours is damaged.
+    AdminToken { path: PathBuf },
+    /// A checksummed file is damaged.
     #[error(transparent)]
     Checked(CheckedError),
-    /// A file of ours has a good checksum and a content that this version does not understand.
+    /// A file has a valid checksum, but this version cannot parse its content.
     #[error("{path}: {source}; it was written by another version")]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        source: serde_json::Error,
-    },
-    /// The file system said no.
+    Content { path: PathBuf, source: serde_json::Error },
+    /// A file system operation failed.
     #[error("{path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
-/// The ports of a node.
+/// The TCP ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
-    /// For its peers.
+    /// Port for connections from other nodes.
     pub node: u16,
-    /// For the API over TLS.
+    /// Port of the API over TLS.
     pub api: u16,
-    /// For the metrics page.
+    /// Port of the metrics page.
     pub metrics: u16,
-    /// For iSCSI.
     pub iscsi: u16,
-    /// For NBD.
     pub nbd: u16,
 }
 
@@ -302,27 +274,26 @@ impl Default for Ports {
     }
 }
 
-/// The configuration of a node, checked.
+/// The validated configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The node's name.
     pub name: String,
-    /// The address at which its peers reach it.
+    /// The address at which other nodes reach this node.
     pub address: IpAddr,
-    /// How the owners on it check reads.
+    /// The method by which a segment owner on this node confirms that it is still the owner before it serves
+    /// a read.
     pub reads: ReadCheck,
-    /// Its ports.
     pub ports: Ports,
-    /// Where it serves iSCSI.
+    /// Listen address for iSCSI.
     pub iscsi: IpAddr,
-    /// Where it serves NBD.
+    /// Listen address for NBD.
     pub nbd: IpAddr,
-    /// The longest that the data thread polls before it sleeps; zero: never.
+    /// Maximum time for which the data thread polls before it sleeps. Zero disables polling.
     pub busy_poll: Duration,
 }
 
 impl Config {
-    /// A configuration with every default.
+    /// Creates a configuration with default values for all optional settings.
     pub fn new(name: String, address: IpAddr) -> Self {
         let local = local_address(address);
         Self {
@@ -335,39 +306,37 @@ impl Config {
             busy_poll: BUSY_POLL,
         }
     }
-    /// Where peers reach this node.
+    /// Returns the address at which other nodes reach this node.
     pub fn node_address(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.ports.node)
     }
-    /// Where the API listens.
     pub fn api_address(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.ports.api)
     }
-    /// Where the metrics page is: on this host only.
+    /// Returns the address of the metrics page, which is always a loopback address.
     pub fn metrics_address(&self) -> SocketAddr {
         SocketAddr::new(local_address(self.address), self.ports.metrics)
     }
-    /// Where iSCSI is served.
     pub fn iscsi_address(&self) -> SocketAddr {
         SocketAddr::new(self.iscsi, self.ports.iscsi)
     }
-    /// Where NBD is served.
     pub fn nbd_address(&self) -> SocketAddr {
         SocketAddr::new(self.nbd, self.ports.nbd)
     }
-    /// Whether iSCSI can be reached from other hosts: then it must not be served without CHAP.
+    /// Returns true if other hosts can reach iSCSI, in which case CHAP is required.
     pub fn iscsi_needs_chap(&self) -> bool {
         !self.iscsi.is_loopback()
     }
 }
 
-/// The address for what stays on this host: the node's own when that is a loopback address, so that several
-/// nodes share a host.
+/// Returns the listen address for host-local services. A node with a loopback address uses that address, so
+/// that several nodes can share a host.
 fn local_address(address: IpAddr) -> IpAddr {
     if address.is_loopback() { address } else { IpAddr::V4(Ipv4Addr::LOCALHOST) }
 }
 
-/// Whether `name` can be the name of a node, cluster, pool or volume: 1 to 63 of a-z, 0-9 and inner hyphens.
+/// Returns true if `name` is valid for a node, cluster, pool or volume: 1 to 63 characters from a-z, 0-9 and
+/// inner hyphens.
 pub fn is_valid_name(name: &str) -> bool {
     let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     (1..=MAX_NAME).contains(&name.len())
@@ -376,22 +345,22 @@ pub fn is_valid_name(name: &str) -> bool {
         && !name.ends_with('-')
 }
 
-/// A boot of this host in which its daemon ran.
+/// A boot of this host during which the daemon ran.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Boot {
-    /// The kernel's name for it.
+    /// The kernel's boot ID.
     pub id: String,
-    /// When the daemon was started first in it, in seconds since 1970.
+    /// Time of the first daemon start during this boot, in Unix seconds.
     pub began: u64,
-    /// The daemon was stopped in good order last.
+    /// True if the last daemon incarnation of this boot shut down cleanly.
     pub ended_well: bool,
 }
 
-/// How far this node's scrub is.
+/// The scrub progress of this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScrubState {
-    /// Everything that was due by then is done.
+    /// Time up to which all scheduled scrubs are complete.
     pub through_unix_seconds: u64,
 }
 
@@ -401,43 +370,40 @@ pub struct ScrubState {
 pub struct LocalDisk {
     /// The block device or file.
     pub path: PathBuf,
-    /// Its id, also in its superblocks.
+    /// The disk ID, which is also stored in the disk's superblocks.
     #[serde(with = "hex_disk")]
     pub id: DiskId,
 }
 
-/// What the first run of a node is to do.
+/// Instructions that `init` or `join` leaves for the daemon's first start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bootstrap {
-    /// The cluster.
     #[serde(with = "hex_cluster")]
     pub cluster: ClusterId,
-    /// The cluster's name.
     pub cluster_name: String,
-    /// This node.
     pub node: NodeId,
-    /// Disks to format with these ids, and to list in `disks.json` then. A disk that already carries the id was
-    /// formatted by a first run that did not finish.
+    /// Disks that the daemon must format and then add to `disks.json`. If a disk's superblock already holds
+    /// the ID listed here, an interrupted first start has formatted that disk.
     pub disks: Vec<LocalDisk>,
-    /// The pool that they go to.
+    /// The pool to which `disks` are added.
     pub pool: String,
-    /// Whether this run makes a cluster or enters one.
+    /// Whether the node creates a cluster or joins one.
     pub start: BootstrapMode,
 }
 
-/// How a node starts its life.
+/// The way in which a new node becomes a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum BootstrapMode {
-    /// As the first of a new cluster.
+    /// The node creates a new cluster.
     Init {
-        /// The SHA-256 of the secret of the first join token, hexadecimal.
+        /// SHA-256 hash of the first join token's secret, in hexadecimal.
         token_hash: String,
-        /// Until when it can be used.
+        /// Expiry time of the join token, in Unix milliseconds.
         token_expires_ms: u64,
     },
-    /// By joining others, which `members.json` lists.
+    /// The node joins the existing members listed in `members.json`.
     Join,
 }
 

@@ -1,16 +1,21 @@
-//! How many files this process may have open. Each initiator's connection takes one, and so do the disks, the other nodes
-//! and the API: a thousand idle clients must not leave a node without a way to its peers.
+//! Manages this process's limit on open files.
+//!
+//! Initiator connections share the limit with disks, connections to other nodes and the API. Idle clients
+//! must not use up the file descriptors that the node needs to reach its peers.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Initiators of one node, however many files it may open.
+/// Maximum number of initiators per node, regardless of the file limit.
 const MAX_INITIATORS: u64 = 4096;
-/// What is kept for the node itself, where it may open that many twice: some for each of the nodes that a cluster may have.
+/// Number of file descriptors that initiators may not use, enough for several per node of the largest
+/// possible cluster. At most half of the open file limit is reserved.
 const RESERVED_FILES: u64 = 8192;
 
-/// Raises this process's limit as far as it may, and says how many initiators may be connected at a time.
+/// Raises the soft limit on open files to the hard limit. Returns the maximum number of concurrent
+/// initiators.
 ///
-/// Shells and containers give 1024 for programs that use `select`, and far more to who asks.
+/// Shells and containers set a soft limit of 1024 for programs that use `select`. The hard limit is usually
+/// much higher.
 pub fn raise_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -26,7 +31,8 @@ pub fn raise_limit() -> usize {
     most
 }
 
-/// Half of few files is the node's own. None: there is no limit.
+/// Returns the number of initiators that a file limit allows, where `None` means unlimited. Half of a low
+/// limit is reserved for the node.
 fn initiators(files: Option<u64>) -> usize {
     let room = files.map_or(MAX_INITIATORS, |files| files - RESERVED_FILES.min(files.div_ceil(2)));
     room.min(MAX_INITIATORS) as usize

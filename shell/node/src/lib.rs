@@ -1,7 +1,8 @@
-//! One node: start, stop, configuration; the only place that knows every part.
+//! The node daemon: startup, shutdown and configuration. This is the only crate that knows all components.
 //!
-//! Two threads: `holdfast_data` holds the engine, the disks and every connection that carries I/O; `control` holds
-//! consensus, heartbeats and the API. They exchange facts and orders through queues and share nothing else.
+//! The daemon has two main threads. The data thread (`holdfast_data`) owns the engine, the disks and every
+//! connection that carries I/O. The `control` thread runs consensus, heartbeats and the API. The threads
+//! exchange reports and commands through queues and share nothing else.
 
 pub mod config;
 pub mod control;

@@ -1,7 +1,12 @@
-//! The control plane after its majority is lost for good: on a node whose daemon is stopped, what its log knows, and
-//! how it goes on alone from it; on the others that are left, how they follow it. What is checked here is what keeps an
-//! operator from losing more than is lost: that a majority is gone, that every node is said to be lost or left, that
-//! no node that is left knows more, and that volumes which may lose writes are named and accepted.
+//! Recovers the control plane after a majority of voters is permanently lost.
+//!
+//! With the daemons stopped, one survivor forms a new single-node Raft group from its log. The other
+//! survivors then follow that node. These checks protect the operator from avoidable data loss:
+//!
+//! - A majority is really lost.
+//! - Every other node is declared either lost or surviving.
+//! - No survivor has a longer log.
+//! - Volumes that may lose writes are listed, and the operator accepts the loss.
 
 use crate::config::{ConfigError, DataDir};
 use crate::control::events::Events;
@@ -18,92 +23,92 @@ use thiserror::Error;
 pub use holdfast_cluster::Loss;
 pub use holdfast_consensus::{ParseRecoveryError, RaftPosition, RecoveryTicket};
 
-/// Why nothing was changed.
+/// The reason why a step of `holdfast recover` failed or was refused.
 #[derive(Debug, Error)]
 pub enum RecoverError {
-    /// The data folder, or a daemon that runs on it.
+    /// The data directory is unusable, or a daemon is running on it.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Who this node is.
+    /// This node's identity cannot be loaded.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Control's database.
+    /// The control plane's database cannot be accessed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The event log.
+    /// The event log cannot be opened.
     #[error(transparent)]
     Events(#[from] EventLogError),
-    /// There is nothing to go on from.
+    /// This node has no Raft log to recover from.
     #[error("this node was never let into its cluster's control plane: recover on another one")]
     NeverJoined,
-    /// A name or number that no node has.
+    /// No node has the given name or ID.
     #[error("there is no node {0:?} in this cluster; `holdfast recover` lists them")]
     NoSuchNode(String),
-    /// It was said of this node, or twice of one.
+    /// The operator named a node twice, or named this node.
     #[error("node {0} is named twice, or is this node, which is the one that goes on")]
     NamedTwice(NodeId),
-    /// Somebody is neither lost nor left.
+    /// Some nodes were declared neither lost nor surviving.
     #[error(
         "nothing is said of node {nodes}: each is either --lost, or --survivor NODE=POSITION with what \
          `holdfast recover` says there"
     )]
     Unaccounted {
-        /// Who.
+        /// Comma-separated node IDs.
         nodes: String,
     },
-    /// Nothing has to be recovered.
+    /// A majority of voters survives, so no recovery is needed.
     #[error("{left} of {of} voters are left, a majority: start their daemons, and control goes on by itself")]
     MajorityLives {
-        /// How many are left.
+        /// Number of surviving voters.
         left: usize,
-        /// Of how many.
+        /// Total number of voters.
         of: usize,
     },
-    /// Another node is the one to recover on.
+    /// Another surviving node has a longer Raft log, so the recovery must run on that node.
     #[error(
         "the log of node {node} goes further ({theirs}, here {ours}): recover there, and let this node follow"
     )]
     KnowsMore {
-        /// Which.
         node: NodeId,
-        /// Where its log ends.
+        /// Position of the last Raft log entry on `node`, the survivor with the longer log.
         theirs: RaftPosition,
-        /// Where that of this node ends.
+        /// Position of the last Raft log entry on this node.
         ours: RaftPosition,
     },
-    /// Acknowledged writes may be lost.
+    /// Acknowledged writes may exist only on the lost nodes, and the operator has not accepted their loss.
     #[error(
         "acknowledged writes may be on the lost nodes only: {}; if one of their disks can be put into a host that \
          runs as that node, do that instead; to go on with what is left, add --accept-loss",
         describe_losses(losses)
     )]
     WouldLose {
-        /// What.
+        /// The volumes that may lose acknowledged writes.
         losses: Vec<Loss>,
     },
-    /// The ticket is this node's own.
+    /// The ticket given to `holdfast recover --follow` was issued by this node itself.
     #[error("this ticket was printed on this node: it is for the others")]
     OwnTicket,
-    /// It was done before.
+    /// This node already belongs to the new Raft group that the recovery ticket names.
     #[error("this node follows already: start its daemon")]
     FollowsAlready,
-    /// What this node knows is more than what the new group began with.
+    /// This node's Raft log is longer than the log from which the control plane was recovered. Joining the
+    /// new group would discard the extra entries.
     #[error(
         "the log of this node goes further ({ours}) than that of node {node}, which was recovered ({theirs}): if this \
          node was left then, recover here instead; to give up what it alone knows, add --discard"
     )]
     WouldForget {
-        /// Who was recovered.
+        /// The node on which `holdfast recover` formed the new Raft group.
         node: NodeId,
-        /// Where its log ended.
+        /// Position of the last Raft log entry on `node` when it formed the new Raft group.
         theirs: RaftPosition,
-        /// Where that of this node ends.
+        /// Position of the last Raft log entry on this node.
         ours: RaftPosition,
     },
 }
 
 impl RecoverError {
-    /// The exit code of a command that ends with it: 2 when the input was wrong, 1 otherwise.
+    /// Returns the process exit code for this error: 2 for invalid input, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
             RecoverError::NoSuchNode(_)
@@ -128,37 +133,38 @@ fn describe_losses(losses: &[Loss]) -> String {
     losses.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// What the operator says of the other nodes, by name or number.
+/// The operator's declaration of lost and surviving nodes, by name or ID.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryPlan {
-    /// Lost for good.
+    /// Nodes that are permanently lost.
     pub lost: Vec<String>,
-    /// Left, and where their logs end.
+    /// The other surviving nodes, each with the position of its last Raft log entry.
     pub survivors: Vec<(String, RaftPosition)>,
-    /// Volumes may lose acknowledged writes.
+    /// True if the operator accepts that volumes may lose acknowledged writes.
     pub accept_loss: bool,
 }
 
-/// A stopped node's control.
+/// The control plane state of a node whose daemon is stopped.
 pub struct StoppedNode {
     dir: DataDir,
     node: NodeId,
     control: StoppedControl,
-    // Until all is done: no daemon starts meanwhile.
+    // Prevents a daemon from starting until the recovery is complete.
     _lock: crate::config::DirLock,
 }
 
-/// What [`Stopped::recover`] did.
+/// The result of [`StoppedNode::recover`].
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// What the others need to follow.
+    /// The ticket that the other surviving nodes pass to `holdfast recover --follow` to join the new Raft
+    /// group.
     pub ticket: RecoveryTicket,
-    /// Where control's database is kept as it was.
+    /// Path of a backup of the control plane's database as it was before the recovery.
     pub kept: PathBuf,
 }
 
 impl StoppedNode {
-    /// Opens the control of the node with that data folder. Its daemon must not run.
+    /// Opens the control plane state in the data directory `dir`. Fails if the daemon is running.
     pub fn open(dir: &Path) -> Result<Self, RecoverError> {
         let dir = DataDir::new(dir);
         dir.load_config()?;
@@ -168,24 +174,22 @@ impl StoppedNode {
         Ok(Self { dir, node, control, _lock: lock })
     }
 
-    /// This node.
     pub fn node(&self) -> NodeId {
         self.node
     }
-    /// The map as its whole log makes it.
+    /// Returns the cluster map that results from applying this node's entire Raft log.
     pub fn map(&self) -> &ClusterMap {
         self.control.map()
     }
-    /// Where its log ends.
+    /// Returns the position of this node's last Raft log entry, or `None` if there is no log.
     pub fn position(&self) -> Option<RaftPosition> {
         self.control.position()
     }
-    /// Who votes.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.control.voters()
     }
 
-    /// The lost nodes of a choice, and what they take with them, if the choice may be carried out.
+    /// Validates a recovery plan. Returns the lost nodes and the volumes that may lose data.
     pub fn validate(&self, choice: &RecoveryPlan) -> Result<(BTreeSet<NodeId>, Vec<Loss>), RecoverError> {
         let ours = self.position().ok_or(RecoverError::NeverJoined)?;
         let lost: Vec<NodeId> = choice.lost.iter().map(|n| self.find(n)).collect::<Result<_, _>>()?;
@@ -205,7 +209,8 @@ impl StoppedNode {
             return Err(RecoverError::Unaccounted { nodes: unnamed.join(", ") });
         }
         let lost: BTreeSet<NodeId> = lost.into_iter().collect();
-        // One that has forgotten has no vote that counts: it waits for a majority of the others to let it in.
+        // Do not count survivors that lost their Raft state towards the majority. They cannot vote until a
+        // majority of the other nodes readmits them.
         let forgot: BTreeSet<NodeId> = survivors
             .iter()
             .filter(|(_, position)| *position == RaftPosition::NONE)
@@ -222,7 +227,8 @@ impl StoppedNode {
         Ok((lost, losses))
     }
 
-    /// Every other node that something has to be said of: those that vote, and those that ever ran.
+    /// Returns the other nodes that must be declared lost or surviving: all voters, and all nodes that have
+    /// ever run.
     pub fn others(&self) -> impl Iterator<Item = NodeId> {
         let ran = self.map().nodes.values().filter(|n| n.incarnation.0 > 0).map(|n| n.id);
         let mut all: BTreeSet<NodeId> = ran.chain(self.voters()).collect();
@@ -237,7 +243,7 @@ impl StoppedNode {
         found.ok_or_else(|| RecoverError::NoSuchNode(text.chars().take(crate::config::MAX_NAME).collect()))
     }
 
-    /// Makes this node the whole control plane, without the lost ones.
+    /// Makes this node the only voter of a new control plane that excludes the lost nodes.
     pub fn recover(self, choice: &RecoveryPlan) -> Result<Recovered, RecoverError> {
         let (lost, losses) = self.validate(choice)?;
         if !losses.is_empty() && !choice.accept_loss {
@@ -262,7 +268,8 @@ impl StoppedNode {
         Ok(Recovered { ticket, kept })
     }
 
-    /// Forgets this node's control, so that the recovered node lets it in. Where its database is kept as it was.
+    /// Discards this node's Raft state, so that it can join the new Raft group of the node that issued
+    /// `ticket`. Keeps a backup of the old Raft database and returns its path.
     pub fn follow(self, ticket: &RecoveryTicket, discard: bool) -> Result<PathBuf, RecoverError> {
         if ticket.node == self.node {
             return Err(RecoverError::OwnTicket);

@@ -1,6 +1,8 @@
-//! Starts a node: takes its data folder, binds every address, starts the data thread, and runs the control thread
-//! until the node is to stop. A mistake in the configuration or an address in use is found before anything else
-//! is touched.
+//! Starts a node: locks the data directory, binds the listeners, starts the data thread, and runs the control
+//! thread until shutdown.
+//!
+//! The configuration is checked, and the ports for initiators and other nodes are bound, before any disk is
+//! opened. The API and metrics ports are bound later, by a task of the control thread.
 
 use crate::config::DataDir;
 use crate::control::{
@@ -33,20 +35,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// What a node is started with.
+/// Options for starting a node.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
-    /// The data folder.
+    /// The data directory.
     pub dir: PathBuf,
-    /// The copies of a node that has been away for so long are placed anew on others.
+    /// Time for which a node may be down before its copies are rebuilt on other nodes.
     pub replace_after: Duration,
-    /// Every segment is read and compared once in so long; zero: never.
+    /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
+    /// scrubbing.
     pub scrub_every: Duration,
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it receives a stop request or a termination signal.
 pub fn run(options: &RunOptions) -> anyhow::Result<()> {
-    // Before any thread: the environment is read once.
+    // Read the socket activation environment once, before any thread starts.
     let mut activated = ActivatedSockets::take();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run_node(options, &mut activated))
@@ -143,17 +146,19 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
     control::run(shared, reports, listener).await
 }
 
-/// Starts this node's part in control.
+/// Starts this node's member of the Raft group.
 async fn start_control(dir: &DataDir, node: NodeId, caller: &RpcClient) -> anyhow::Result<Control> {
-    // One whose first run is done was let in before.
+    // A node without `bootstrap.json` has completed its first start, so it has been a member of the Raft
+    // group.
     let was_member = dir.load_bootstrap()?.is_none();
-    // Who the others are when that cannot be read is a later question.
+    // If the member list is unreadable, assume that there are other nodes. The error is handled later.
     let has_others = dir.load_members().ok().flatten().is_none_or(|m| m.members.len() > 1);
     let returning = (was_member && has_others).then(fresh_nonce);
     let config = ControlConfig { node, dir: dir.control(), timings: Timings::default(), returning };
     let control = Control::start(config, Arc::new(caller.clone())).await?;
     if was_member && !has_others && !control.has_joined().await {
-        // It would wait for others to let it in, and there are none.
+        // The only node of the cluster has lost its Raft state. Fail instead of waiting forever, because no
+        // other node can readmit it.
         anyhow::bail!(
             "control's database in {} is gone or empty, and this is the only node of its cluster: put back control.redb \
              from a backup of this host",
@@ -163,7 +168,8 @@ async fn start_control(dir: &DataDir, node: NodeId, caller: &RpcClient) -> anyho
     Ok(control)
 }
 
-/// The configuration says who is served, whatever the socket is that systemd handed over.
+/// Creates a listener for initiators. If `address` is a loopback address, only this host is served, even if
+/// systemd passed a socket that other hosts can reach.
 fn portal(
     activated: &mut ActivatedSockets,
     kind: FrontEndKind,
@@ -182,12 +188,14 @@ fn portal(
     Ok(Portal { kind, listener: PortalSocket::Tcp(listener), this_host_only })
 }
 
-/// Where the virtual machines of this host have their disks. The way there is closed to all but root, who lets each process see the socket's folder.
+/// Creates the NBD socket that serves the disks of local VMs. The socket can be world-writable because only
+/// root can traverse the directories above its own. Each VM process is given access to the socket's directory
+/// under a separate path.
 fn vms_portal(socket: &Path) -> anyhow::Result<Portal> {
     let bound = || {
         let folder = socket.parent().unwrap_or(socket);
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        // That of an earlier run: this one has the lock of the data folder.
+        // Remove the socket of an earlier daemon. This is safe because the data directory is locked.
         if let Err(error) = std::fs::remove_file(socket)
             && error.kind() != io::ErrorKind::NotFound
         {

@@ -1,9 +1,11 @@
-//! `init` and `join`: everything between an empty folder and a node that can be started. They check all that
-//! can be checked before they change anything, `holdfast.toml` is written last, and what the first run is to
-//! do is left in `bootstrap.json`.
+//! Implements `init` and `join`, which turn an empty directory into a node that can be started.
 //!
-//! Promises: a folder in use, a disk with data on it, and a file that exists with another size are refused,
-//! never overwritten (a disk may be, with `wipe`). Neither starts the daemon nor formats a disk.
+//! Both commands validate as much as possible before they change anything. They leave instructions for the
+//! first start in `bootstrap.json`, and write `holdfast.toml` last. They neither start the daemon nor format
+//! a disk.
+//!
+//! Setup refuses a directory that is in use, an existing file of a different size, and a disk that holds
+//! data. Only the `wipe` option allows a disk to be overwritten.
 
 mod disk;
 
@@ -33,80 +35,69 @@ use disk::ClaimedDisk;
 pub(crate) use disk::check_still_unused;
 pub use disk::{DiskRefused, DiskSpec, DiskSpecError};
 
-/// What `init` and `join` need to know.
+/// Options for `init` and `join`.
 #[derive(Clone, Debug)]
 pub struct SetupOptions {
-    /// The data folder; made when it does not exist.
+    /// The data directory, which is created if it does not exist.
     pub dir: PathBuf,
     /// The address at which the other nodes reach this one.
     pub address: IpAddr,
     /// The node's name.
     pub name: String,
-    /// Its ports.
     pub ports: Ports,
-    /// Its disks.
     pub disks: Vec<DiskSpec>,
-    /// Overwrite what is on the disks.
+    /// True to overwrite existing data on the disks.
     pub wipe: bool,
 }
 
-/// What `init` did.
+/// The result of `init`.
 #[derive(Clone, Debug)]
 pub struct Initialized {
     /// The new cluster.
     pub cluster: ClusterId,
-    /// The first join token, good for one node within a day.
+    /// The first join token, valid for one node and one day.
     pub token: JoinToken,
-    /// Until when it can be used.
+    /// Expiry time of the token, in Unix milliseconds.
     pub token_expires_ms: u64,
 }
 
-/// What `join` did.
+/// The result of `join`.
 #[derive(Clone, Debug)]
 pub struct Joined {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// Its name.
     pub cluster_name: String,
-    /// The number of this node.
     pub node: NodeId,
 }
 
-/// Why a node could not be set up.
+/// The reason why a node could not be set up.
 #[derive(Debug, Error)]
 pub enum SetupError {
-    /// A name that is none.
+    /// A name is invalid.
     #[error("{what} name {name:?} is not 1 to {MAX_NAME} of a-z, 0-9 and inner hyphens; choose another")]
     Name {
-        /// Of what.
+        /// The kind of object: "node" or "cluster".
         what: &'static str,
-        /// The name, cut when long.
+        /// The invalid name, truncated if it is long.
         name: String,
     },
-    /// An address that nobody can reach.
+    /// The address is unspecified or multicast, so other nodes cannot reach it.
     #[error(
         "address {address} is not one at which other nodes can reach this one; name an address of this host"
     )]
-    Address {
-        /// The address.
-        address: IpAddr,
-    },
-    /// The data folder belongs to a node.
+    Address { address: IpAddr },
+    /// The data directory already belongs to a node.
     #[error("{dir} is the data folder of a node already; choose another with --dir")]
-    InUse {
-        /// The folder.
-        dir: PathBuf,
-    },
+    InUse { dir: PathBuf },
     /// A disk cannot be used.
     #[error(transparent)]
     Disk(#[from] DiskRefused),
-    /// The cluster does not admit this node.
+    /// The join request failed or was rejected by the cluster.
     #[error(transparent)]
     Refused(ApiError),
-    /// The cluster's answer makes no sense.
+    /// The cluster's response is invalid.
     #[error("the cluster's answer is not usable: {0}; command and daemon may be of different versions")]
     BadResponse(BadJoinResponse),
-    /// The cluster's nodes run a later version.
+    /// The cluster uses a newer format than this version supports.
     #[error(
         "the hosts of this cluster run a later version of Holdfast, and agreed on what this one does not know; install theirs \
          here and join again with the same token"
@@ -118,35 +109,30 @@ pub enum SetupError {
     /// The new identity is not usable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// A file of the data folder could not be written.
+    /// A file in the data directory could not be written.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("{path}: {source}")]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
-/// What is wrong with the answer to a join.
+/// A defect in the response to a join request.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadJoinResponse {
-    /// The authority.
+    /// The certificate authority cannot be parsed.
     #[error("{0}")]
     Authority(AuthorityPemError),
-    /// The authority is another than the token says.
+    /// The certificate authority does not match the fingerprint in the join token.
     #[error("its authority is not the one of the token")]
     OtherAuthority,
-    /// A field.
+    /// The named field is malformed.
     #[error("field {0} is garbled")]
     Field(&'static str),
 }
 
 impl SetupError {
-    /// The exit code of a command that ends with it: 2 when the input was wrong, 1 otherwise.
+    /// Returns the process exit code for this error: 2 for invalid input, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
             SetupError::Name { .. } | SetupError::Address { .. } => 2,
@@ -156,7 +142,8 @@ impl SetupError {
     }
 }
 
-/// Makes a cluster of one node. `progress` hears of bytes reserved for file disks, done and total.
+/// Sets up a single-node cluster. `progress` receives the bytes reserved so far for file-backed disks, and
+/// the total.
 pub fn init(
     options: &SetupOptions,
     cluster_name: &str,
@@ -188,7 +175,7 @@ pub fn init(
     Ok(Initialized { cluster, token, token_expires_ms })
 }
 
-/// Makes this host a node of the cluster that gave out `token`.
+/// Joins this host to the cluster that issued `token`.
 pub async fn join(
     options: &SetupOptions,
     token: &JoinToken,
@@ -233,7 +220,7 @@ pub async fn join(
     Ok(Joined { cluster: loaded.cluster(), cluster_name: answer.cluster_name, node: admitted.node })
 }
 
-/// What the cluster answered, checked.
+/// The validated response to a join request.
 struct Admitted {
     node: NodeId,
     authority: Authority,
@@ -278,7 +265,7 @@ fn check_name(what: &'static str, name: &str) -> Result<(), SetupError> {
     Err(SetupError::Name { what, name: shown })
 }
 
-/// Checks what can be checked without changing anything, and locks the disks.
+/// Validates the options and locks the disks, without changing anything.
 fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupError> {
     check_name("node", &options.name)?;
     if options.address.is_unspecified() || options.address.is_multicast() {
@@ -294,7 +281,7 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     Ok((dir, claimed))
 }
 
-/// Makes the folders and the file disks, and draws the ids of all disks.
+/// Creates the directories and file-backed disks, and generates an ID for every disk.
 fn prepare(
     dir: &DataDir,
     options: &SetupOptions,
@@ -315,7 +302,7 @@ fn prepare(
     Ok(disks)
 }
 
-/// An id that no other disk has.
+/// Returns a new random disk ID.
 pub fn new_disk_id() -> DiskId {
     DiskId(random_u128())
 }
@@ -329,7 +316,8 @@ fn config(options: &SetupOptions) -> Config {
     Config { ports: options.ports, ..Config::new(options.name.clone(), options.address) }
 }
 
-/// Writes what makes the folder that of a node. Wipes the disks just before the configuration, which comes last.
+/// Writes the node's files and wipes its disks. Writes `holdfast.toml` last, because its presence marks the
+/// data directory as set up.
 fn finish(
     dir: &DataDir,
     config: &Config,
@@ -351,7 +339,7 @@ fn finish(
 fn random_u128() -> u128 {
     let mut bytes = [0; 16];
     pin::random(&mut bytes);
-    // Zero is what an id is before it is one.
+    // Zero is reserved for an unset ID.
     u128::from_be_bytes(bytes).max(1)
 }
 

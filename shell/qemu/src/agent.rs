@@ -1,7 +1,7 @@
-//! The agent in a guest, `qemu-guest-agent`, if there is one that listens: it knows the guest's addresses, and has its file systems
-//! stand still.
+//! Client for the optional `qemu-guest-agent`, which reports the guest's addresses and freezes its file
+//! systems.
 //!
-//! What it says is the guest's, which may be anybody's: no more is read of it than an answer has.
+//! The guest is untrusted, so the size of responses is limited.
 //!
 //! Source: qga/qapi-schema.json and docs/interop/qemu-ga.rst of QEMU 7.2.
 
@@ -16,30 +16,28 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::{Duration, Instant, timeout};
 
-/// How long it may take for what it only has to look up.
+/// Timeout for simple agent requests.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long file systems may take to stand still: they write what they have first.
+/// Timeout for freezing or thawing file systems. A freeze has to flush them first.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
-/// For so long addresses count as known.
 const ADDRESS_CACHE_TTL: Duration = Duration::from_secs(10);
-/// More no answer has.
 const MAX_ANSWER_BYTES: u64 = 1 << 20;
-/// What stands before the answer with which a conversation begins.
+/// The byte that precedes the response to `guest-sync-delimited`.
 const SYNC_DELIMITER: u8 = 0xff;
 
-/// Why the agent did not do something.
+/// The reason why a guest agent request failed.
 #[derive(Debug, Error)]
 pub enum AgentError {
-    /// None listens.
+    /// No agent is listening.
     #[error("the guest has no agent that listens: install qemu-guest-agent in it")]
     None,
-    /// It did not.
+    /// The agent returned an error.
     #[error("the guest's agent refused: {0}")]
     Refused(String),
-    /// It said nothing, or something else than an answer.
+    /// The agent sent no valid response.
     #[error("the guest's agent gives no answer: {0}")]
     Silent(#[from] io::Error),
-    /// QEMU does not know whether there is one.
+    /// QEMU could not report whether an agent is listening.
     #[error(transparent)]
     Qemu(#[from] CommandError),
 }
@@ -47,13 +45,11 @@ pub enum AgentError {
 /// The addresses of a guest's network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestInterface {
-    /// Its hardware address.
     pub mac: String,
-    /// Its IP addresses.
     pub addresses: Vec<String>,
 }
 
-/// The addresses that the agent said last.
+/// The addresses that the agent last reported.
 #[derive(Debug, Default)]
 pub(crate) struct AddressCache {
     queried_at: Option<Instant>,
@@ -61,7 +57,8 @@ pub(crate) struct AddressCache {
 }
 
 impl Process {
-    /// The guest's addresses, as its agent says; none without one. They may be some seconds old.
+    /// Returns the guest's addresses, or an empty list if it has no agent. The result may be a few seconds
+    /// old.
     pub async fn addresses(&self) -> Vec<GuestInterface> {
         let mut known = self.address_cache.lock().await;
         if known.queried_at.is_none_or(|at| at.elapsed() >= ADDRESS_CACHE_TTL) {
@@ -74,23 +71,23 @@ impl Process {
         known.interfaces.clone()
     }
 
-    /// Has the guest's file systems write what they have and stand still. How many.
+    /// Flushes and freezes the guest's file systems. Returns how many were frozen.
     pub async fn freeze(&self) -> Result<u64, AgentError> {
         let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, FREEZE_TIMEOUT).await;
         if frozen.is_err() {
-            // Some of them may stand still, or do so in a moment.
+            // Thaw after a failed freeze: some file systems may be frozen already, or may still freeze.
             let _ = self.thaw().await;
         }
         Ok(frozen?.as_u64().unwrap_or_default())
     }
 
-    /// Lets the guest's file systems go on. How many stood still.
+    /// Thaws the guest's file systems. Returns how many were thawed.
     pub async fn thaw(&self) -> Result<u64, AgentError> {
         let thawed = self.ask_agent("guest-fsfreeze-thaw", Value::Null, FREEZE_TIMEOUT).await?;
         Ok(thawed.as_u64().unwrap_or_default())
     }
 
-    /// Has the agent shut the guest down. It answers only if it does not.
+    /// Asks the agent to shut the guest down. The agent replies only on failure.
     pub(crate) async fn shut_down_by_agent(&self) {
         let mode = json!({ "mode": "powerdown" });
         if let Err(AgentError::Refused(error)) = self.ask_agent("guest-shutdown", mode, QUERY_TIMEOUT).await {
@@ -109,7 +106,7 @@ impl Process {
         if !ports.as_array().is_some_and(|all| all.iter().any(listens)) {
             return Err(AgentError::None);
         }
-        // The socket is for one at a time.
+        // The socket serves one client at a time.
         let _turn = self.agent.lock().await;
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         let answer = timeout(within, self.agent_round_trip(command, arguments)).await.map_err(late)??;
@@ -121,7 +118,7 @@ impl Process {
 
     async fn agent_round_trip(&self, command: &str, arguments: Value) -> io::Result<Value> {
         let mut stream = self.folder().connect(AGENT).await?;
-        // What somebody was told before and did not wait for is read over.
+        // Synchronise with the agent first, to skip stale responses to earlier, abandoned requests.
         let begin =
             json!({ "execute": "guest-sync-delimited", "arguments": { "id": self.launch().process } });
         stream.write_all(&[&[SYNC_DELIMITER], begin.to_string().as_bytes(), b"\n"].concat()).await?;
@@ -146,7 +143,7 @@ async fn read_to(stream: &mut BufReader<UnixStream>, end: u8) -> io::Result<Vec<
     }
 }
 
-/// What `guest-network-get-interfaces` gives, without the guest's loopback.
+/// Parses a response to `guest-network-get-interfaces`, omitting the loopback interface.
 fn interfaces(said: &Value) -> Vec<GuestInterface> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let interface = |interface: &Value| {

@@ -1,8 +1,8 @@
-//! The bridges that guests' networks are on this host. Some are the host's own; others are made here on a device, or on a VLAN of
-//! one, and put back when they vanish.
+//! The bridges that implement guest networks on this host. Some belong to the host's own configuration. This
+//! module creates the others on a device or VLAN, and recreates them if they disappear.
 //!
-//! Promise: the host stays on its network. A device that has an address of the host's, or belongs to another bridge, is not
-//! touched; one that gets an address later is let go.
+//! The host never loses its own connectivity. A device is left alone if it has a host address or belongs to
+//! another bridge. A device that gets an address later is removed from its bridge.
 
 use crate::links::{self, Link, disable_ipv6, run};
 use std::collections::BTreeMap;
@@ -11,48 +11,44 @@ use std::io;
 /// A bridge that guests need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bridge {
-    /// Its name.
     pub name: String,
-    /// What it is made on. None: it is the host's own.
+    /// The uplink to create the bridge on. `None` means that the host's own configuration provides the
+    /// bridge.
     pub uplink: Option<Uplink>,
 }
 
-/// What a bridge is made on.
+/// The network device that connects a bridge to the outside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Uplink {
-    /// The device.
     pub device: String,
-    /// A VLAN of it.
+    /// The VLAN ID to use on `device`.
     pub vlan: Option<u16>,
 }
 
-/// What the host has of the bridges that guests need.
+/// The availability of the required bridges on this host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BridgeStatus {
-    /// These are there.
+    /// Names of the available bridges.
     pub bridges: Vec<String>,
-    /// Why others are not: a sentence about the host, by the bridge.
+    /// A human-readable reason for each missing bridge, by bridge name.
     pub missing: BTreeMap<String, String>,
 }
 
-/// What has to be done for a bridge, in this order; what is there already is not among it.
+/// A step in setting up a bridge. Steps run in this order, and those already done are omitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
-    /// Makes the bridge.
     CreateBridge,
-    /// Makes the device for the VLAN.
     CreateVlan(u16),
-    /// Writes on a device whose it is.
+    /// Marks the named device as created by Holdfast, by setting its alias to the `owner` string.
     Mark(String),
-    /// Puts the device into the bridge.
     AttachPort(String),
-    /// Takes the device out of the bridge.
     DetachPort(String),
     Up(String),
 }
 
-/// Sees to it that the bridges are there and that nothing is left of earlier ones, and says which there are. What is made has `owner` written on it: only
-/// that is ever taken away.
+/// Creates the `needed` bridges, deletes obsolete ones, and reports which are available.
+///
+/// Devices created here get `owner` as their alias. Only devices with that alias are ever deleted.
 pub async fn reconcile_bridges(owner: &str, needed: &[Bridge]) -> io::Result<BridgeStatus> {
     let links = links::all().await?;
     let mut found = BridgeStatus::default();
@@ -76,12 +72,13 @@ pub async fn reconcile_bridges(owner: &str, needed: &[Bridge]) -> io::Result<Bri
     Ok(found)
 }
 
-/// The device that is the VLAN of a bridge: its own name, since that of the uplink may leave no room for a number.
+/// Returns the name of a bridge's VLAN device. It derives from the bridge name, because the uplink name may
+/// be too long for a suffix.
 fn vlan_device(bridge: &Bridge) -> String {
     format!("hfv{}", bridge.name.trim_start_matches("hfb"))
 }
 
-/// What to do for a bridge, and why it is missing for all that.
+/// Returns the steps to execute for a bridge, and the reason if the bridge cannot be provided.
 fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<String>) {
     let find = |name: &str| links.iter().find(|link| link.name == name);
     let own = find(&bridge.name);
@@ -131,7 +128,7 @@ fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<Stri
     (steps, None)
 }
 
-/// Why a device, or that VLAN of it, is not to be put into a bridge.
+/// Returns the reason why `device`, or the given VLAN on it, must not be attached to the bridge.
 fn uplink_conflict(links: &[Link], device: &Link, bridge: &Bridge, vlan: Option<u16>) -> Option<String> {
     let name = &device.name;
     if let Some(vlan) = vlan {

@@ -1,5 +1,7 @@
-//! The guest's serial port for several people at once. QEMU serves one client: that is this daemon, and each console is fed
-//! from there. A console begins with the last of what the guest wrote; a slow one loses output, and holds up nobody.
+//! Shares the guest's serial port among several clients.
+//!
+//! QEMU serves only one client, so the daemon connects once and forwards the output. A new console starts
+//! with the guest's recent output. A slow client loses output and blocks neither the guest nor other clients.
 
 use crate::process_dir::ProcessDir;
 use holdfast_vm::{CONSOLE, CONSOLE_LOG};
@@ -11,14 +13,14 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{broadcast, mpsc};
 
-/// A console begins with so much of what was written before.
+/// Amount of earlier output that is replayed to a new console.
 const RECENT_BYTES: usize = 16 << 10;
-/// What lies between the guest and a client in each direction.
+/// Buffer size per client and direction.
 const PIPE_BYTES: usize = 64 << 10;
-/// So many pieces of output wait for a client before it loses some.
+/// Maximum number of output chunks queued for a client before it loses some.
 const MAX_QUEUED_CHUNKS: usize = 256;
 
-/// One client's end of the guest's serial port. It ends when the process does.
+/// A client's end of the guest's serial port. The stream closes when the process exits.
 pub type Console = DuplexStream;
 
 /// All consoles of one process.
@@ -27,7 +29,7 @@ pub(crate) struct Consoles {
     hub: tokio::sync::Mutex<Option<Hub>>,
 }
 
-/// The connection with QEMU, seen from a client. It lasts as long as one of these does.
+/// A handle to the shared connection to QEMU. The connection closes when the last handle is dropped.
 #[derive(Clone, Debug)]
 struct Hub {
     output: Arc<Mutex<Output>>,
@@ -37,19 +39,20 @@ struct Hub {
 #[derive(Debug)]
 struct Output {
     recent: VecDeque<u8>,
-    /// `None` once the connection is gone.
+    /// The channel that broadcasts the guest's output. `None` once the connection to QEMU is closed.
     clients: Option<broadcast::Sender<Vec<u8>>>,
 }
 
 impl Consoles {
-    /// Another console.
+    /// Opens a console, connecting to QEMU if necessary.
     pub(crate) async fn open(&self, folder: &ProcessDir) -> io::Result<Console> {
         let mut hub = self.hub.lock().await;
         if let Some(console) = hub.as_ref().and_then(Hub::console) {
             return Ok(console);
         }
         let stream = folder.connect(CONSOLE).await?;
-        // What is written at this very moment may be shown twice, which is better than not at all.
+        // Read the earlier output from the log only after connecting. Output written between the two steps
+        // may be shown twice, which is better than losing it.
         let recent = folder.tail(CONSOLE_LOG, RECENT_BYTES);
         let new = hub.insert(Hub::new(stream, recent));
         new.console().ok_or_else(|| io::ErrorKind::ConnectionReset.into())
@@ -73,7 +76,7 @@ impl Hub {
         Self { output, input }
     }
 
-    /// Another client, if there is still a connection.
+    /// Adds a client. Returns `None` if the connection is closed.
     fn console(&self) -> Option<Console> {
         let (near, far) = duplex(PIPE_BYTES);
         let (recent, output) = {
@@ -86,7 +89,7 @@ impl Hub {
     }
 }
 
-/// Reads what the guest writes, always: a guest must not wait for who looks at it.
+/// Reads the guest's output continuously and broadcasts it, so that the guest never waits for a client.
 async fn broadcast_output(mut from: OwnedReadHalf, to: &Mutex<Output>) {
     let mut bytes = vec![0; 4096];
     while let Ok(n @ 1..) = from.read(&mut bytes).await {
@@ -95,7 +98,7 @@ async fn broadcast_output(mut from: OwnedReadHalf, to: &Mutex<Output>) {
         let old = output.recent.len().saturating_sub(RECENT_BYTES);
         output.recent.drain(..old);
         if let Some(clients) = &output.clients {
-            // Nobody may be looking.
+            // Ignore the error, which only means that no client is connected.
             let _ = clients.send(bytes[..n].to_vec());
         }
     }
@@ -109,7 +112,7 @@ async fn forward_input(mut to: OwnedWriteHalf, mut typed: mpsc::Receiver<Vec<u8>
     }
 }
 
-/// Carries bytes between one client and the connection with QEMU, until one of them is gone.
+/// Forwards bytes between a client and QEMU until either disconnects.
 async fn serve(
     client: DuplexStream,
     recent: Vec<u8>,
@@ -142,7 +145,7 @@ async fn serve(
 }
 
 fn lock(output: &Mutex<Output>) -> std::sync::MutexGuard<'_, Output> {
-    // No holder leaves it half changed.
+    // Poisoning is harmless: no lock holder leaves the value inconsistent.
     output.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

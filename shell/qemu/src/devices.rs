@@ -1,5 +1,5 @@
-//! Disks and interfaces that come and go while the guest runs. Each step may have been begun by a daemon that ended meanwhile: it is
-//! taken up where it is.
+//! Hot-plugging of disks and network interfaces. Each operation can resume work that an earlier daemon
+//! incarnation left unfinished.
 
 use crate::monitor::CommandError;
 use crate::process::Process;
@@ -14,11 +14,12 @@ use std::slice::from_ref;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Duration, timeout};
 
-/// How long a guest may take to let a device go before somebody else has his turn with its process. It may do so later.
+/// Time to wait for the guest to release a device before other operations on the process continue. The guest
+/// may still release it later.
 const UNPLUG_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Processes {
-    /// Gives a guest a device, or takes one away. False: the guest has not let it go yet.
+    /// Plugs in or unplugs a device. Returns false if the guest has not released the device yet.
     pub async fn change_device(
         &self,
         process: &Process,
@@ -27,7 +28,7 @@ impl Processes {
         match change {
             DeviceChange::AddDisk(disk) => process.add_disk(disk).await?,
             DeviceChange::AddInterface(interface) => {
-                // An attempt that came to nothing may have left its tap.
+                // First remove any tap that an earlier, failed attempt left behind.
                 taps::remove(from_ref(interface)).await?;
                 taps::create(from_ref(interface), self.host().systemd).await?;
                 process.add_interface(interface).await?;
@@ -72,7 +73,7 @@ impl Process {
         self.execute("device_add", interface_device(interface, None)).await.map(drop)
     }
 
-    /// Takes away what an interface was connected with. That there is nothing is as good.
+    /// Removes an interface's network backend, if it exists.
     async fn remove_netdev(&self, interface: &LaunchInterface) {
         let _ = self.execute("netdev_del", json!({ "id": netdev_id(interface) })).await;
     }
@@ -82,13 +83,13 @@ impl Process {
         Ok(devices.as_array().is_some_and(|all| all.iter().any(|device| device["name"] == id)))
     }
 
-    /// Asks the guest to let a device go, and says whether it has.
+    /// Asks the guest to release a device. Returns true if the device is removed.
     async fn try_unplug(&self, id: &str) -> Result<bool, CommandError> {
         let mut events = self.events();
         if !self.has_device(id).await? {
             return Ok(true);
         }
-        // It is refused while the guest thinks about an earlier one.
+        // Ignore errors: QEMU rejects `device_del` while an earlier unplug request is pending in the guest.
         let _ = self.execute("device_del", json!({ "id": id })).await;
         let gone = async {
             loop {
@@ -101,12 +102,12 @@ impl Process {
                 }
             }
         };
-        // Whether it has come or not, the guest's devices are what counts.
+        // Ignore a timeout. QEMU's device list decides the result, whether or not `DEVICE_DELETED` arrived.
         let _ = timeout(UNPLUG_TIMEOUT, gone).await;
         Ok(!self.has_device(id).await?)
     }
 
-    /// The sizes of what QEMU has for disks, by its names.
+    /// Returns the size in bytes of each QEMU block node, by node name.
     pub(crate) async fn block_nodes(&self) -> Result<BTreeMap<String, u64>, CommandError> {
         let nodes = self.execute("query-named-block-nodes", json!({ "flat": true })).await?;
         let node = |node: &Value| {
@@ -115,7 +116,7 @@ impl Process {
         Ok(nodes.as_array().into_iter().flatten().filter_map(node).collect())
     }
 
-    /// Takes away what QEMU has for a disk that no device uses.
+    /// Removes QEMU's block nodes for `disk`. No guest device may still be using them.
     async fn remove_nodes(&self, disk: &LaunchDisk) -> Result<(), CommandError> {
         let nodes = self.block_nodes().await?;
         if nodes.contains_key(&node_name(disk)) {
@@ -124,7 +125,7 @@ impl Process {
         self.remove_connections(disk, nodes.keys()).await
     }
 
-    /// Takes away those of these nodes that are connections of a disk.
+    /// Removes each of `nodes` that is an NBD connection of `disk`.
     pub(crate) async fn remove_connections(
         &self,
         disk: &LaunchDisk,

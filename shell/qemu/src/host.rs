@@ -1,48 +1,50 @@
-//! What a host can run, found out and not configured.
+//! Detects this host's ability to run VMs by inspecting the host, without any configuration.
 
 use crate::unit;
 use holdfast_vm::Version;
 use std::path::Path;
 use std::process::Command;
 
-/// QEMU's program for our guests.
+/// The QEMU executable.
 pub const PROGRAM: &str = "qemu-system-x86_64";
-/// A UEFI for guests, as Debian's and Ubuntu's package `ovmf` has it.
+/// The UEFI firmware for guests, from the `ovmf` package of Debian and Ubuntu.
 pub const UEFI_CODE: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
-/// Its variables before the first boot.
+/// The initial UEFI variables of a new VM.
 pub const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
-/// Before it, a screen could not be had as a picture, nor did QEMU wait for its disks at its start.
+/// The oldest supported QEMU. Earlier versions cannot take PNG screenshots or wait for disks at startup.
 const MIN_VERSION: Version = Version { major: 7, minor: 1, micro: 0 };
 
-/// What a host has for virtual machines.
+/// The virtualisation features and resources of this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hypervisor {
-    /// Its QEMU.
+    /// QEMU's version, or `None` if QEMU is not installed.
     pub qemu: Option<Version>,
-    /// Whether its processor runs guests. Without that QEMU emulates one, many times slower.
+    /// True if hardware virtualisation is available. Otherwise QEMU emulates the CPU, which is many times
+    /// slower.
     pub kvm: bool,
-    /// Its processor's model.
+    /// The CPU model name.
     pub processor: String,
-    /// Whether systemd keeps the processes, each in a unit of its own.
+    /// True if each QEMU process runs in its own systemd unit.
     pub systemd: bool,
-    /// Whether systemd keeps a process from the host's loopback, where services trust whoever comes.
+    /// True if systemd can block a process's access to the host's loopback, where services trust every
+    /// client.
     pub guards_loopback: bool,
-    /// Processors.
     pub cpus: u32,
-    /// Memory, in all.
+    /// Total memory of the host.
     pub memory_mib: u64,
-    /// Whether it has a UEFI for guests.
+    /// True if UEFI firmware for guests is installed.
     pub uefi: bool,
 }
 
 impl Hypervisor {
-    /// Looks at this host. Takes as long as QEMU needs to say its version.
+    /// Inspects this host. Blocks while it runs QEMU to get its version.
     pub fn detect() -> Self {
         let output = Command::new(PROGRAM).arg("--version").output();
         let device = std::fs::OpenOptions::new().read(true).write(true).open("/dev/kvm");
         let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        // What sd_booted(3) looks at.
+        // Use systemd if the daemon is root and systemd is running. sd_booted(3) detects it by the same
+        // directory.
         let systemd = rustix::process::geteuid().is_root() && Path::new("/run/systemd/system").is_dir();
         Self {
             qemu: output.ok().and_then(|o| version(&String::from_utf8_lossy(&o.stdout))),
@@ -57,7 +59,7 @@ impl Hypervisor {
         }
     }
 
-    /// Why no machine can run here, in one line for people.
+    /// Returns a one-line, human-readable reason if this host cannot run VMs.
     pub fn unavailable_reason(&self) -> Option<String> {
         match self.qemu {
             None => Some(format!("{PROGRAM} is not installed: apt-get install qemu-system-x86")),
@@ -70,7 +72,7 @@ impl Hypervisor {
     }
 }
 
-/// The version in what `--version` prints: `QEMU emulator version 7.2.22 (Debian …)`.
+/// Parses the output of `--version`, such as `QEMU emulator version 7.2.22 (Debian …)`.
 fn version(text: &str) -> Option<Version> {
     let (_, rest) = text.split_once("version ")?;
     let mut numbers = rest.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse().ok());
@@ -81,14 +83,15 @@ fn version(text: &str) -> Option<Version> {
     })
 }
 
-/// Whether the processor runs guests itself, with Intel's VMX or AMD's SVM. Clouds also offer a KVM without either, which runs kernels
-/// made for it and ends any other guest in the midst of its BIOS.
+/// Returns true if the CPU has Intel VMX or AMD SVM. The presence of `/dev/kvm` is not enough, because some
+/// clouds offer KVM with neither extension. There, only specially built kernels run, and other guests crash
+/// in the BIOS.
 fn has_hardware_virtualisation(cpuinfo: &str) -> bool {
     let flags = cpuinfo.lines().find_map(|l| l.strip_prefix("flags"));
     flags.is_some_and(|flags| flags.split_whitespace().any(|flag| matches!(flag, "vmx" | "svm")))
 }
 
-/// The model of the first processor: `model name : AMD EPYC 9354 32-Core Processor`.
+/// Returns the model of the first CPU, from a line such as `model name : AMD EPYC 9354 32-Core Processor`.
 fn model(cpuinfo: &str) -> String {
     let line = cpuinfo.lines().find(|l| l.starts_with("model name"));
     line.and_then(|l| l.split_once(':')).map(|(_, model)| model.trim().to_owned()).unwrap_or_default()

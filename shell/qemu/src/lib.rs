@@ -1,9 +1,16 @@
-//! QEMU's processes on this host: started, found again, ended; their monitors, consoles and screens; the bridges that their guests are on.
+//! Manages the QEMU processes on this host, their monitors, consoles and screens, and the guests' network
+//! bridges.
 //!
-//! [`Host`] says what can run here, [`Processes`] starts and finds, a [`Process`] is one of them, [`keep_bridges`] makes networks. Promises: a process outlives
-//! the daemon and is found by the next one; its end is seen at once; [`Process::stop`] ends it surely; a start that fails
-//! says why in one line and leaves nothing running. What is started, and what a state means for a machine, is decided
-//! elsewhere.
+//! [`Hypervisor`] describes what this host can run. [`Processes`] starts processes and rediscovers them, and
+//! [`Process`] controls one. [`reconcile_bridges`] sets up the networks.
+//!
+//! Guarantees:
+//! - A process outlives the daemon, and the next daemon incarnation finds it.
+//! - The exit of a process is detected immediately.
+//! - [`Process::stop`] reliably terminates the process.
+//! - A failed start returns a one-line reason and leaves nothing running.
+//!
+//! Other crates decide which VMs to start and how to react to their states.
 #![forbid(unsafe_code)]
 
 mod agent;

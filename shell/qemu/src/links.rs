@@ -1,4 +1,4 @@
-//! Network devices of this host, seen and changed by iproute2's `ip`.
+//! Queries and configures this host's network devices with iproute2's `ip`.
 
 use serde::Deserialize;
 use std::io;
@@ -12,13 +12,13 @@ const PROGRAM: &str = "ip";
 pub(crate) struct Link {
     #[serde(rename = "ifname")]
     pub(crate) name: String,
-    /// The device that it is on.
+    /// The parent device.
     #[serde(rename = "link")]
     pub(crate) on: Option<String>,
-    /// The bridge or bond that it belongs to.
+    /// The bridge or bond that this device belongs to.
     pub(crate) master: Option<String>,
     pub(crate) mtu: u32,
-    /// What somebody wrote on it.
+    /// A free-text label. Holdfast uses it to mark the devices that it created.
     #[serde(rename = "ifalias")]
     pub(crate) alias: String,
     flags: Vec<String>,
@@ -58,25 +58,25 @@ impl Link {
         self.flags.iter().any(|flag| flag == "UP")
     }
 
-    /// The VLAN that it is, of the device that it is on.
+    /// Returns the VLAN ID if this is a VLAN device.
     pub(crate) fn vlan(&self) -> Option<u16> {
         self.info.info_data.id.filter(|_| self.info.info_kind == "vlan")
     }
 
-    /// An address that the host has there. Those that IPv6 gives any device by itself are none.
+    /// Returns one of the host's addresses on this device, ignoring IPv6 link-local addresses.
     pub(crate) fn address(&self) -> Option<&str> {
         let is_own = |address: &&Address| address.family == "inet" || address.scope != "link";
         self.addresses.iter().find(is_own).map(|address| address.local.as_str())
     }
 }
 
-/// Every device.
+/// Lists all network devices.
 pub(crate) async fn all() -> io::Result<Vec<Link>> {
     let text = run(&["-json", "-details", "address", "show"]).await?;
     Ok(serde_json::from_slice(&text)?)
 }
 
-/// Runs `ip`. What it says is the error.
+/// Runs `ip` and returns its stdout. On failure the error contains its stderr.
 pub(crate) async fn run(arguments: &[&str]) -> io::Result<Vec<u8>> {
     let output = Command::new(PROGRAM).args(arguments).kill_on_drop(true).output().await;
     let output = output.map_err(|e| io::Error::new(e.kind(), format!("{PROGRAM} does not run: {e}")))?;
@@ -88,10 +88,11 @@ pub(crate) async fn run(arguments: &[&str]) -> io::Result<Vec<u8>> {
     Err(io::Error::other(format!("`{PROGRAM} {}` says: {}", arguments.join(" "), said.replace('\n', "; "))))
 }
 
-/// Keeps the host from having an address on a device by itself: guests would reach the host there.
+/// Disables IPv6 on `device`. Otherwise the host would get an automatic address there that guests could
+/// reach.
 pub(crate) fn disable_ipv6(device: &str) -> io::Result<()> {
     match std::fs::write(format!("/proc/sys/net/ipv6/conf/{device}/disable_ipv6"), "1") {
-        // A kernel without IPv6.
+        // The kernel has no IPv6, so there is nothing to disable.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         written => written,
     }

@@ -1,22 +1,22 @@
-//! What a process takes of its host, in numbers that only count up while it lives.
+//! The CPU and network usage of a QEMU process.
 
 use crate::process::Process;
 use holdfast_vm::LaunchNetwork;
 use std::fs::read_to_string;
 
-/// See the module's text.
+/// Cumulative resource usage of a process since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Milliseconds that its guest's processors, and QEMU itself, were at work.
+    /// CPU time used by the guest and by QEMU itself.
     pub cpu_ms: u64,
-    /// Bytes that came to its guest from bridges of this host.
+    /// Bytes that the guest received from this host's bridges.
     pub received_bytes: u64,
-    /// Bytes that it sent there.
+    /// Bytes that the guest sent to this host's bridges.
     pub sent_bytes: u64,
 }
 
 impl Process {
-    /// What it took so far. None: it has ended.
+    /// Returns the resource usage so far, or `None` if the process has stopped.
     pub fn load(&self) -> Option<Load> {
         let pid = self.pid().filter(|_| self.state().borrow().is_alive())?;
         let cpu_ms = cpu_ms(&read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
@@ -27,7 +27,7 @@ impl Process {
                 let text = read_to_string(format!("/sys/class/net/{name}/statistics/{what}_bytes"));
                 text.ok().and_then(|count| count.trim().parse::<u64>().ok()).unwrap_or_default()
             };
-            // What the host receives from a tap is what the guest has sent.
+            // Tap counters show the host's view: `rx` counts bytes that the guest sent.
             load.sent_bytes += count("rx");
             load.received_bytes += count("tx");
         }
@@ -35,7 +35,8 @@ impl Process {
     }
 }
 
-/// User and system time in /proc/PID/stat (proc_pid_stat(5)). The second field is a name, which may have blanks and brackets.
+/// Returns user plus system time from `/proc/PID/stat` (proc_pid_stat(5)). Fields are counted from the last
+/// `)`, because the process name before it may contain spaces and parentheses.
 fn cpu_ms(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();

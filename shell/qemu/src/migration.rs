@@ -1,5 +1,7 @@
-//! A guest's memory on its way from one process to another: each end has a socket in its folder, and whoever holds the two
-//! connections carries the bytes between them. So QEMU reaches no other host, and none reaches it.
+//! Transfers a guest's memory between two QEMU processes.
+//!
+//! Each process uses a Unix socket in its own directory, and the caller forwards the bytes between the two.
+//! QEMU therefore never connects to another host or accepts connections from one.
 
 use crate::monitor::CommandError;
 use crate::process::Process;
@@ -9,17 +11,17 @@ use std::io;
 use tokio::net::UnixStream;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
-/// The socket that the memory goes through.
+/// The socket for the migration stream.
 const SOCKET: &str = "memory.sock";
-/// How long QEMU may take to connect with a socket beside it.
+/// Timeout for QEMU to connect to the local migration socket.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long QEMU may take to cancel a migration.
+/// Timeout for QEMU to cancel a migration.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 impl Process {
-    /// Has the guest's memory sent; it comes over this connection. The guest runs meanwhile, and stands still at the end until
-    /// [`Process::switch_over`].
+    /// Starts an outgoing migration and returns the stream that delivers the memory. The guest runs during
+    /// the copy, and then QEMU pauses it and waits for [`Process::switch_over`].
     pub async fn send_memory(&self) -> Result<UnixStream, CommandError> {
         self.execute("migrate-set-capabilities", capabilities(MigrationSide::Source)).await?;
         self.execute("migrate-set-parameters", parameters()).await?;
@@ -30,27 +32,29 @@ impl Process {
         Ok(stream)
     }
 
-    /// Takes a guest's memory over this connection. For a process that was started as the target of a move.
+    /// Starts an incoming migration and returns the stream to write the memory to. The process must have been
+    /// started as a migration target.
     pub async fn receive_memory(&self) -> Result<UnixStream, CommandError> {
         self.execute("migrate-set-capabilities", capabilities(MigrationSide::Target)).await?;
         self.execute("migrate-incoming", json!({ "uri": format!("unix:{SOCKET}") })).await?;
         Ok(self.folder().connect(SOCKET).await?)
     }
 
-    /// How far the memory that it sends is.
+    /// Returns the progress of the outgoing migration.
     pub async fn migration_progress(&self) -> Result<MemoryTransfer, CommandError> {
         Ok(MemoryTransfer::from_response(&self.execute("query-migrate", Value::Null).await?))
     }
 
-    /// Sends the rest of a guest that stands still.
+    /// Sends the remaining state of a guest that is paused before switchover.
     pub async fn switch_over(&self) -> Result<(), CommandError> {
         self.execute("migrate-continue", json!({ "state": "pre-switchover" })).await.map(drop)
     }
 
-    /// Has the guest go on here: a move of it came to nothing. One that runs is left alone.
+    /// Cancels the outgoing migration and resumes the guest here. A running guest keeps running.
     pub async fn cancel_migration(&self) -> Result<(), CommandError> {
         self.execute("migrate_cancel", Value::Null).await?;
-        // QEMU cancels in another thread, and refuses to resume the guest until that thread has finished.
+        // Wait for the cancellation to finish. QEMU cancels in another thread, and refuses to resume the
+        // guest until then.
         let deadline = Instant::now() + CANCEL_TIMEOUT;
         while self.execute("query-status", Value::Null).await?["status"] == "finish-migrate"
             && Instant::now() < deadline

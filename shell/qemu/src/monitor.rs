@@ -1,5 +1,5 @@
-//! The connection with one QEMU's monitor: made, and made again when it breaks, for as long as somebody asks for what
-//! comes next.
+//! The connection to a QEMU monitor. It connects, and reconnects after errors, as long as `Monitor::next` is
+//! polled.
 
 use crate::process_dir::ProcessDir;
 use holdfast_vm::{CommandId, Event, MONITOR, ProcessInput, Qmp, QmpOutput, QmpRefusal, RunState};
@@ -12,50 +12,48 @@ use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant, sleep_until};
 
-/// Between two attempts to connect: a process that was just begun has no socket yet.
+/// Delay between connection attempts. A process that has just started has no socket yet.
 const RETRY: Duration = Duration::from_millis(20);
-/// So many commands are under way. Further ones wait with who gave them.
+/// Maximum number of commands in flight. Further callers wait.
 const MAX_IN_FLIGHT: usize = 64;
 
-/// Why a command gave nothing.
+/// The reason why a monitor command failed.
 #[derive(Debug, Error)]
 pub enum CommandError {
-    /// QEMU did not do it.
+    /// QEMU rejected the command.
     #[error(transparent)]
     Refused(#[from] QmpRefusal),
-    /// The process ended, or the connection broke, before an answer came. It may have been done.
+    /// The process exited or the connection broke before a response arrived. The command may have been
+    /// executed.
     #[error("QEMU gave no answer to {command}: it may have done it or not")]
-    Unanswered {
-        /// The command.
-        command: String,
-    },
-    /// An answer came, and what belongs to it cannot be read.
+    Unanswered { command: String },
+    /// I/O failed on a file or socket that belongs to the command.
     #[error("QEMU's answer cannot be read: {0}")]
     Io(#[from] io::Error),
 }
 
-/// A command, and who waits for its answer.
+/// A command and the channel for its response.
 #[derive(Debug)]
 pub(crate) struct MonitorRequest {
     pub(crate) command: String,
     pub(crate) arguments: Value,
-    /// Whether QEMU is to take it while another one keeps it busy.
+    /// True if QEMU should execute the command out of band, even while it is busy with another.
     pub(crate) urgent: bool,
     pub(crate) answer: oneshot::Sender<Result<Value, QmpRefusal>>,
 }
 
-/// What became known by the monitor.
+/// A notification from the monitor connection.
 #[derive(Debug)]
 pub(crate) enum MonitorEvent {
-    /// Commands are taken from now on, as they are after each new connection.
+    /// The monitor accepts commands. Sent after every new connection.
     Ready,
-    /// The guest's state, which was asked for.
+    /// The response to a status query.
     Status(RunState),
     Event(Event),
 }
 
 impl MonitorEvent {
-    /// As something that a life is made of.
+    /// Converts the notification into an input for the lifecycle state machine.
     pub(crate) fn to_input(&self) -> Option<ProcessInput<'_>> {
         match self {
             Self::Ready => None,
@@ -69,7 +67,7 @@ impl MonitorEvent {
 pub(crate) struct Monitor {
     link: Option<Link>,
     retry_at: Instant,
-    /// Commands that came before QEMU took any.
+    /// Commands submitted before the monitor was ready.
     early: VecDeque<MonitorRequest>,
 }
 
@@ -82,7 +80,7 @@ struct Link {
     in_flight: BTreeMap<CommandId, ReplyTo>,
 }
 
-/// Who waits for an answer.
+/// The recipient of a command's response.
 #[derive(Debug)]
 enum ReplyTo {
     Caller(oneshot::Sender<Result<Value, QmpRefusal>>),
@@ -95,12 +93,12 @@ impl Monitor {
         Self { link: None, retry_at: Instant::now(), early: VecDeque::new() }
     }
 
-    /// Whether another order is taken.
+    /// Returns true if another command may be submitted.
     pub(crate) fn has_capacity(&self) -> bool {
         self.early.len() + self.link.as_ref().map_or(0, |l| l.in_flight.len()) < MAX_IN_FLIGHT
     }
 
-    /// Gives a command, at once or as soon as QEMU takes one.
+    /// Sends a command, or queues it until the monitor is ready.
     pub(crate) fn submit(&mut self, order: MonitorRequest) {
         match &mut self.link {
             Some(link) if link.ready => link.submit(order),
@@ -108,12 +106,12 @@ impl Monitor {
         }
     }
 
-    /// Asks for the guest's state.
+    /// Queries the guest's run state.
     pub(crate) fn query_status(&mut self) {
         self.send_if_ready("query-status", Value::Null, ReplyTo::Status);
     }
 
-    /// Has QEMU keep the picture of its screen and end.
+    /// Tells QEMU to save a screenshot and exit.
     pub(crate) fn quit(&mut self, picture: &str) {
         self.send_if_ready("screendump", json!({ "filename": picture, "format": "png" }), ReplyTo::Nobody);
         self.send_if_ready("quit", Value::Null, ReplyTo::Nobody);
@@ -126,7 +124,7 @@ impl Monitor {
         }
     }
 
-    /// What comes next. Nothing is lost if this is given up for something else and asked again.
+    /// Waits for the next notifications. Cancel safe.
     pub(crate) async fn next(&mut self, folder: &ProcessDir) -> Vec<MonitorEvent> {
         let mut outputs = Vec::new();
         while outputs.is_empty() {
@@ -147,19 +145,20 @@ impl Monitor {
         outputs.into_iter().filter_map(|output| self.handle_output(output)).collect()
     }
 
-    /// What a process that is gone had said before.
+    /// Returns the notifications that the process sent before it exited.
     pub(crate) async fn drain(mut self) -> Vec<MonitorEvent> {
         let mut outputs = Vec::new();
         if let Some(link) = &mut self.link {
             link.to_send.clear();
-            // Its end of the socket is closed: this comes to an end without waiting.
+            // QEMU's end of the socket is closed, so this loop does not block.
             while link.next(&mut outputs).await.is_ok() {}
         }
         outputs.into_iter().filter_map(|output| self.handle_output(output)).collect()
     }
 
     fn handle_output(&mut self, output: QmpOutput) -> Option<MonitorEvent> {
-        // The connection may have broken after the last of them.
+        // `self.link` is `None` if the connection broke after this output was received. Only events are
+        // passed on in that case.
         match output {
             QmpOutput::Event(event) => return Some(MonitorEvent::Event(event)),
             QmpOutput::Send(bytes) => self.link.as_mut()?.to_send.extend(bytes),
@@ -173,7 +172,7 @@ impl Monitor {
                 ReplyTo::Status => {
                     return result.ok().map(|r| MonitorEvent::Status(RunState::from_response(&r)));
                 }
-                // Who asked may have given up.
+                // Ignore a failed send: the caller may have stopped waiting.
                 ReplyTo::Caller(caller) => drop(caller.send(result)),
                 ReplyTo::Nobody => {}
             },
@@ -201,7 +200,7 @@ impl Link {
         self.in_flight.insert(id, who);
     }
 
-    /// Sends and receives what the socket takes and has.
+    /// Waits until the socket is ready, then writes and reads without blocking.
     async fn next(&mut self, outputs: &mut Vec<QmpOutput>) -> io::Result<()> {
         let both = Interest::READABLE | Interest::WRITABLE;
         let wanted = if self.to_send.is_empty() { Interest::READABLE } else { both };
@@ -222,7 +221,7 @@ impl Link {
     }
 }
 
-/// A socket that is not ready after all is no error.
+/// Maps `WouldBlock` to `None`.
 fn ignore_would_block(result: io::Result<usize>) -> io::Result<Option<usize>> {
     match result {
         Ok(n) => Ok(Some(n)),

@@ -1,4 +1,5 @@
-//! A guest is asked to shut down by who is not its daemon, which may be gone: by its unit, when the host goes down.
+//! Shuts a guest down without the daemon, which may not be running. The VM's systemd unit uses this at host
+//! shutdown.
 
 use crate::process_dir::ProcessDir;
 use holdfast_vm::{Event, HOST_MONITOR, Qmp, QmpOutput, RunState};
@@ -8,13 +9,15 @@ use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, timeout};
 
-/// Guests that have just begun do not listen yet: they are asked again so often.
+/// Interval for repeating the shutdown request. A guest that is still booting ignores it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Asks the guest of the process that works in `dir` to shut down, again and again, and comes back when it has, or when it is none
-/// that could: its process is gone, or it stands still. How long that may take is for the caller to say.
+/// Repeatedly asks the guest of the process in `dir` to shut down.
+///
+/// Returns when the guest has shut down, or if it is paused or its process has exited. Any timeout is up to
+/// the caller.
 pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
-    // Nobody is there any more if this fails.
+    // If connecting fails, the process has already exited.
     let Ok(mut stream) = ProcessDir::open(dir)?.connect(HOST_MONITOR).await else { return Ok(()) };
     let (mut qmp, mut bytes, mut outputs) = (Qmp::new(), [0; 4096], Vec::new());
     let (mut is_ready, mut asked) = (false, None);
@@ -26,7 +29,8 @@ pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
                 0 => return Ok(()),
                 n => qmp.received(&bytes[..n], &mut outputs).map_err(io::Error::other)?,
             },
-            // It has not even begun: it waits for its disks.
+            // The monitor did not become ready in time. QEMU is still waiting for its disks, so there is no
+            // guest to shut down.
             Err(_) if !is_ready => return Ok(()),
             Err(_) => {}
         }

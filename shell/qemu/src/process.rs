@@ -1,7 +1,7 @@
-//! A handle of one QEMU process, as anybody has it who does something with a machine.
+//! The handle through which callers control a QEMU process.
 //!
-//! Nothing here has a deadline of its own but [`Process::stop`]: a QEMU whose disks do not answer may take as long as they
-//! do, also to pause. [`Process::state`] shows what is so, whatever a command waits for.
+//! Only [`Process::stop`] has its own deadline. Other commands, even pause, may block for as long as the
+//! disks are unresponsive. [`Process::state`] stays current while a command is blocked.
 
 use crate::agent::AddressCache;
 use crate::console::{Console, Consoles};
@@ -17,10 +17,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::net::UnixStream;
 use tokio::sync::{Mutex, Notify, broadcast, mpsc, oneshot, watch};
 
-/// So many events wait for a listener before it loses some.
+/// Maximum number of events queued for a subscriber before it loses some.
 const MAX_QUEUED_EVENTS: usize = 64;
 
-/// One QEMU process, while it lives and after.
+/// A handle to a QEMU process. It remains valid after the process exits.
 #[derive(Debug)]
 pub struct Process {
     launch: RwLock<Arc<Launch>>,
@@ -31,15 +31,15 @@ pub struct Process {
     orders: mpsc::Sender<MonitorRequest>,
     stop: Arc<Notify>,
     consoles: Consoles,
-    /// One picture is made at a time: all have the same file.
+    /// Lock that serialises screenshots, which all use the same file.
     picture: Mutex<()>,
-    /// One talks to the guest's agent at a time.
+    /// Lock that serialises requests to the guest agent.
     pub(crate) agent: Mutex<()>,
     pub(crate) address_cache: Mutex<AddressCache>,
 }
 
 impl Process {
-    /// A process that lives. A task keeps it from now on.
+    /// Creates the handle for a live process and spawns its supervisor task.
     pub(crate) fn supervised(launch: Launch, folder: ProcessDir, system: SystemProcess) -> Arc<Self> {
         let (life, seen) = watch::channel(Lifecycle::Starting);
         let (orders, taken) = mpsc::channel(1);
@@ -58,7 +58,7 @@ impl Process {
         process
     }
 
-    /// A process that is gone.
+    /// Creates the handle for a process that has already exited.
     pub(crate) fn exited(launch: Launch, folder: ProcessDir, ending: ExitReason) -> Arc<Self> {
         let (_, seen) = watch::channel(Lifecycle::Ended(ending));
         Arc::new(Self::new(launch, folder, None, seen, mpsc::channel(1).0))
@@ -89,12 +89,12 @@ impl Process {
         }
     }
 
-    /// What it was started with, and the devices that it has by now.
+    /// Returns the launch parameters, including later hot-plug changes.
     pub fn launch(&self) -> Arc<Launch> {
         self.launch.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes note of other devices, for the next daemon, too.
+    /// Records a device change and persists it for the next daemon incarnation.
     pub(crate) fn change_launch(&self, change: &DeviceChange) -> io::Result<()> {
         let mut launch = Launch::clone(&self.launch());
         change.apply(&mut launch);
@@ -107,22 +107,22 @@ impl Process {
         &self.folder
     }
 
-    /// Its number on this host. `None`: it was gone when it was looked for.
+    /// Returns the PID, or `None` if the process had already exited when the restarted daemon found it.
     pub fn pid(&self) -> Option<u32> {
         self.pid
     }
 
-    /// What is known of it, now and from now on.
+    /// Returns a receiver for the current state and its changes.
     pub fn state(&self) -> watch::Receiver<Lifecycle> {
         self.life.clone()
     }
 
-    /// What QEMU tells from now on. Who does not keep up loses events, and is told so.
+    /// Subscribes to future QEMU events. A slow subscriber loses events and gets a `Lagged` error.
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.events.subscribe()
     }
 
-    /// Waits until it is known how the guest is, or how the process ended.
+    /// Waits until the process is neither starting nor stopping.
     pub(crate) async fn settled(&self) -> Lifecycle {
         self.reached(|life| !matches!(life, Lifecycle::Starting | Lifecycle::Stopping(_))).await
     }
@@ -130,47 +130,52 @@ impl Process {
     async fn reached(&self, wanted: impl FnMut(&Lifecycle) -> bool) -> Lifecycle {
         let mut life = self.life.clone();
         let reached = life.wait_for(wanted).await.map(|l| l.clone());
-        // The task that keeps it ends with it, and says so before.
+        // The wait fails if the supervisor task has ended. Return the last state that it published.
         reached.unwrap_or_else(|_| self.life.borrow().clone())
     }
 
-    /// Asks the guest to switch itself off, by its agent and by its power button. It may take its time, or listen to neither.
+    /// Asks the guest to shut down, through both its agent and its power button. The guest may be slow or
+    /// ignore both.
     pub async fn shutdown(&self) -> Result<(), CommandError> {
         self.shut_down_by_agent().await;
         self.execute("system_powerdown", Value::Null).await.map(drop)
     }
 
-    /// Ends the process surely, as a power cut does: with its last picture kept if it still listens, and by force if not.
+    /// Terminates the process, which the guest experiences as a power cut. A responsive QEMU saves a
+    /// screenshot first; an unresponsive one is killed.
     pub async fn stop(&self) -> ExitReason {
         self.stop.notify_one();
         match self.reached(|life| life.exit_reason().is_some()).await {
             Lifecycle::Ended(ending) => ending,
-            // Only a runtime that shuts down stops its tasks before their end.
+            // This happens only if the supervisor task ended before the process, because the Tokio runtime is
+            // shutting down.
             _ => ExitReason::Stopped,
         }
     }
 
-    /// Begins the machine anew, without asking the guest.
+    /// Hard-resets the VM.
     pub async fn reset(&self) -> Result<(), CommandError> {
         self.execute("system_reset", Value::Null).await.map(drop)
     }
 
-    /// Lets the guest stand still. The answer comes when its disks have done what it had asked of them; it stands before.
+    /// Pauses the guest. The CPUs stop immediately, but the call returns only when all in-flight disk
+    /// requests have completed.
     pub async fn pause(&self) -> Result<(), CommandError> {
         self.execute("stop", Value::Null).await.map(drop)
     }
 
-    /// Lets the guest go on, also after an error of a disk: the request that failed is repeated.
+    /// Resumes the guest. After a disk error, QEMU retries the failed request.
     pub async fn resume(&self) -> Result<(), CommandError> {
         self.execute("cont", Value::Null).await.map(drop)
     }
 
-    /// Any command of QEMU's monitor.
+    /// Executes an arbitrary monitor command.
     pub async fn execute(&self, command: &str, arguments: Value) -> Result<Value, CommandError> {
         self.submit(command, arguments, false).await
     }
 
-    /// A command that QEMU takes while another one keeps it busy: `yank`, `migrate-pause` and few others.
+    /// Executes a command even while QEMU is busy with another. Only `yank`, `migrate-pause` and a few others
+    /// allow this.
     pub async fn execute_out_of_band(&self, command: &str, arguments: Value) -> Result<Value, CommandError> {
         self.submit(command, arguments, true).await
     }
@@ -183,22 +188,22 @@ impl Process {
         Ok(answered.await.map_err(|_| unanswered())??)
     }
 
-    /// The guest's first serial port, for as many as want it.
+    /// Opens the guest's first serial port. Any number of clients may have it open.
     pub async fn console(&self) -> io::Result<Console> {
         self.consoles.open(&self.folder).await
     }
 
-    /// The guest's screen, keyboard and mouse, by VNC.
+    /// Opens a VNC connection to the guest's screen, keyboard and mouse.
     pub async fn vnc(&self) -> io::Result<UnixStream> {
         self.folder.connect(SCREEN).await
     }
 
-    /// The last that the guest wrote to its first serial port, also after its end.
+    /// Returns the guest's latest output on its first serial port. Also works after the process has exited.
     pub fn last_console(&self, bytes: usize) -> Vec<u8> {
         self.folder.tail(CONSOLE_LOG, bytes)
     }
 
-    /// A picture of the guest's screen, as PNG. After its end: the last one, if it ended in an orderly way.
+    /// Returns a PNG screenshot. After an orderly exit, returns the final screenshot.
     pub async fn screen(&self) -> Result<Vec<u8>, CommandError> {
         let _one = self.picture.lock().await;
         if self.life.borrow().is_alive() {
@@ -209,12 +214,13 @@ impl Process {
         Ok(read.map_err(io::Error::other)??)
     }
 
-    /// What QEMU itself said last, such as why it ended.
+    /// Returns the last error in QEMU's log, such as the reason why it exited.
     pub fn last_error(&self) -> Option<String> {
         self.folder.last_error()
     }
 
-    /// Has nobody look at its folder any more. The logs and the last picture stay there.
+    /// Clears the process's directory, so that a restarted daemon does not find the process again. The logs
+    /// and the last screenshot remain.
     pub(crate) fn forget(&self) -> io::Result<()> {
         self.folder.forget()
     }

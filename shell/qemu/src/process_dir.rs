@@ -1,10 +1,11 @@
-//! The folder of one process: its working folder, in which its sockets and logs lie, and what it was started with.
+//! The working directory of a QEMU process, which holds its sockets, logs and launch parameters.
 //!
-//! A socket's path has room for 108 bytes, and a folder may lie deeper: sockets are reached through the opened folder.
-//! Logs do not grow for ever: QEMU appends to them, so they are emptied in place, and what was in them is kept once.
+//! Socket paths are limited to 108 bytes, so sockets are reached through the directory's file descriptor.
+//! QEMU keeps its logs open for appending, so they are rotated by copying and truncating. Only one older file
+//! is kept per log.
 //!
-//! Under systemd QEMU is another user, and a guest may have taken it over: it can put anything into its folder. So nothing here
-//! follows a link of its making, nor waits for what is no file.
+//! Under systemd QEMU runs as another user. A guest that has compromised QEMU can put anything into the
+//! directory. This module therefore never follows symlinks there and never blocks on special files.
 
 use holdfast_net::atomic;
 use holdfast_vm::{CONSOLE_LOG, ExitReason, Launch};
@@ -17,17 +18,17 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use tokio::net::{UnixListener, UnixStream};
 
-/// What a process was started with.
+/// The file that stores the launch parameters.
 const LAUNCH: &str = "launch.json";
-/// How it ended.
+/// The file that stores the exit reason.
 const EXIT_REASON: &str = "ending.json";
-/// What QEMU itself said.
+/// QEMU's stdout and stderr.
 pub(crate) const QEMU_LOG: &str = "qemu.log";
-/// The last picture of its screen.
+/// The latest screenshot.
 pub(crate) const SCREENSHOT: &str = "screen.png";
-/// No more is read of any file: a picture of the largest screen has less.
+/// Maximum number of bytes read from any file. This exceeds the largest possible screenshot.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// A log that is longer is begun anew.
+/// Size above which a log is rotated.
 const MAX_LOG_BYTES: u64 = 4 << 20;
 
 #[derive(Debug)]
@@ -37,7 +38,7 @@ pub(crate) struct ProcessDir {
 }
 
 impl ProcessDir {
-    /// Makes the folder of a process that is about to start. It is an error if there is one.
+    /// Creates the directory for a new process. Fails if it already exists.
     pub(crate) fn create(path: &Path, launch: &Launch) -> io::Result<Self> {
         DirBuilder::new().mode(0o700).create(path)?;
         let folder = Self::open(path)?;
@@ -56,27 +57,28 @@ impl ProcessDir {
         &self.path
     }
 
-    /// Lets any user write there, and take away only what is his own. Who is to come this far is for the folders above to say.
+    /// Makes the directory world-writable and sticky, so that QEMU can use it as another user. The parent
+    /// directories restrict access to it.
     pub(crate) fn share(&self) -> io::Result<()> {
         std::fs::set_permissions(&self.path, Permissions::from_mode(0o1777))
     }
 
-    /// What the process was started with. `None`: it is not to be reported any more, or never came to be started.
+    /// Reads the launch parameters. Returns `None` after [`Self::forget`], or if the process never started.
     pub(crate) fn launch(&self) -> io::Result<Option<Launch>> {
         self.json(LAUNCH)
     }
 
-    /// Keeps what it has by now, if that has changed.
+    /// Stores the current launch parameters, replacing any earlier ones.
     pub(crate) fn save_launch(&self, launch: &Launch) -> io::Result<()> {
         atomic::write(&self.path.join(LAUNCH), &serde_json::to_vec_pretty(launch)?, atomic::PRIVATE)
     }
 
-    /// Whether nobody wants to know of a process any more.
+    /// Returns true if the process of the directory at `path` is no longer tracked.
     pub(crate) fn is_forgotten(path: &Path) -> bool {
         !path.join(LAUNCH).exists()
     }
 
-    /// How the process ended, if somebody saw it.
+    /// Reads the exit reason, if a daemon recorded one.
     pub(crate) fn exit_reason(&self) -> io::Result<Option<ExitReason>> {
         self.json(EXIT_REASON)
     }
@@ -89,19 +91,19 @@ impl ProcessDir {
         }
     }
 
-    /// Puts a file there that QEMU writes to. Before it begins, nobody else can.
+    /// Creates a file that QEMU may write to. Call this only before QEMU starts, while no other user can
+    /// write to the directory.
     pub(crate) fn create_shared_file(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let path = self.path.join(name);
         std::fs::write(&path, content)?;
         std::fs::set_permissions(&path, Permissions::from_mode(0o666))
     }
 
-    /// When a file was written to last. None: it cannot be known.
+    /// Returns a file's modification time, or `None` if it is unavailable.
     pub(crate) fn modified_at(&self, name: &str) -> Option<SystemTime> {
         std::fs::symlink_metadata(self.path.join(name)).and_then(|file| file.modified()).ok()
     }
 
-    /// What is in a file.
     pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let file = open_file(OpenOptions::new().read(true), &self.path.join(name))?;
         let mut content = Vec::new();
@@ -109,14 +111,15 @@ impl ProcessDir {
         Ok(content)
     }
 
-    /// Keeps how the process ended for who asks after the daemon was started anew.
+    /// Stores the exit reason, so that it survives a daemon restart.
     pub(crate) fn save_exit_reason(&self, ending: &ExitReason) -> io::Result<()> {
         atomic::write(&self.path.join(EXIT_REASON), &serde_json::to_vec(ending)?, atomic::PRIVATE)
     }
 
-    /// Takes away everything but the logs and the last picture.
+    /// Removes everything except the logs and the last screenshot.
     pub(crate) fn forget(&self) -> io::Result<()> {
-        // What it was started with goes first: without it nobody looks at the folder.
+        // Remove the launch file first. If the rest of the cleanup is interrupted, the directory already
+        // counts as forgotten.
         std::fs::remove_file(self.path.join(LAUNCH))?;
         for entry in std::fs::read_dir(&self.path)?.flatten() {
             let name = entry.file_name();
@@ -129,14 +132,15 @@ impl ProcessDir {
         Ok(())
     }
 
-    /// A connection with one of the process's sockets.
+    /// Connects to one of the process's sockets.
     pub(crate) async fn connect(&self, socket: &str) -> io::Result<UnixStream> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let socket = rustix::fs::openat(&self.opened, socket, flags, Mode::empty())?;
         UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await
     }
 
-    /// A socket that QEMU, which may be another user, can connect with. Who is to come this far is for the folders above to say.
+    /// Creates a socket that QEMU can connect to even as another user. The parent directories restrict access
+    /// to it.
     pub(crate) fn listen(&self, socket: &str) -> io::Result<UnixListener> {
         let path = self.path.join(socket);
         match std::fs::remove_file(&path) {
@@ -148,19 +152,19 @@ impl ProcessDir {
         Ok(listener)
     }
 
-    /// A log to append to.
+    /// Opens QEMU's log for appending.
     pub(crate) fn log(&self) -> io::Result<File> {
         OpenOptions::new().append(true).create(true).open(self.path.join(QEMU_LOG))
     }
 
-    /// The last `bytes` of a log, as far as they are there.
+    /// Returns up to `bytes` bytes from the end of a log, including its rotated part.
     pub(crate) fn tail(&self, name: &str, bytes: usize) -> Vec<u8> {
         let end = read_end(&self.path.join(name), bytes);
         let missing = bytes - end.len();
         [read_end(&self.path.join(format!("{name}.1")), missing), end].concat()
     }
 
-    /// Empties the logs that are too long. What a guest writes at that moment may be lost to the log.
+    /// Rotates logs that exceed the size limit. Output written during the rotation may be lost.
     pub(crate) fn trim_logs(&self) -> io::Result<()> {
         for name in [CONSOLE_LOG, QEMU_LOG] {
             let path = self.path.join(name);
@@ -175,13 +179,13 @@ impl ProcessDir {
         Ok(())
     }
 
-    /// What QEMU said last, without the time and its own name.
+    /// Returns QEMU's last error message, without timestamp and program name.
     pub(crate) fn last_error(&self) -> Option<String> {
         last_error(&String::from_utf8_lossy(&self.tail(QEMU_LOG, 16 << 10)))
     }
 }
 
-/// Opens what is a file, and neither a link nor something that would have the daemon wait.
+/// Opens a regular file. Rejects symlinks, and special files that could block the daemon.
 fn open_file(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let file = options.custom_flags(flags.bits().cast_signed()).open(path)?;
@@ -191,7 +195,7 @@ fn open_file(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     }
 }
 
-/// The end of a file. One that cannot be read has none.
+/// Returns the last `bytes` bytes of a file, or nothing if the file is unreadable.
 fn read_end(path: &Path, bytes: usize) -> Vec<u8> {
     let mut end = Vec::new();
     let read = |end: &mut Vec<u8>| {
@@ -208,7 +212,7 @@ fn read_end(path: &Path, bytes: usize) -> Vec<u8> {
     end
 }
 
-/// The last error in QEMU's log: hints on further lines follow it, and warnings say what did not end it.
+/// Returns the last error in QEMU's log, skipping hints and warnings. Falls back to the last non-empty line.
 fn last_error(log: &str) -> Option<String> {
     let own = |line: &str| line.split_once("qemu-system-x86_64: ").map(|(_, said)| said.to_owned());
     let error = log.lines().rev().filter_map(own).find(|said| !said.starts_with("warning: "));

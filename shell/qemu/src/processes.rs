@@ -1,7 +1,8 @@
-//! All QEMU processes of this host, each with a folder of its own, named by its number.
+//! The registry of QEMU processes on this host. Each has its own directory, named after `Launch::process`.
 //!
-//! A process outlives the daemon, and a daemon that was started anew finds it by its folder. What ended is reported until
-//! somebody says that he knows ([`Processes::forget`]); of the last ones the logs are kept beyond that.
+//! Processes outlive the daemon, and a restarted daemon finds them through their directories. An exited
+//! process is reported until [`Processes::forget`] is called. The logs of the most recently forgotten
+//! processes are kept.
 
 use crate::process::Process;
 use crate::process_dir::ProcessDir;
@@ -16,27 +17,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 use tokio::time::{Duration, timeout};
 
-/// How long a start is watched for its errors. One that waits for its disks longer goes on by itself.
+/// Time to watch a new process for startup errors. If the process is still waiting for its disks afterwards,
+/// its startup continues in the background.
 const STARTUP_WAIT: Duration = Duration::from_secs(3);
-/// Of so many processes that ended and were forgotten, the logs are kept.
+/// Number of processes whose logs are kept after [`Processes::forget`].
 const LOGS_KEPT: usize = 32;
 
-/// Why a process was not started. None is left behind.
+/// The reason why a start failed. No process is left running.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// This host runs no machines.
+    /// This host cannot run VMs.
     #[error("no machine can run on this host: {0}")]
     HypervisorUnavailable(String),
-    /// Each start has a new number.
+    /// An earlier start used the same process ID.
     #[error("process {0} was started before: a start needs a number that no other had")]
     DuplicateId(u64),
-    /// The guest cannot be put on a network.
+    /// The guest cannot be connected to a network.
     #[error("its network: {0}")]
     Network(io::Error),
-    /// QEMU, or systemd, refused.
+    /// QEMU exited during startup, or systemd refused to start it.
     #[error("QEMU does not start: {0}")]
     Ended(String),
-    /// The system refused something.
     #[error("a process cannot be started: {0}")]
     Io(#[from] io::Error),
 }
@@ -50,29 +51,29 @@ pub struct Processes {
 }
 
 impl Processes {
-    /// Those whose folders lie in `dir`, which is made if need be. [`Processes::adopt`] finds the ones that are there.
+    /// Opens the registry in `dir`, creating the directory if needed. Call [`Processes::adopt`] to find
+    /// existing processes.
     pub fn open(dir: PathBuf, host: Hypervisor) -> io::Result<Self> {
-        // Who gets this far may write to the folders of all.
+        // The process directories may be world-writable, so their parent must be private.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         Ok(Self { dir, host, known: Mutex::default() })
     }
 
-    /// What this host can run.
     pub fn host(&self) -> &Hypervisor {
         &self.host
     }
 
-    /// Those that were started or found, and not forgotten.
+    /// Returns all processes that were started or adopted and not yet forgotten.
     pub fn all(&self) -> Vec<Arc<Process>> {
         self.lock().values().cloned().collect()
     }
 
-    /// One of them.
     pub fn get(&self, process: u64) -> Option<Arc<Process>> {
         self.lock().get(&process).cloned()
     }
 
-    /// Starts a process. It comes back with the guest running, or still [`Life::Starting`] if its disks do not answer yet.
+    /// Starts a process. On return the guest is running, or still [`Lifecycle::Starting`] if its disks do not
+    /// respond yet.
     pub async fn start(&self, launch: Launch) -> Result<Arc<Process>, StartError> {
         if let Some(reason) = self.host.unavailable_reason() {
             return Err(StartError::HypervisorUnavailable(reason));
@@ -109,7 +110,7 @@ impl Processes {
         }
     }
 
-    /// Puts guests back on bridges that were made anew under them.
+    /// Reattaches the guests' taps to bridges that were recreated.
     pub async fn reattach_taps(&self) -> io::Result<()> {
         let living: Vec<_> = self.all().into_iter().filter(|p| taps::has_taps(&p.launch())).collect();
         if living.is_empty() {
@@ -122,8 +123,8 @@ impl Processes {
         Ok(())
     }
 
-    /// Finds the processes of an earlier daemon: those that live, with their state, and those that ended and were not
-    /// forgotten, with their end. What is known already is not among them.
+    /// Finds the processes of earlier daemon incarnations, including exited ones that were not forgotten.
+    /// Returns only newly found processes.
     pub async fn adopt(&self) -> io::Result<Vec<Arc<Process>>> {
         let mut found = Vec::new();
         for number in self.process_ids()? {
@@ -139,7 +140,7 @@ impl Processes {
                     found.push(process);
                 }
                 Ok(None) => {}
-                // One folder that cannot be read must not hide the others.
+                // An unreadable directory must not hide the other processes.
                 Err(e) => tracing::error!(process = number, error = %e, "what runs in a folder is not known"),
             }
         }
@@ -148,12 +149,13 @@ impl Processes {
                 process.settled().await;
             }
         };
-        // Those that wait for their disks are still starting.
+        // Ignore a timeout: processes that are waiting for their disks stay in `Starting` and are returned in
+        // that state.
         let _ = timeout(STARTUP_WAIT, all_settled).await;
         Ok(found)
     }
 
-    /// A process that ended is not reported any more. Its logs are kept for a while.
+    /// Stops tracking an exited process. Its logs are kept for a while.
     pub async fn forget(&self, process: u64) -> io::Result<()> {
         let Some(gone) = self.get(process) else { return Ok(()) };
         if gone.state().borrow().exit_reason().is_none() {
@@ -169,13 +171,14 @@ impl Processes {
     fn remove_old_logs(&self) -> io::Result<()> {
         let mut forgotten = self.process_ids()?;
         forgotten.retain(|number| ProcessDir::is_forgotten(&self.path(*number)));
-        // By when they were forgotten: one that ran for a year has a low number.
+        // Sort by directory modification time, which shows when each process was forgotten. IDs do not show
+        // this: a process with a low ID may have run until just now.
         forgotten.sort_by_key(|number| std::fs::metadata(self.path(*number)).and_then(|m| m.modified()).ok());
         let old = forgotten.len().saturating_sub(LOGS_KEPT);
         forgotten[..old].iter().try_for_each(|number| std::fs::remove_dir_all(self.path(*number)))
     }
 
-    /// The numbers that have a folder, the lowest first.
+    /// Returns the process IDs that have a directory, in ascending order.
     fn process_ids(&self) -> io::Result<Vec<u64>> {
         let names = std::fs::read_dir(&self.dir)?.flatten().map(|entry| entry.file_name());
         let mut numbers: Vec<u64> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
@@ -188,12 +191,12 @@ impl Processes {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Process>>> {
-        // No holder leaves it half changed.
+        // Poisoning is harmless: no lock holder leaves the map inconsistent.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The process of a folder, alive or not. `None`: there is nothing to report.
+/// Returns the live or exited process of a directory, or `None` if it was forgotten.
 fn find(path: &Path) -> io::Result<Option<Arc<Process>>> {
     let folder = ProcessDir::open(path)?;
     let Some(launch) = folder.launch()? else { return Ok(None) };

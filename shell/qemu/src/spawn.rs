@@ -1,5 +1,5 @@
-//! How a process is begun where systemd does not keep it: in a session of its own, so that it outlives the daemon. It has no pipe to
-//! the daemon, no terminal, and none of its open files.
+//! Starts QEMU without systemd. The process gets its own session, so that it outlives the daemon. It has no
+//! pipe to the daemon, no terminal, and none of the daemon's open files.
 
 use crate::host::PROGRAM;
 use crate::process_dir::ProcessDir;
@@ -8,16 +8,16 @@ use crate::system::SystemProcess;
 use holdfast_vm::{Launch, command_line};
 use std::process::{Command, Stdio};
 
-/// Begins a process in a session of its own.
+/// Starts a process in a new session.
 pub(crate) fn in_a_session(launch: &Launch, folder: &ProcessDir) -> Result<SystemProcess, StartError> {
     let log = folder.log()?;
     let mut command = Command::new("setsid");
     command.arg(PROGRAM).args(command_line(launch)).current_dir(folder.path());
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    // It is waited for by its descriptor.
+    // `child` needs no `wait` on success, because `SystemProcess` reaps it through its pidfd.
     let mut child = command.spawn()?;
     SystemProcess::child(&child).map_err(|e| {
-        // Nobody would watch it.
+        // Do not leave an unsupervised process running.
         let _ = child.kill().and_then(|()| child.wait());
         StartError::Io(e)
     })

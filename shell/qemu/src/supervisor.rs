@@ -1,7 +1,8 @@
-//! The task that keeps one process: it learns from the monitor and from the system, passes commands on, and sees to it that a
-//! process whose guest will not go on is ended.
+//! The task that supervises one QEMU process. It tracks the state through the monitor and the operating
+//! system, and forwards commands. It terminates the process once the guest has stopped permanently.
 //!
-//! It ends with the process, or when nobody has a handle any more. The process goes on then.
+//! The task ends when the process exits or the last handle is dropped. In the latter case the process keeps
+//! running.
 
 use crate::monitor::{Monitor, MonitorEvent, MonitorRequest};
 use crate::process_dir::{ProcessDir, SCREENSHOT};
@@ -13,9 +14,10 @@ use std::sync::Arc;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until};
 
-/// How long a process has to end by itself once it was told to. One whose disks do not answer cannot.
+/// Time that a process gets to exit after `quit` before it is killed. QEMU cannot exit while its disks are
+/// unresponsive.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the logs and the variables of a UEFI are looked at.
+/// Interval for checking log sizes and UEFI variables.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct Supervisor {
@@ -72,7 +74,7 @@ impl Supervisor {
             self.update_state(&fact, monitor, kill_at);
         }
         if let MonitorEvent::Event(event) = news {
-            // Nobody may be listening.
+            // Ignore the error, which only means that there are no subscribers.
             let _ = self.events.send(event);
         }
     }
@@ -90,14 +92,14 @@ impl Supervisor {
         }
         if !after.is_alive() {
             monitor.quit(SCREENSHOT);
-            // Before its first word it has no guest, and may wait for its disks for good.
+            // Kill a starting process immediately. It has no guest yet and may wait for its disks forever.
             let patience = if before == Lifecycle::Starting { Duration::ZERO } else { QUIT_TIMEOUT };
             *kill_at = Some(Instant::now() + patience);
         }
         self.life.send_replace(after);
     }
 
-    /// The process is gone: how, is kept before anybody is told.
+    /// Handles the exit of the process. Persists the exit reason before publishing it.
     async fn on_exit(mut self, monitor: Monitor) {
         let mut life = self.life.borrow().clone();
         for news in monitor.drain().await {
@@ -122,7 +124,8 @@ impl Supervisor {
     }
 }
 
-/// Does what may wait for a disk where it holds up nobody. An error is told: the process does not depend on it.
+/// Runs file I/O on the blocking thread pool. Errors are only logged, because the process does not depend on
+/// the result.
 async fn blocking(what: &'static str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
     match tokio::task::spawn_blocking(work).await {
         Ok(Ok(())) => {}

@@ -1,7 +1,7 @@
-//! A process as the system sees it: found by its working folder, held by a descriptor that no other process can take over.
+//! A QEMU process at the operating system level. It is held by a pidfd, which is safe against PID reuse.
 //!
-//! No file says which process is ours: one that is written after a start is missing when the daemon dies between the two. A
-//! process of ours is the one that works in its folder and has its machine's UUID in its command line.
+//! There is no PID file, because the daemon could die between starting the process and writing the file. A
+//! process is identified by its working directory and the VM's UUID on its command line.
 
 use crate::process_dir::ProcessDir;
 use rustix::process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions};
@@ -19,19 +19,20 @@ pub(crate) struct SystemProcess {
 }
 
 impl SystemProcess {
-    /// A child of ours that nobody has waited for, so that its number is still its own.
+    /// Wraps a child process. The child must not have been reaped, or its PID could have been reused.
     pub(crate) fn child(child: &std::process::Child) -> io::Result<Self> {
         Self::hold(Pid::from_child(child))
     }
 
-    // What took its place is unsafe, for types whose descriptor changes. An `OwnedFd` has the same one always.
+    // Keep the deprecated `AsyncFd::with_interest`, because its replacement is `unsafe`. The deprecation
+    // concerns types that can change their descriptor, which an `OwnedFd` never does.
     #[allow(deprecated)]
     fn hold(pid: Pid) -> io::Result<Self> {
         let descriptor = rustix::process::pidfd_open(pid, PidfdFlags::empty())?;
         Ok(Self { pid, descriptor: AsyncFd::with_interest(descriptor, Interest::READABLE)? })
     }
 
-    /// The process that works in a folder and has `word` as an argument.
+    /// Finds the process whose working directory is `folder` and that has `word` as an argument.
     pub(crate) fn find(folder: &ProcessDir, word: &str) -> io::Result<Option<Self>> {
         let own = folder.path().metadata()?;
         let own = (own.dev(), own.ino());
@@ -39,7 +40,7 @@ impl SystemProcess {
             let number = entry.file_name().to_str().and_then(|n| n.parse().ok()).and_then(Pid::from_raw);
             let Some(pid) = number.filter(|_| is_ours(&entry.path(), own, word)) else { continue };
             let Ok(process) = Self::hold(pid) else { continue };
-            // Its number may have gone to another process before it was held.
+            // Check again, because the PID may have been reused before the pidfd was opened.
             if is_ours(&entry.path(), own, word) {
                 return Ok(Some(process));
             }
@@ -51,16 +52,17 @@ impl SystemProcess {
         self.pid.as_raw_nonzero().get().unsigned_abs()
     }
 
-    /// Comes back when the process is gone.
+    /// Waits until the process exits.
     pub(crate) async fn exited(&self) {
         if let Err(e) = self.descriptor.readable().await {
-            // Only a runtime that shuts down says so.
+            // Waiting on the pidfd fails only while the Tokio runtime is shutting down. Never return then,
+            // because the process may still be running.
             tracing::debug!(error = %e, "a process is not watched any longer");
             std::future::pending::<()>().await;
         }
     }
 
-    /// Ends it at once.
+    /// Sends SIGKILL.
     pub(crate) fn kill(&self) {
         if let Err(e) = rustix::process::pidfd_send_signal(self.descriptor.get_ref(), Signal::KILL)
             && e != rustix::io::Errno::SRCH
@@ -69,7 +71,7 @@ impl SystemProcess {
         }
     }
 
-    /// How it ended, if it was a child of this daemon. The system forgets it with that.
+    /// Reaps the process and describes its exit status. Returns `None` if it is not a child of this daemon.
     pub(crate) fn status(&self) -> Option<String> {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
         let status = rustix::process::waitid(WaitId::PidFd(self.descriptor.get_ref().as_fd()), options);

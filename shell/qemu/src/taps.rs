@@ -1,5 +1,7 @@
-//! The taps by which guests are on a bridge of this host. Each is made before its process and taken away when that is
-//! forgotten; what a process was started with says which are its, so that none is left behind by a daemon that ended meanwhile.
+//! The tap devices that connect guests to this host's bridges.
+//!
+//! A tap is created before its process starts and removed when the process is forgotten. The stored launch
+//! parameters list the taps, so a daemon restart does not leak any.
 
 use crate::links::{self, Link, disable_ipv6, run};
 use crate::unit;
@@ -24,12 +26,11 @@ fn tap(interface: &LaunchInterface) -> Option<Tap<'_>> {
     }
 }
 
-/// Whether a process needs any.
 pub(crate) fn has_taps(launch: &Launch) -> bool {
     !taps(&launch.interfaces).is_empty()
 }
 
-/// Makes the taps of interfaces that a process is about to get.
+/// Creates the taps for interfaces that a process is about to get.
 pub(crate) async fn create(interfaces: &[LaunchInterface], is_unit: bool) -> io::Result<()> {
     let taps = taps(interfaces);
     if taps.is_empty() {
@@ -37,7 +38,7 @@ pub(crate) async fn create(interfaces: &[LaunchInterface], is_unit: bool) -> io:
     }
     let links = links::all().await?;
     let user = rustix::process::geteuid().as_raw().to_string();
-    // One that belongs to nobody could be opened by anybody.
+    // Restrict the tap to QEMU's group or user. Any user could open a tap that has no owner.
     let owner = if is_unit { ["group", unit::GROUP] } else { ["user", &user] };
     for tap in taps {
         run(&[&["tuntap", "add", "dev", tap.name, "mode", "tap"][..], &owner].concat()).await?;
@@ -47,7 +48,8 @@ pub(crate) async fn create(interfaces: &[LaunchInterface], is_unit: bool) -> io:
     Ok(())
 }
 
-/// Puts the taps of a process back into their bridges: one that was made anew has none.
+/// Reattaches a process's taps to their bridges. This is needed after a bridge was recreated, because it then
+/// has no ports.
 pub(crate) async fn reattach(launch: &Launch, links: &[Link]) -> io::Result<()> {
     let find = |name: &str| links.iter().find(|link| link.name == name);
     let fell_off =
@@ -58,7 +60,7 @@ pub(crate) async fn reattach(launch: &Launch, links: &[Link]) -> io::Result<()> 
     Ok(())
 }
 
-/// Takes away the taps of interfaces that no process has any more.
+/// Removes the taps of interfaces that are no longer in use.
 pub(crate) async fn remove(interfaces: &[LaunchInterface]) -> io::Result<()> {
     let taps = taps(interfaces);
     if taps.is_empty() {
@@ -75,7 +77,8 @@ impl Tap<'_> {
     async fn join(&self, links: &[Link]) -> io::Result<()> {
         let bridge = links.iter().find(|link| link.name == self.bridge && link.is_bridge());
         let bridge = bridge.ok_or_else(|| io::Error::other(format!("there is no bridge {}", self.bridge)))?;
-        // A bridge has the lowest address of its ports, and the smallest of their MTUs: a tap is to change neither.
+        // Give the tap a high MAC address (`fe:...`) and the bridge's MTU. A bridge takes the lowest MAC
+        // address and the smallest MTU of its ports, and the tap must change neither.
         let [_, a, b, c, d, e] = self.mac;
         let (mac, mtu) = (mac_text([0xfe, a, b, c, d, e]), bridge.mtu.to_string());
         run(&["link", "set", "dev", self.name, "address", &mac, "mtu", &mtu]).await?;

@@ -1,8 +1,10 @@
-//! A process in a unit of systemd's, `holdfast-vm-NAME-NUMBER`: it outlives the daemon, runs as a user of its own, and ends with
-//! its host, before the storage does and after its guest was asked ([`shut_down_guest`]).
+//! Runs QEMU in a transient systemd unit, `holdfast-vm-NAME-NUMBER`. The process outlives the daemon and runs
+//! as its own user. At host shutdown the unit asks the guest to shut down (`power_button.rs`) and stops
+//! before the storage does.
 //!
-//! Nobody has to clean up: a unit that has ended is gone, however it ended. Source: systemd.exec(5) and systemd.service(5) of
-//! systemd 252.
+//! No cleanup is needed: systemd removes a stopped unit, even if it failed.
+//!
+//! Source: systemd.exec(5) and systemd.service(5) of systemd 252.
 
 use crate::host::PROGRAM;
 use crate::process_dir::{ProcessDir, QEMU_LOG};
@@ -14,24 +16,26 @@ use tokio::process::Command;
 
 /// The daemon's own unit.
 const DAEMON: &str = "holdfast.service";
-/// The longest name of a machine that its unit shows.
+/// Maximum length of the VM name within a unit name.
 const MAX_NAME_IN_UNIT: usize = 100;
-/// Where a process sees its folder, and beside it that of the disks' socket. The way to where these are on the host is open to root only.
+/// The path inside a unit's sandbox where QEMU's working directory and the directory of the NBD socket are
+/// mounted. The mounts are needed because only root can access the real paths.
 const SANDBOX_MOUNT_DIR: &str = "/mnt";
-/// The host's name servers where systemd-resolved is between, which listens on the loopback only.
+/// The file that lists systemd-resolved's upstream DNS servers. QEMU's unit uses it as `/etc/resolv.conf`,
+/// because the local resolver listens only on the loopback, which the unit may not reach.
 const NAME_SERVERS: &str = "/run/systemd/resolve/resolv.conf";
-/// Keeps a process from the host's loopback.
+/// The option that blocks a unit's access to the host's loopback.
 const NO_LOOPBACK: &str = "--property=IPAddressDeny=localhost";
-/// Who may use /dev/kvm, and the taps of guests. systemd makes this group on every host.
+/// The group that may use `/dev/kvm` and the guests' taps. systemd creates it on every host.
 pub(crate) const GROUP: &str = "kvm";
-/// How long a guest may take to shut down when its host does.
+/// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
 
-/// Has systemd begin a process.
+/// Starts a process in a transient unit.
 pub(crate) async fn start(launch: &Launch, folder: &ProcessDir) -> Result<SystemProcess, StartError> {
     folder.share()?;
     let output = Command::new("systemd-run").args(arguments(launch, folder)).output().await?;
-    // A process that ended at once is known by its log.
+    // Look for the new process. If it has already exited, report the reason from QEMU's log.
     if let Some(process) = SystemProcess::find(folder, &uuid_text(launch.uuid))? {
         return Ok(process);
     }
@@ -39,27 +43,29 @@ pub(crate) async fn start(launch: &Launch, folder: &ProcessDir) -> Result<System
     Err(StartError::Ended(folder.last_error().unwrap_or(said)))
 }
 
-/// Sees to it that a process that was not found will not come either: systemd may have been told to start it by a daemon that
-/// ended in that moment.
+/// Stops the systemd unit for `launch` when a restarted daemon finds no process for it. The previous daemon
+/// may have requested the start just before it exited, and the unit must not start later.
 pub(crate) async fn cancel_start(launch: &Launch) {
-    // It fails for a unit that is not there, as it should be.
+    // Ignore failure: the command fails if the unit does not exist, which is the normal case.
     let _ = Command::new("systemctl").args(["stop", &name(launch)]).output().await;
 }
 
-/// Whether this host goes down, or its storage is stopped with its machines: nothing starts then, and what ends does so for that
-/// reason, whatever its guest said.
+/// Returns true if the host is shutting down, or the daemon is being stopped together with its VMs. No VM
+/// starts then, and every exit is attributed to the shutdown, regardless of what the guest reported.
 pub async fn is_host_shutting_down() -> bool {
     let jobs = Command::new("systemctl").args(["list-jobs", "--no-legend", "--plain"]).output().await;
     jobs.is_ok_and(|output| has_shutdown_job(&String::from_utf8_lossy(&output.stdout)))
 }
 
-/// Whether one of systemd's jobs is the end of the host or of its daemon. A line: `91 shutdown.target start waiting`.
+/// Returns true if a systemd job shuts down the host or stops the daemon. Example line:
+/// `91 shutdown.target start waiting`.
 fn has_shutdown_job(jobs: &str) -> bool {
     let mut jobs = jobs.lines().map(|line| line.split_whitespace().skip(1).take(2).collect::<Vec<_>>());
     jobs.any(|job| job == ["shutdown.target", "start"] || job == [DAEMON, "stop"])
 }
 
-/// Whether a process can be kept from the host's loopback. Where the kernel cannot, systemd starts it all the same: so one tries to send something.
+/// Tests whether systemd can block access to the host's loopback, by sending a packet from a unit. A real
+/// packet is needed, because systemd starts the unit even if the kernel cannot enforce the block.
 pub(crate) fn guards_loopback() -> bool {
     let mut command = std::process::Command::new("systemd-run");
     command.args(["--quiet", "--collect", "--service-type=oneshot", NO_LOOPBACK, "--"]);
@@ -71,13 +77,13 @@ fn name(launch: &Launch) -> String {
     format!("holdfast-vm-{}-{}.service", sanitise_name(&launch.name), launch.process)
 }
 
-/// A machine's name as any unit may have it.
+/// Makes a VM name valid for use in a unit name.
 fn sanitise_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '_' };
     name.chars().take(MAX_NAME_IN_UNIT).map(plain).collect()
 }
 
-/// The arguments of `systemd-run`.
+/// Returns the arguments for `systemd-run`.
 fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
     let path = folder.path().display();
     let disks = folder.path().with_file_name(DISKS_DIR);
@@ -90,7 +96,8 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
         NO_LOOPBACK.into(),
     ];
     let mut properties = vec![
-        // A user for this unit alone, who gains no privileges, and for whom everything but a /tmp of his own is read-only.
+        // The unit gets its own user, which cannot gain privileges. Everything except a private `/tmp` is
+        // read-only.
         "DynamicUser=yes".into(),
         format!("TemporaryFileSystem={SANDBOX_MOUNT_DIR}:ro"),
         format!("BindPaths={path}:{SANDBOX_MOUNT_DIR}/vm"),
@@ -102,15 +109,18 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
         "DevicePolicy=closed".into(),
         "DeviceAllow=/dev/kvm rw".into(),
         "DeviceAllow=/dev/net/tun rw".into(),
-        // A start is for once: `systemctl restart` would bring a process back that nobody knows any more.
+        // Allow only one start: the console log exists once QEMU has run. Otherwise `systemctl restart` would
+        // revive a process that the daemon no longer tracks.
         format!("ExecStartPre=test ! -e {CONSOLE_LOG}"),
-        // Each disk takes two for each of the guest's processors.
+        // Raise the limit on open files, because each disk needs two file descriptors per guest CPU.
         "LimitNOFILE=65536".into(),
-        // What is started after another unit is stopped before it. The daemon's end is not the machine's.
+        // `After=` stops the VM before the daemon. It only sets the order, so the VM survives an exit of the
+        // daemon.
         format!("After={DAEMON}"),
         "ExecStop=-holdfast vm power-button .".into(),
         format!("TimeoutStopSec={SHUTDOWN_SECONDS}"),
-        // What has not shut down by then loses its power. Asked to end, QEMU would wait for disks that may be gone.
+        // Kill a guest that has not shut down in time. On SIGTERM, QEMU would wait for disks that may be
+        // unavailable.
         "KillSignal=SIGKILL".into(),
         "SuccessExitStatus=SIGKILL".into(),
     ];
@@ -119,7 +129,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
     }
     arguments.extend(properties.into_iter().map(|p| format!("--property={p}")));
     arguments.extend(["--".into(), PROGRAM.into()]);
-    // systemd would put its own variables in.
+    // Escape `$`, which systemd would expand.
     arguments.extend(command_line(launch).into_iter().map(|a| a.replace('$', "$$")));
     arguments
 }

@@ -1,9 +1,11 @@
-//! The variables of a machine's UEFI. A UEFI writes them byte by byte, thousands of times while it boots, so QEMU has them in a file beside
-//! the process. The machine's own volume has them for its next process, wherever that is.
+//! Persists a VM's UEFI variables.
 //!
-//! The volume has two copies, each with a number and a checksum. The older one is written over, and of those that are whole the later one
-//! counts. They are kept once they have not changed for a moment: what a UEFI wrote just before its host died is lost, as if the power
-//! had failed before it wrote that.
+//! UEFI writes its variables byte by byte, thousands of times per boot, so QEMU uses a local file. The file
+//! is saved to a volume of the VM, where the next process finds it on any host.
+//!
+//! The volume holds two copies, each with a sequence number and a checksum. A save overwrites the older copy,
+//! and a load uses the newest intact one. The file is saved once it has been unchanged for a moment. Changes
+//! made just before a host failure are lost, as if the power had failed slightly earlier.
 
 use crate::host::UEFI_VARIABLES;
 use crate::process_dir::ProcessDir;
@@ -20,27 +22,30 @@ use tokio::task::JoinHandle;
 use tokio::time::{Duration, timeout};
 
 const MAGIC: [u8; 8] = *b"HFUEFIVR";
-/// Before each copy stands its head: magic, number (8 bytes), length (4), crc32c of the number, the length and the copy (4).
+/// Size of the header before each copy. It holds the magic, the sequence number (8 bytes), the length (4),
+/// and a crc32c (4) over number, length and content.
 const HEAD_BYTES: usize = 4096;
 const HEAD_USED: usize = 24;
 const COPIES: usize = 2;
-/// They are kept when nothing has changed for so long.
+/// Time for which the variables must be unchanged before they are saved.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
-/// How long a volume may take. What could not be kept is kept later.
+/// Timeout for volume I/O. A failed save is retried later.
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same for a process that has ended. Whoever waits for its end is not to wait for its disks.
+/// Timeout for the save after a process exits. It is short, so that unresponsive disks do not hold up
+/// reporting the exit.
 const FINAL_SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The size of the volume for variables of so many bytes.
+/// Returns the volume size needed for a variables file of `variables` bytes.
 pub fn volume_bytes(variables: u64) -> u64 {
     COPIES as u64 * (HEAD_BYTES as u64 + variables.next_multiple_of(HEAD_BYTES as u64))
 }
 
-/// Puts the variables where a process that is about to begin finds them, if it boots with a UEFI.
+/// Creates the variables file for a process that is about to start. Does nothing for a BIOS guest.
 pub(crate) async fn fetch(launch: &Launch, folder: &ProcessDir) -> Result<(), StartError> {
     let Firmware::Uefi { variables, .. } = &launch.firmware else { return Ok(()) };
     let new = tokio::fs::read(UEFI_VARIABLES).await?;
-    // A guest that comes brings its own.
+    // Load the saved variables from their volume, except on a migration target, which receives them with the
+    // guest's state.
     let kept = match launch.incoming {
         true => None,
         false => {
@@ -52,20 +57,21 @@ pub(crate) async fn fetch(launch: &Launch, folder: &ProcessDir) -> Result<(), St
     Ok(())
 }
 
-/// Keeps the variables of a process while it lives.
+/// The state for saving the UEFI variables of a running process.
 #[derive(Debug)]
 pub(crate) struct VariableSaver {
     export: String,
-    /// When those changed that are kept.
+    /// The file's modification time when the last save started.
     saved_mtime: Option<SystemTime>,
-    /// Whether it worked.
+    /// The latest save task, which returns true on success.
     save_task: Option<JoinHandle<bool>>,
-    /// Before its guest has come a process has the variables of a new one, which nobody is to have.
+    /// True if the file holds the guest's variables. A migration target starts with the defaults, which must
+    /// not be saved.
     belongs_to_guest: bool,
 }
 
 impl VariableSaver {
-    /// None: it boots with a BIOS.
+    /// Creates the saver for a UEFI guest. Returns `None` for a BIOS guest.
     pub(crate) fn for_launch(launch: &Launch) -> Option<Self> {
         match &launch.firmware {
             Firmware::Bios => None,
@@ -78,7 +84,7 @@ impl VariableSaver {
         }
     }
 
-    /// Keeps them if they have changed, and if nothing has changed since.
+    /// Starts a save if the variables have changed and have then been stable for `SAVE_DELAY`.
     pub(crate) async fn save_if_changed(&mut self, folder: &Arc<ProcessDir>, life: &Lifecycle) {
         self.belongs_to_guest |= *life == Lifecycle::Running;
         if !self.belongs_to_guest || self.save_task.as_ref().is_some_and(|keeping| !keeping.is_finished()) {
@@ -103,9 +109,9 @@ impl VariableSaver {
         }));
     }
 
-    /// Keeps what the process left.
+    /// Saves the remaining changes after the process has exited.
     pub(crate) async fn save_on_exit(self, folder: &ProcessDir) {
-        // What is under way writes to the same volume.
+        // Wait for a save in progress, which writes to the same volume.
         if let Some(keeping) = self.save_task {
             let _ = timeout(FINAL_SAVE_TIMEOUT, keeping).await;
         }
@@ -125,7 +131,7 @@ fn warn_on_error(folder: &ProcessDir, kept: io::Result<()>) -> bool {
     .is_ok()
 }
 
-/// A copy in the volume.
+/// A copy of the variables in the volume.
 #[derive(Debug, PartialEq, Eq)]
 struct StoredCopy {
     place: usize,
@@ -133,7 +139,7 @@ struct StoredCopy {
     content: Vec<u8>,
 }
 
-/// The later one of those that are whole.
+/// Returns the newest intact copy.
 fn latest(volume: &[u8]) -> Option<StoredCopy> {
     let places = volume.chunks_exact((volume.len() / COPIES).max(1)).enumerate();
     places.filter_map(|(place, bytes)| read_copy(place, bytes)).max_by_key(|copy| copy.number)
@@ -157,7 +163,7 @@ fn head_of(number: u64, content: &[u8]) -> [u8; HEAD_USED] {
     head
 }
 
-/// A copy as it is written: whole blocks.
+/// Encodes a copy with its header, padded to whole blocks.
 fn encode_copy(number: u64, content: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; HEAD_BYTES + content.len().next_multiple_of(HEAD_BYTES)];
     bytes[..HEAD_USED].copy_from_slice(&head_of(number, content));
@@ -191,12 +197,13 @@ async fn read_volume(folder: &ProcessDir, export: &str) -> io::Result<Vec<u8>> {
     Ok(volume)
 }
 
-/// A file that only we can come to: a guest that has taken over its QEMU could put a link into the folder of that.
+/// Returns a temporary path outside the process directory, where a compromised QEMU cannot plant a symlink.
 fn private_temp_path(folder: &ProcessDir, what: &str) -> std::path::PathBuf {
     folder.path().with_extension(what)
 }
 
-/// The volume, as QEMU's tools take it. A socket's path has room for 108 bytes: it is named from the process's folder.
+/// Returns the `--image-opts` string for the volume. The socket path is relative to the process directory, to
+/// stay within 108 bytes.
 fn image(export: &str) -> String {
     let socket = Path::new("..").join(DISKS_DIR).join(DISKS);
     let server = format!("file.server.type=unix,file.server.path={}", socket.display());
@@ -224,7 +231,7 @@ mod tests {
         assert_eq!(volume.len() as u64, volume_bytes(5));
         let later_one = StoredCopy { place: 0, number: 8, content: b"later".to_vec() };
         assert_eq!(latest(&volume), Some(later_one));
-        // A host died while it wrote that one.
+        // Corrupt the later copy, as if the host had failed while writing it. The older copy must be used.
         for at in [0, 9, 17, 21, HEAD_BYTES + 2] {
             let mut torn = volume.clone();
             torn[at] ^= 1;

@@ -1,17 +1,18 @@
-//! The blocks of the ring: bytes in, records out. Each has its own checksum, so that damage takes nothing beside it.
+//! Encoding and decoding of the blocks in the recorder's ring file. Each block has its own checksum, so a
+//! corrupt block does not affect the others.
 
 use crate::record::Record;
 use holdfast_checksum::crc32c;
 use std::collections::BTreeMap;
 
-/// The size of a block: what disks write whole or not at all, if they keep to it.
+/// Block size: the unit that well-behaved disks write atomically.
 pub const BLOCK_BYTES: usize = 4096;
 const MAGIC: &[u8; 8] = b"HFRECORD";
 const VERSION: u16 = 1;
-/// The checksum covers everything behind it.
+/// Offset of the first byte covered by the checksum, directly after the checksum field.
 const CHECKSUM_START: usize = 12;
 const HEADER_BYTES: usize = 24;
-/// Before each record stands its length.
+/// Size of the length prefix of each record.
 const LENGTH_BYTES: usize = 2;
 
 /// A block that is being filled.
@@ -30,7 +31,7 @@ impl Block {
         self.records.is_empty()
     }
 
-    /// Adds a record. False: there is no room for it.
+    /// Adds a record. Returns false if it does not fit.
     pub(crate) fn push(&mut self, record: &[u8]) -> bool {
         let has_room = HEADER_BYTES + self.records.len() + LENGTH_BYTES + record.len() <= BLOCK_BYTES;
         if has_room {
@@ -40,7 +41,7 @@ impl Block {
         has_room
     }
 
-    /// The block as it stands in the file.
+    /// Returns the on-disk encoding of the block.
     pub(crate) fn bytes(&self) -> Vec<u8> {
         let mut bytes = vec![0; BLOCK_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
@@ -53,7 +54,7 @@ impl Block {
         bytes
     }
 
-    /// The newest whole block of a piece of a file.
+    /// Returns the newest valid block in `file`, which may be the whole ring file or a chunk of it.
     pub(crate) fn newest(file: &[u8]) -> Option<Self> {
         let (number, records) = valid_blocks(file).pop_last()?;
         Some(Self { number, records: records.to_vec() })
@@ -63,7 +64,8 @@ impl Block {
         decode_records(&self.records)
     }
 
-    /// Its place in the order of all that was ever written.
+    /// Returns a key that sorts blocks in the order in which they were written. A block is rewritten as it
+    /// fills, so for equal block numbers the longer version is newer.
     pub(crate) fn write_order(&self) -> (u64, usize) {
         (self.number, self.records.len())
     }
@@ -73,7 +75,7 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..at + N)?.try_into().ok()
 }
 
-/// The number of a whole block, and its records.
+/// Returns the number and record bytes of a block, or `None` if the block is invalid.
 fn parse(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let is_ours = bytes.len() == BLOCK_BYTES
         && bytes.starts_with(MAGIC)
@@ -86,7 +88,8 @@ fn parse(bytes: &[u8]) -> Option<(u64, &[u8])> {
     Some((u64::from_le_bytes(number(bytes, 16)?), bytes[HEADER_BYTES..].get(..length)?))
 }
 
-/// The whole blocks of a file by their numbers, each as it was written last: one that is not full yet stands in the file twice.
+/// Returns the record bytes of each valid block, by block number. A block is rewritten as it fills, so the
+/// file may contain several versions of it. The longest version is the latest and wins.
 fn valid_blocks(file: &[u8]) -> BTreeMap<u64, &[u8]> {
     let mut blocks: BTreeMap<u64, &[u8]> = BTreeMap::new();
     for (number, records) in file.chunks_exact(BLOCK_BYTES).filter_map(parse) {
@@ -98,7 +101,7 @@ fn valid_blocks(file: &[u8]) -> BTreeMap<u64, &[u8]> {
     blocks
 }
 
-/// The records of a block.
+/// Decodes the records of a block.
 fn decode_records(mut records: &[u8]) -> impl Iterator<Item = Record> {
     let bytes = std::iter::from_fn(move || {
         let length = usize::from(u16::from_le_bytes(number(records, 0)?));
@@ -106,11 +109,11 @@ fn decode_records(mut records: &[u8]) -> impl Iterator<Item = Record> {
         records = &records[LENGTH_BYTES + length..];
         Some(record)
     });
-    // One of a later version may be of a kind that this one does not know.
+    // Skip unknown record kinds, which a newer version may have written.
     bytes.filter_map(|record| postcard::from_bytes(record).ok())
 }
 
-/// Every record of a ring's file, or of a piece or a damaged copy of one, in the order in which they were written.
+/// Returns all records of a ring file in write order. The file may be partial or damaged.
 pub fn records(file: &[u8]) -> impl Iterator<Item = Record> {
     valid_blocks(file).into_values().flat_map(decode_records)
 }

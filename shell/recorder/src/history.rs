@@ -1,26 +1,33 @@
-//! What a ring tells of the time around a moment: its records in, facts for an account out. Pure.
+//! Builds a host's history around a given time from its flight recorder records, for an incident report.
+//! Performs no I/O.
 
 use crate::record::{DiskUse, Link, Peer, Record, RecordData, Vitals};
 use holdfast_account::{KernelMessage, LinkChange, RecordedPeriod, RecorderHistory, Silence, StuckDisk};
 use std::collections::BTreeMap;
 
-/// So long before and after the moment everything is told.
+/// Time span before and after `around_ms` for which `history` reports kernel messages, link changes, stuck
+/// disks and silent peers.
 const WINDOW_MS: u64 = 600_000;
-/// Seconds that a busy host may leave out of its record.
+/// Largest gap between samples that still counts as continuous recording. It exceeds the one-second sample
+/// interval, because a busy host may skip samples.
 const GAP_MS: u64 = 5_000;
-/// A node that is not heard for so long is silent, and a disk that does not answer for so many seconds is stuck.
+/// Time without heartbeats after which a node counts as silent. `STUCK_SECONDS` is the corresponding
+/// threshold for disks.
 const SILENT_MS: u64 = 3_000;
 const STUCK_SECONDS: u32 = 3;
-/// Messages of the kernel that say that something is wrong have this level or a lower one.
+/// Kernel log level of warnings. Lower levels are more severe.
 const WARNING: u8 = 4;
-/// Of each kind of fact only so many are told, the newest.
+/// Maximum length of each list in a `RecorderHistory`, such as the kernel messages. The newest entries are
+/// kept.
 const MAX_FACTS: usize = 500;
 
-/// Gathers the facts. Records come in the order in which they were written.
+/// Builds the host's history around `around_ms`: recorded periods, silent peers, link changes, stuck disks
+/// and kernel warnings. The records must be in write order.
 pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> RecorderHistory {
     let mut history = History::default();
     for Record { at_ms, what } in records {
-        // What begins and ends is followed all the time; the rest counts near the moment.
+        // Use disk and kernel records only near `around_ms`. Process all vitals, peer and link records,
+        // because they track states that may have begun much earlier.
         let is_near = at_ms.abs_diff(around_ms) <= WINDOW_MS;
         match what {
             RecordData::Vitals(vitals) => history.add_vitals(at_ms, vitals),
@@ -48,7 +55,7 @@ pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> Recorde
 struct History {
     recorded: RecorderHistory,
     last: Vitals,
-    /// Interfaces with a carrier, and those without.
+    /// Last known carrier state of each network interface.
     links: BTreeMap<String, bool>,
 }
 
@@ -124,7 +131,7 @@ mod tests {
 
     const NOON: u64 = 1_800_000_000_000;
 
-    /// A second of a daemon of that boot.
+    /// Returns a vitals record for second `at`, with the given boot ID and daemon start time.
     fn second(at: u64, boot: u32, began_ms: u64) -> Record {
         let vitals = Vitals { boot, began_ms, up_ms: at * 1000, memory_free_mib: 100, ..Vitals::default() };
         Record { at_ms: NOON + at * 1000, what: RecordData::Vitals(vitals) }
@@ -144,7 +151,7 @@ mod tests {
         let mut records = Vec::new();
         for at in 0..20 {
             let at_ms = NOON + at * 1000;
-            // Heard last in second 5, and again in second 12.
+            // Heartbeats stop after second 5 and resume in second 12.
             let silent_ms = if (5..12).contains(&at) { (at - 5) * 1000 } else { 0 };
             let peer = Peer { node: 2, silent_ms: Some(silent_ms), sent: 0, lost: 0 };
             let answered = u32::from(at < 8);

@@ -1,44 +1,47 @@
-//! The kernel's messages, by /dev/kmsg (Documentation/ABI/testing/dev-kmsg): each once, from the last one known on. Where it cannot be
-//! read there are none. A kernel that says more than the ring can keep is heard in part, the worst first.
+//! Reads kernel messages from /dev/kmsg (Documentation/ABI/testing/dev-kmsg), resuming after the last
+//! recorded message. If the device is unreadable, no messages are recorded. A rate limit keeps a flood of
+//! messages from overwriting the other records in the ring file. Severe messages have priority.
 
 use crate::record::KernelMessage;
 use rustix::fs::{Mode, OFlags, open};
 use rustix::io::Errno;
 use std::os::fd::OwnedFd;
 
-/// A longer message is cut.
+/// Maximum message length in bytes. Longer messages are truncated.
 const MAX_TEXT_BYTES: usize = 1000;
-/// The kernel gives a message whole or not at all.
+/// Size of the read buffer. The kernel returns a message only if it fits completely.
 const BUFFER: usize = 8192;
-/// Messages that are looked at in one go.
+/// Maximum number of messages read per poll.
 const MAX_MESSAGES_PER_POLL: usize = 2000;
-/// What may be kept: so much at once, and then so much a second. A day of that is a sixth of the ring.
+/// Burst size of the rate limit for kernel messages, in bytes. At the sustained rate of `BYTES_PER_SECOND`,
+/// one day of messages fills a sixth of the ring file.
 const BURST: usize = 512 << 10;
 const BYTES_PER_SECOND: usize = 128;
-/// The last warning: what is less waits for its turn while little room is left.
+/// Kernel log level of warnings. Less severe messages are dropped when less than half of the burst budget
+/// remains.
 const WARNING: u8 = 4;
 
-/// A message with its time, in microseconds since the boot.
+/// A message with its timestamp in microseconds since boot.
 pub(crate) type TimedMessage = (u64, KernelMessage);
 
-/// Reads the kernel's messages.
+/// A rate-limited reader of kernel messages.
 pub(crate) struct Kernel {
     device: Option<OwnedFd>,
-    /// The number that the next message has at least.
+    /// Lowest sequence number that has not been read yet.
     pub(crate) next: u64,
     budget_bytes: usize,
     buffer: Vec<u8>,
 }
 
 impl Kernel {
-    /// Those from `next` on.
+    /// Creates a reader that starts at sequence number `next`.
     pub(crate) fn new(next: u64) -> Self {
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let device = open("/dev/kmsg", flags, Mode::empty()).ok();
         Self { device, next, budget_bytes: BURST, buffer: vec![0; BUFFER] }
     }
 
-    /// What it said in the last second, and how many messages were left out.
+    /// Returns the new messages and the number dropped by the rate limit. Expects one call per second.
     pub(crate) fn poll(&mut self) -> (Vec<TimedMessage>, u32) {
         self.budget_bytes = (self.budget_bytes + BYTES_PER_SECOND).min(BURST);
         let (mut news, mut left_out) = (Vec::new(), 0);
@@ -46,7 +49,7 @@ impl Kernel {
             let Some(device) = &self.device else { break };
             let length = match rustix::io::read(device, &mut self.buffer[..]) {
                 Ok(length) if length > 0 => length,
-                // It has written over the next ones.
+                // Retry the read. `EPIPE` only means that the kernel has overwritten some unread messages.
                 Err(Errno::PIPE | Errno::INTR) => continue,
                 _ => break,
             };
@@ -68,7 +71,7 @@ impl Kernel {
     }
 }
 
-/// `6,1249,14909771680,-;the message`, then lines that belong to it.
+/// Parses an entry such as `6,1249,14909771680,-;the message`. Continuation lines are ignored.
 fn parse(bytes: &[u8]) -> Option<TimedMessage> {
     let text = String::from_utf8_lossy(bytes);
     let (head, message) = text.split_once(';')?;
@@ -76,7 +79,7 @@ fn parse(bytes: &[u8]) -> Option<TimedMessage> {
     let (priority, sequence, at) = (numbers.next()??, numbers.next()??, numbers.next()??);
     let line = message.lines().next().unwrap_or_default();
     let text = line.chars().take(MAX_TEXT_BYTES / 4).collect();
-    // The other bits say which part of the system spoke.
+    // The log level is the lowest three bits of the priority. The upper bits are the syslog facility.
     Some((at, KernelMessage { sequence, level: (priority & 7) as u8, text }))
 }
 

@@ -1,11 +1,17 @@
-//! The flight recorder: once a second it notes what its host is like, in a ring on a file of its own, so that there is
-//! evidence of the seconds before a failure.
+//! The flight recorder. Once per second it records the state of the host in a ring file, as evidence of the
+//! seconds before a failure.
 //!
-//! Promises: a power cut or a reset takes at most the last two seconds; a damaged block takes only what is in it; the file
-//! never grows. A disk that is full, fails or hangs holds up nobody: what it does not take waits for a while in memory. A copy of
-//! the file can be read anywhere ([`records`]). It does not: judge what it notes (core/account does), or keep what the event log has.
+//! Guarantees:
+//! - A power cut or reset loses at most the last two seconds.
+//! - A damaged block loses only its own records.
+//! - The file never grows.
+//! - A full, failed or hung disk never blocks the daemon. Unwritten records are buffered in memory for a
+//!   limited time.
+//! - A copy of the file can be read on any machine ([`records`]).
 //!
-//! The format is in docs/formats.md, and why it is so in docs/decisions/0042.
+//! The recorder does not interpret its records (core/account does) and does not duplicate the event log.
+//!
+//! See docs/formats.md for the format and docs/decisions/0042 for the rationale.
 #![forbid(unsafe_code)]
 
 mod block;

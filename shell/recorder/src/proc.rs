@@ -1,55 +1,58 @@
-//! What Linux says in /proc: text in, numbers out. What is not there, or reads otherwise than expected, is nothing.
+//! Parsers for files in /proc. Missing or malformed values are treated as zero.
 
 use std::collections::BTreeMap;
 
-/// Time that all processors together spent since the boot, in ticks.
+/// CPU time since boot, summed over all CPUs, in ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CpuTimes {
     pub(crate) idle: u64,
-    /// Idle, while a task waited for a disk.
+    /// Idle time while a task was waiting for I/O.
     pub(crate) iowait: u64,
     pub(crate) all: u64,
 }
 
-/// /proc/stat.
+/// Parses /proc/stat.
 pub(crate) fn cpu_times(text: &str) -> CpuTimes {
     let line = text.lines().find_map(|line| line.strip_prefix("cpu ")).unwrap_or_default();
-    // The last two, a guest's, are in the first two as well.
+    // Take only the first eight fields. The remaining two, `guest` and `guest_nice`, are already included in
+    // `user` and `nice`.
     let times: Vec<u64> = line.split_whitespace().take(8).map_while(|time| time.parse().ok()).collect();
     let of = |at: usize| times.get(at).copied().unwrap_or_default();
     CpuTimes { idle: of(3), iowait: of(4), all: times.iter().sum() }
 }
 
-/// The load of the last minute in /proc/loadavg, in hundredths.
+/// Returns the one-minute load average from /proc/loadavg, in hundredths.
 pub(crate) fn load(text: &str) -> u32 {
     let load = text.split(' ').next().and_then(|load| load.parse::<f64>().ok());
     (load.unwrap_or_default() * 100.0) as u32
 }
 
-/// A line of /proc/meminfo, in MiB.
+/// Returns a field of /proc/meminfo, in MiB.
 pub(crate) fn memory_mib(text: &str, name: &str) -> u32 {
     let of = |line: &str| line.strip_prefix(name)?.strip_prefix(':')?.split_whitespace().next()?.parse().ok();
     (text.lines().find_map(of).unwrap_or(0_u64) >> 10) as u32
 }
 
-/// For how long some task waited since the boot, in microseconds, by a file of /proc/pressure.
+/// Returns the time since boot in which at least one task was stalled, in microseconds. This is the total on
+/// the `some` line of a /proc/pressure file.
 pub(crate) fn stalled_us(text: &str) -> u64 {
     let some = text.lines().find(|line| line.starts_with("some "));
     some.and_then(|line| line.rsplit_once("total=")?.1.trim().parse().ok()).unwrap_or_default()
 }
 
-/// What a block device has done since the boot.
+/// I/O counters of a block device since boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DiskTotals {
-    /// Requests that it answered.
+    /// Number of completed requests.
     pub(crate) answered: u64,
-    /// How long they took together, in milliseconds.
+    /// Total duration of the completed requests, in milliseconds.
     pub(crate) took_ms: u64,
-    /// Requests that it owes an answer.
+    /// Number of requests in flight.
     pub(crate) queue: u32,
 }
 
-/// /proc/diskstats, by the devices' names. Reads, writes, discards and flushes count alike; kernels before 5.5 do not have them all.
+/// Parses /proc/diskstats into totals per device. Reads, writes, discards and flushes are summed; kernels
+/// before 5.5 lack some of these fields.
 pub(crate) fn disk_totals(text: &str) -> BTreeMap<&str, DiskTotals> {
     let of = |line| {
         let fields: Vec<&str> = str::split_whitespace(line).collect();
@@ -65,7 +68,7 @@ pub(crate) fn disk_totals(text: &str) -> BTreeMap<&str, DiskTotals> {
     text.lines().filter_map(of).collect()
 }
 
-/// /proc/net/dev, by the interfaces' names: packets with errors and packets dropped, in and out.
+/// Parses /proc/net/dev into (errors, dropped packets) per interface, summed over both directions.
 pub(crate) fn link_counts(text: &str) -> BTreeMap<&str, (u64, u64)> {
     let of = |line| {
         let (name, counts) = str::split_once(line, ':')?;

@@ -1,20 +1,21 @@
-//! The last words of a kernel that gave up. Nothing can be written to the ring any more then; but some hosts keep them over the boot, in
-//! their firmware or in memory (Documentation/admin-guide/ramoops.rst), and systemd-pstore moves them to a folder of its own.
+//! Recovers the kernel panic message of the previous boot from pstore, because the recorder cannot write its
+//! own file after a panic. Some hosts preserve the message in firmware or memory
+//! (Documentation/admin-guide/ramoops.rst), and systemd-pstore moves it to its own directory.
 
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Where they are.
+/// Directories that contain pstore records.
 pub(crate) const PSTORE_DIRS: [&str; 2] = ["/sys/fs/pstore", "/var/lib/systemd/pstore"];
-/// Folders in folders that are looked at.
+/// Maximum directory depth to search.
 const DEPTH: u32 = 3;
-/// A record is a piece of the kernel's log, of some tens of KiB.
+/// Maximum number of bytes read per file. A pstore record is a part of the kernel log, typically tens of KiB.
 const MAX_READ_BYTES: u64 = 1 << 20;
 const PANIC: &str = "Kernel panic";
 
-/// The kernel's word on why it gave up, from records that were kept after that time.
+/// Returns the kernel panic line from a pstore record newer than `after`.
 pub(crate) fn panic_message(folders: &[&str], after: SystemTime) -> Option<String> {
     folders.iter().flat_map(|folder| files(Path::new(folder), DEPTH)).find_map(|path| {
         let is_new = fs::metadata(&path).and_then(|found| found.modified()).is_ok_and(|at| at > after);

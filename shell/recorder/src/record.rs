@@ -1,100 +1,102 @@
-//! What is recorded. A kind or a field that a later version adds is passed over by an earlier one: fields are added at the end.
+//! The record types. Add new kinds and fields only at the end, so that older versions can skip them.
 
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 
-/// One note.
+/// A timestamped entry in the flight recorder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// When, in milliseconds since 1970, by the clock that the host had then.
+    /// The host's wall-clock time, in milliseconds since 1970.
     pub at_ms: u64,
-    /// What.
     pub what: RecordData,
 }
 
-/// What a note is about.
+/// The payload of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordData {
-    /// The host as a whole.
+    /// Host-wide measurements.
     Vitals(Vitals),
-    /// Other nodes, by their heartbeats.
+    /// Heartbeat statistics for the other nodes.
     Peers(Vec<Peer>),
-    /// A network interface: when it changes, and now and then.
+    /// The state of a network interface, recorded on change and periodically.
     Link(Link),
-    /// Block devices that had something to do.
+    /// Activity of the block devices that were not idle.
     Disks(Vec<DiskUse>),
-    /// What the kernel said.
+    /// A kernel log message.
     Kernel(KernelMessage),
-    /// So many messages of the kernel were left out, as they came too fast for the ring.
+    /// Number of kernel messages dropped by the rate limit.
     KernelLeftOut(u32),
-    /// What initiators had done by this node in a minute.
+    /// Volume I/O that this node served to initiators during one minute.
     Volumes {
-        /// Which, counted from 1970.
+        /// The minute that this record covers, in minutes since 1970.
         minute: u64,
-        /// Volumes that had something to do. A minute with many of them has several notes, and one without any has one.
+        /// I/O counters of each volume that was active in this minute. A long list is split over several
+        /// records. A minute without I/O gets one record with an empty list.
         uses: Vec<VolumeUse>,
     },
-    /// What virtual machines took of this host in a minute.
+    /// Resource use of the VMs on this host during one minute.
     Vms {
-        /// As with volumes.
+        /// The minute that this record covers, in minutes since 1970.
         minute: u64,
-        /// Machines that run here.
+        /// The VMs running on this host.
         uses: Vec<VmUse>,
     },
 }
 
-/// A host as a whole. Shares are of the second before, in thousandths.
+/// Host-wide measurements, taken once per second. The CPU and pressure shares cover the preceding second and
+/// are in thousandths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vitals {
-    /// The first 32 bits of the kernel's random number for this boot: with another one the host has booted.
+    /// First 32 bits of the kernel's random boot ID. A change means that the host rebooted.
     pub boot: u32,
-    /// CLOCK_BOOTTIME in milliseconds: what `at_ms` does beside it is the clock that was set.
+    /// Host uptime (`CLOCK_BOOTTIME`) in milliseconds. A jump of `Record::at_ms` relative to this value means
+    /// that the wall clock was changed.
     pub up_ms: u64,
-    /// The same when this daemon began: with another one in the same boot it was a new daemon.
+    /// Value of `up_ms` when the daemon started. A change within one boot means that the daemon restarted.
     pub began_ms: u64,
-    /// The number of the kernel's next message.
+    /// Sequence number of the next kernel message to read. A restarted daemon resumes reading there.
     pub next_message: u64,
     /// The load average of the last minute, in hundredths.
     pub load: u32,
-    /// Processors at work.
+    /// Share of CPU time spent working, in thousandths.
     pub busy: u16,
-    /// Processors that had nothing but waiting for disks.
+    /// Share of CPU time spent idle while waiting for I/O, in thousandths.
     pub waiting: u16,
-    /// Memory that is to be had, in MiB.
+    /// Available memory, in MiB.
     pub memory_free_mib: u32,
     /// Swap in use, in MiB.
     pub swap_used_mib: u32,
-    /// Some task waited for a processor.
+    /// Share of time in which at least one task waited for a CPU, in thousandths.
     pub cpu_pressure: u16,
-    /// Some task waited for a disk.
+    /// Share of time in which at least one task waited for I/O, in thousandths.
     pub io_pressure: u16,
-    /// Some task waited for memory.
+    /// Share of time in which at least one task waited for memory, in thousandths.
     pub memory_pressure: u16,
-    /// Room in the file system of the data folder, in MiB.
+    /// Free space in the file system of the data directory, in MiB.
     pub room_mib: u32,
-    /// Seconds of this daemon that are not on record, as the disk did not answer for too long.
+    /// Number of one-second samples dropped since the daemon started, because the disk that holds the
+    /// recorder's file was unresponsive for too long.
     pub lost: u32,
 }
 
-/// Another node, as heard from here.
+/// Heartbeat statistics for another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its number.
+    /// Node ID.
     pub node: u16,
-    /// Milliseconds since its last heartbeat. None: none came since this daemon began.
+    /// Milliseconds since the node's last heartbeat. `None` if none has arrived since this daemon started.
     pub silent_ms: Option<u64>,
-    /// Packets of heartbeats sent there since this daemon began.
+    /// Number of heartbeat packets sent to the node since this daemon started.
     pub sent: u64,
-    /// Those of them that got lost.
+    /// Number of sent heartbeat packets that were lost.
     pub lost: u64,
 }
 
-/// A network interface.
+/// The state of a network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// Its name.
     pub name: String,
-    /// It has a carrier.
+    /// True if the interface has a carrier.
     pub up: bool,
     /// Packets with errors so far, in and out.
     pub errors: u64,
@@ -102,75 +104,69 @@ pub struct Link {
     pub dropped: u64,
 }
 
-/// What a block device did in the second before.
+/// The activity of a block device during the preceding second.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskUse {
-    /// Its name, as in /proc/diskstats.
+    /// Device name, as in /proc/diskstats.
     pub name: String,
-    /// Holdfast has data on it.
+    /// True if Holdfast stores data on the device.
     pub is_ours: bool,
-    /// Requests that it answered.
+    /// Number of completed requests.
     pub answered: u32,
-    /// How long they took on average, in microseconds.
+    /// Mean request latency, in microseconds.
     pub took_us: u32,
-    /// Requests that it owes an answer.
+    /// Number of requests in flight.
     pub queue: u32,
 }
 
-/// A message of the kernel.
+/// A kernel log message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KernelMessage {
-    /// Its number in this boot.
+    /// Sequence number within the boot.
     pub sequence: u64,
-    /// 0 (emergency) to 7 (debug).
+    /// Log level, from 0 (emergency) to 7 (debug).
     pub level: u8,
-    /// Its first line.
+    /// First line of the message.
     pub text: String,
 }
 
-/// What a volume had to do.
+/// The I/O activity of a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeUse {
-    /// Its number.
+    /// Volume ID.
     pub volume: u64,
-    /// What.
     pub io: Io,
 }
 
-/// Reads and writes that were answered.
+/// Counters of completed reads and writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Io {
-    /// Reads.
     pub reads: u64,
-    /// Writes.
     pub writes: u64,
-    /// Bytes read.
     pub read_bytes: u64,
-    /// Bytes written.
     pub written_bytes: u64,
-    /// Microseconds that the reads took together.
+    /// Total duration of the reads, in microseconds.
     pub read_us: u64,
-    /// The same of the writes.
+    /// Total duration of the writes, in microseconds.
     pub write_us: u64,
 }
 
-/// What a virtual machine took.
+/// The resource use of a VM.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmUse {
-    /// Its number.
+    /// VM ID.
     pub vm: u64,
-    /// What.
     pub load: VmLoad,
 }
 
-/// Processor time and network of a virtual machine.
+/// CPU time and network traffic of a VM.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmLoad {
-    /// Milliseconds that its processors, and QEMU itself, were at work.
+    /// CPU time of the virtual CPUs and of QEMU itself, in milliseconds.
     pub cpu_ms: u64,
-    /// Bytes that came to it from networks of the cluster.
+    /// Bytes received from the cluster's networks.
     pub received_bytes: u64,
-    /// Bytes that it sent there.
+    /// Bytes sent to the cluster's networks.
     pub sent_bytes: u64,
 }
 

@@ -1,5 +1,6 @@
-//! The two threads of the recorder: one looks at the host, the other one writes. So a disk that hangs leaves no gap in what is known
-//! of the host once it answers again, and no thread of the daemon's own ever waits for either.
+//! The recorder's two threads: a sampler and a writer. If the disk that holds the ring file hangs, only the
+//! writer blocks. The sampler keeps queueing samples, so the recording has no gap unless the queue fills up.
+//! No daemon thread ever waits for either thread.
 
 use crate::block::{BLOCK_BYTES, Block};
 use crate::pstore::{PSTORE_DIRS, panic_message};
@@ -16,36 +17,38 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// The size of the ring: a day of a host with many disks and peers, several days of others.
+/// Size of the ring. Enough for one day on a host with many disks and peers, and several days on smaller
+/// hosts.
 const RING_BYTES: u64 = 64 << 20;
-/// On a small file system it is that part of what is free, and at least so much.
+/// Divisor that limits a new ring file to a fraction of the file system's free space. If the result is below
+/// `MIN_RING_BYTES`, creating the ring fails.
 const FREE_SPACE_DIVISOR: u64 = 8;
 const MIN_RING_BYTES: u64 = 256 << 10;
-/// Between two looks at the host.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Seconds that wait for a disk that does not answer.
+/// Maximum number of samples queued for the writer thread while its disk hangs. Further samples are dropped.
 const MAX_QUEUED_SAMPLES: usize = 600;
-/// Between attempts to open a file that cannot be opened.
+/// Interval between attempts to open the ring file.
 const OPEN_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// What is read at once of a ring that is opened.
+/// Read size for scanning the ring when it is opened.
 const SCAN_CHUNK_BYTES: usize = 1 << 20;
 
-/// What the daemon knows that the host does not say. It is asked each second, and may not wait for anything.
+/// A source of data that only the daemon has. The recorder polls it every second, and its methods must not
+/// block.
 pub trait SampleSource: Send + 'static {
-    /// The other nodes, as they are heard.
+    /// Returns heartbeat statistics for the other nodes.
     fn peers(&mut self) -> Vec<Peer>;
-    /// The paths of the disks that this node carries.
+    /// Returns the paths of this node's disks.
     fn disks(&mut self) -> Vec<PathBuf>;
-    /// What else there is to note since it was asked last. Each finds room in a block.
+    /// Returns additional records produced since the last call. Each record must fit in one block.
     fn take_records(&mut self) -> Vec<RecordData>;
 }
 
-/// A recorder at work, until it is dropped.
+/// Handle to a running recorder. Dropping it stops the recorder.
 #[derive(Debug)]
 pub struct Recorder(#[expect(dead_code, reason = "its end is what the thread waits for")] SyncSender<()>);
 
 impl Recorder {
-    /// Notes what becomes of this host in the file at `path`.
+    /// Starts recording this host to the file at `path`.
     pub fn start(path: PathBuf, source: impl SampleSource) -> io::Result<Self> {
         let (recorder, ended) = sync_channel(0);
         let (notes, noted) = sync_channel(MAX_QUEUED_SAMPLES);
@@ -72,20 +75,23 @@ fn run_sampler<S: SampleSource>(
         if let Ok(next) = next_message.try_recv() {
             sampler.start_kernel_log(next);
         }
-        // With the disk behind by so much, the seconds before are worth more than this one.
+        // If the writer thread's queue is full, drop this sample and count it as lost. The queued samples
+        // matter more, because they cover the start of the stall.
         if notes.try_send(sampler.sample()).is_err() {
             sampler.lost = sampler.lost.saturating_add(1);
         }
-        // A host that stood still does not make up for it.
+        // Schedule the next sample, but never in the past. Otherwise a host that had stalled would take all
+        // missed samples in a burst.
         due = (due + SAMPLE_INTERVAL).max(Instant::now());
     }
 }
 
-/// Writes what comes until no more does. What is wrong is told when it begins and when it ends.
+/// Writes samples until the channel closes. Logs once when writing starts to fail and once when it recovers.
 fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64>) {
     let open = || -> io::Result<RingFile> {
         let (ring, next_message) = RingFile::open(path)?;
-        // It is taken once.
+        // Tell the sampler thread where to resume reading kernel messages. Ignore a full channel, because the
+        // sampler needs this value only once.
         let _ = known.try_send(next_message);
         Ok(ring)
     };
@@ -110,14 +116,15 @@ fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64
     }
 }
 
-/// A ring on its file.
+/// A ring with its backing file.
 struct RingFile {
     file: File,
     ring: Ring,
 }
 
 impl RingFile {
-    /// Opens the file, or makes it. Also the number of the kernel's next message that is not in it.
+    /// Opens or creates the ring file. Also returns the sequence number of the first kernel message not yet
+    /// recorded.
     fn open(path: &Path) -> io::Result<(Self, u64)> {
         let mut options = OpenOptions::new();
         let mut file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
@@ -145,7 +152,8 @@ impl RingFile {
             return Ok((opened, vitals.next_message));
         }
         if let Some(text) = panic_message(&PSTORE_DIRS, UNIX_EPOCH + Duration::from_millis(at_ms)) {
-            // It was said right after the last second on record.
+            // Record the previous boot's kernel panic. Use the timestamp of that boot's last sample, because
+            // the panic happened right after it.
             let message = KernelMessage { sequence: vitals.next_message, level: 0, text };
             opened.append(&[Record { at_ms, what: RecordData::Kernel(message) }])?;
         }
@@ -165,7 +173,7 @@ impl RingFile {
     }
 }
 
-/// Gives a new file all the room that it will ever have.
+/// Preallocates a new file at its final size.
 fn allocate(file: &File) -> io::Result<()> {
     let room = fstatvfs(file)?;
     let bytes = RING_BYTES.min(room.f_bavail * room.f_frsize / FREE_SPACE_DIVISOR) / BLOCK_BYTES as u64
@@ -174,7 +182,7 @@ fn allocate(file: &File) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::StorageFull, "there is no room for it"));
     }
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {
-        // A file system that cannot promise room gives it when it is written to, or not.
+        // Without `fallocate`, fall back to a sparse file. Later writes may then run out of space.
         Err(Errno::OPNOTSUPP) => file.set_len(bytes)?,
         allocated => allocated?,
     }

@@ -1,36 +1,45 @@
-//! The ring: where in the file a record goes. Pure: it says what is to be written, and whoever does it tells once that is durable.
+//! The layout of the ring file. This module performs no I/O: it returns the writes to make, and the caller
+//! reports when they are durable.
 //!
-//! The block that is being filled is written each second, whole, to one of two drafts in turn, and once it is full to its place. So
-//! no write touches the only copy of anything, whatever a disk makes of a sector whose power fails in the midst of it.
+//! The file starts with two draft slots, followed by the slots of the ring. Every second, the partly filled
+//! current block is written to one of the draft slots, alternating between them. Once the block is full, it
+//! is written to its final slot in the ring. No write overwrites the only copy of a recent record, so a write
+//! torn by a power cut cannot destroy that record.
 
 use crate::block::{BLOCK_BYTES, Block};
 use crate::record::Record;
 
-/// Blocks at the start of the file that have the newest records in turn.
+/// Number of draft slots at the start of the file. The partly filled current block is written to them
+/// alternately, so a torn write leaves its previous version intact.
 const DRAFTS: u64 = 2;
 
-/// Bytes that go there.
+/// A block write for the caller to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Write {
-    /// The first byte in the file.
+    /// Byte offset in the file.
     pub(crate) offset: u64,
-    /// What is to stand there, one block.
+    /// The contents of one block.
     pub(crate) bytes: Vec<u8>,
 }
 
-/// See the module's text.
+/// The write state of the ring file: the block that is being filled, and where to write it next.
 #[derive(Debug)]
 pub(crate) struct Ring {
-    /// Blocks of the file that are no drafts.
+    /// Number of slots for full blocks in the file. The `DRAFTS` slots for the partly filled block are not
+    /// counted.
     slots: u64,
     block: Block,
-    /// Which draft is written next: the other one has the newest records.
+    /// Index of the draft slot that receives the next version of `block`. The other draft slot holds the last
+    /// durable version.
     draft: u64,
 }
 
 impl Ring {
-    /// In a file of that length, going on behind its newest block. Also what is to be durable before anything else is written: that block
-    /// may be in a draft only. None: the file is too short for a ring.
+    /// Opens a ring in a file of `length` bytes, continuing after the block `newest`. Returns `None` if the
+    /// file is too short.
+    ///
+    /// Also returns a write that copies `newest` to its final slot. The caller must make this write durable
+    /// first, because `newest` may exist only in a draft slot, which later writes overwrite.
     pub(crate) fn open(length: u64, newest: Option<&Block>) -> Option<(Self, Option<Write>)> {
         let places = (length / BLOCK_BYTES as u64).checked_sub(DRAFTS).filter(|places| *places > 0)?;
         let next = newest.map_or(0, |newest| newest.number.saturating_add(1));
@@ -39,11 +48,11 @@ impl Ring {
         Some((ring, first))
     }
 
-    /// Adds records: what is to be written for them, in any order.
+    /// Adds records and returns the resulting writes, which may be executed in any order.
     pub(crate) fn append(&mut self, records: &[Record]) -> Vec<Write> {
         let mut writes = Vec::new();
         for record in records {
-            // Into memory, and of types that have a form in postcard: it does not fail.
+            // Serialising these types to memory with postcard cannot fail.
             let Ok(record) = postcard::to_allocvec(record) else { continue };
             if !self.block.push(&record) && !self.block.is_empty() {
                 writes.push(self.final_write(&self.block));
@@ -55,7 +64,7 @@ impl Ring {
         writes
     }
 
-    /// What was to be written last is durable.
+    /// Switches to the other draft slot. Call this once the writes from the last `append` are durable.
     pub(crate) fn flushed(&mut self) {
         self.draft = (self.draft + 1) % DRAFTS;
     }

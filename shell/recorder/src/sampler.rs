@@ -1,4 +1,4 @@
-//! Looks at the host once a second and says what there is to note.
+//! Samples the host once per second and produces the records to write.
 
 use crate::kernel::Kernel;
 use crate::proc::{self, CpuTimes, DiskTotals};
@@ -12,36 +12,38 @@ use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// So many entries make one record, which has to find room in a block.
+/// Maximum number of peers or disks per record, so that the record fits in a block.
 const MAX_ENTRIES_PER_RECORD: usize = 32;
-/// Interfaces that are looked at: there is one more for each virtual machine.
+/// Maximum number of network interfaces to sample. A host can have many, because each VM adds an interface.
 const MAX_LINKS: usize = 64;
-/// An interface is noted at least so often, so that its state is known when earlier notes are written over.
+/// Interval at which an unchanged network interface is recorded again, so that its state remains known after
+/// the ring overwrites older records.
 const LINK_REFRESH_MS: u64 = 600_000;
-/// One that does nothing but count errors is noted so often at most.
+/// Minimum interval between records of an interface when only its error counters change.
 const COUNTER_INTERVAL_MS: u64 = 10_000;
 
-/// See the module's text.
+/// The state that is kept between samples of the host.
 pub(crate) struct Sampler<S> {
     source: S,
-    /// Open, so that a disk that hangs is not asked where it is.
+    /// The data directory, kept open to avoid path lookups on a hung disk.
     folder: Option<File>,
     files: Files,
-    /// None before it is known which messages are in the ring already.
+    /// Reader for kernel messages. `None` until the writer thread reports which messages the ring file
+    /// already contains.
     kernel: Option<Kernel>,
-    /// See [`Vitals`].
+    /// The kernel's boot ID. This field and the next two are copied into every [`Vitals`] record.
     boot: u32,
     began_ms: u64,
     pub(crate) lost: u32,
     before: Counters,
-    /// By their names, with when they were noted.
+    /// Time and content of the last record of each interface, by name.
     links: BTreeMap<String, (u64, Link)>,
     disks: BTreeMap<String, DiskTotals>,
-    /// Holdfast's disks, and the devices that they are on.
+    /// Paths of Holdfast's disks, and the names of their block devices.
     data_disks: (Vec<PathBuf>, BTreeSet<String>),
 }
 
-/// What only counts up: a second is the difference of two.
+/// Cumulative counters. Each sample is the difference between two readings.
 #[derive(Default)]
 struct Counters {
     up_ms: u64,
@@ -51,14 +53,15 @@ struct Counters {
     memory_us: u64,
 }
 
-/// Files of /proc that are read each second, and so stay open.
+/// Files in /proc that stay open because they are read every second.
 struct Files {
     text: String,
     open: BTreeMap<&'static str, File>,
 }
 
 impl Files {
-    /// What is in one; empty: it cannot be read, as where the kernel has no such thing.
+    /// Returns the contents of a file. The result is empty if the file is unreadable, for example because the
+    /// kernel lacks the feature.
     fn read(&mut self, path: &'static str) -> &str {
         self.text.clear();
         if !self.open.contains_key(path)
@@ -73,7 +76,7 @@ impl Files {
     }
 }
 
-/// Reads an open file once more.
+/// A reader that rereads an open file from the start.
 struct FromStart<'a> {
     file: &'a File,
     at: u64,
@@ -87,20 +90,20 @@ impl Read for FromStart<'_> {
     }
 }
 
-/// A clock in milliseconds.
+/// Reads a clock, in milliseconds.
 pub(crate) fn clock_ms(clock: ClockId) -> u64 {
     let now = clock_gettime(clock);
     now.tv_sec.max(0).unsigned_abs() * 1000 + now.tv_nsec.max(0).unsigned_abs() / 1_000_000
 }
 
-/// The start of the kernel's random number for this boot; zero where it tells none.
+/// Returns the first 32 bits of the kernel's random boot ID, or zero if it is unavailable.
 pub(crate) fn boot() -> u32 {
     let id = read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     id.get(..8).and_then(|start| u32::from_str_radix(start, 16).ok()).unwrap_or_default()
 }
 
 impl<S: SampleSource> Sampler<S> {
-    /// Of the host whose data folder that is.
+    /// Creates a sampler. `folder` is the node's data directory.
     pub(crate) fn new(source: S, folder: &Path) -> Self {
         let now = clock_ms(ClockId::Boottime);
         let mut sampler = Self {
@@ -116,18 +119,20 @@ impl<S: SampleSource> Sampler<S> {
             disks: BTreeMap::new(),
             data_disks: Default::default(),
         };
-        // The first second has one before it.
+        // Read the cumulative counters once and discard the results, so that the first sample has a baseline
+        // to subtract.
         sampler.vitals(now);
         sampler.disks();
         sampler
     }
 
-    /// The kernel's messages are noted from that number on.
+    /// Starts recording kernel messages from sequence number `next_message`.
     pub(crate) fn start_kernel_log(&mut self, next_message: u64) {
         self.kernel = Some(Kernel::new(next_message));
     }
 
-    /// What there is to note now. The vitals come last: so the newest block has some, whatever came before them.
+    /// Takes a sample and returns its records. The vitals come last, because `RingFile::open` looks for them
+    /// in the newest block after a restart.
     pub(crate) fn sample(&mut self) -> Vec<Record> {
         let (at_ms, up_ms) = (clock_ms(ClockId::Realtime), clock_ms(ClockId::Boottime));
         let mut records = self.messages(at_ms);
@@ -197,7 +202,7 @@ impl<S: SampleSource> Sampler<S> {
         }
     }
 
-    /// Devices that had something to do.
+    /// Returns the activity of the block devices that were not idle.
     fn disks(&mut self) -> Vec<DiskUse> {
         let paths = self.source.disks();
         if paths != self.data_disks.0 {
@@ -228,13 +233,13 @@ impl<S: SampleSource> Sampler<S> {
         uses
     }
 
-    /// Interfaces that there is something new about.
+    /// Returns the interfaces that changed or are due for a periodic record.
     fn links(&mut self, up_ms: u64) -> Vec<Link> {
         let counts = proc::link_counts(self.files.read("/proc/net/dev"));
         let mut news = Vec::new();
         for (&name, &(errors, dropped)) in counts.iter().filter(|(name, _)| **name != "lo").take(MAX_LINKS) {
             let state = read_to_string(format!("/sys/class/net/{name}/operstate")).unwrap_or_default();
-            // Interfaces that are made of software do not know, and carry all the same.
+            // Treat `unknown` as up, because virtual interfaces report that state even when they work.
             let up = matches!(state.trim(), "up" | "unknown");
             let link = Link { name: name.to_owned(), up, errors, dropped };
             let is_due = self.links.get(name).is_none_or(|(at, before)| {
@@ -253,7 +258,7 @@ impl<S: SampleSource> Sampler<S> {
     }
 }
 
-/// The name of the device that a file is on, or that it is.
+/// Returns the name of the block device at `path`, or of the device that holds the file at `path`.
 fn device_of(path: &Path) -> Option<String> {
     let found = stat(path).ok()?;
     let is_device = FileType::from_raw_mode(found.st_mode) == FileType::BlockDevice;

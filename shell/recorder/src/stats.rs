@@ -1,57 +1,61 @@
-//! What a host and what it serves did, step by step through time, by what is on record: what charts are drawn of.
+//! Aggregates the records of a host and its workload into time steps for charts.
 
 use crate::record::{DiskUse, Io, Record, RecordData, Vitals, VmLoad};
 use serde::{Deserialize, Serialize};
 
-/// A minute: what is served is noted once in each.
+/// Length of a minute, the interval at which volume and VM activity is recorded.
 pub const MINUTE_MS: u64 = 60_000;
 
-/// What is asked for.
+/// The time range and objects to aggregate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatsRequest {
-    /// When the first step begins, in milliseconds since 1970.
+    /// Start of the first step, in milliseconds since 1970.
     pub from_ms: u64,
-    /// How long each is: whole minutes.
+    /// Length of each time step in milliseconds. Must be a whole number of minutes.
     pub step_ms: u64,
-    /// How many there are.
+    /// Number of steps.
     pub steps: usize,
-    /// What is served counts up to the minute that was over then: later ones are not on every host's record yet.
+    /// Cut-off time for the per-minute volume and VM records, in milliseconds since 1970. Minutes that end
+    /// later are ignored, because some hosts may not have recorded them yet.
     pub noted_ms: u64,
-    /// Whose reads and writes count. None: those of all volumes.
+    /// IDs of the volumes whose I/O is counted; `None` counts all volumes.
     pub volumes: Option<Vec<u64>>,
-    /// Which virtual machine's load counts, if one's.
+    /// ID of the VM whose load is counted, if any.
     pub vm: Option<u64>,
 }
 
-/// What adds up in a step.
+/// The totals of one time step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sums {
-    /// Seconds of the host on record. What follows up to the free memory is each second's, added up.
+    /// Number of one-second host samples. `busy`, `waiting` and `memory_free_mib` are sums over these
+    /// samples.
     pub seconds: u64,
-    /// Thousandths of its processors at work.
+    /// Sum of `Vitals::busy` over the samples: the share of CPU time spent working, in thousandths.
     pub busy: u64,
-    /// Thousandths that had nothing but waiting for disks.
+    /// Sum of `Vitals::waiting` over the samples: the share of CPU time spent waiting for I/O, in
+    /// thousandths.
     pub waiting: u64,
-    /// Free memory in MiB.
+    /// Sum of the available memory over the samples, in MiB. Divide by `seconds` for the mean.
     pub memory_free_mib: u64,
-    /// Requests that Holdfast's disks answered.
+    /// Number of requests that Holdfast's disks completed.
     pub disk_requests: u64,
-    /// Microseconds that these took together.
+    /// Total duration of the disk requests, in microseconds.
     pub disk_us: u64,
-    /// Minutes of what is served on record.
+    /// Number of minutes for which volume activity was recorded.
     pub minutes: u64,
-    /// The volumes' reads and writes.
+    /// Reads and writes of the volumes selected by `StatsRequest::volumes`.
     pub io: Io,
-    /// The virtual machine's load.
+    /// CPU time and network traffic of the VM selected by `StatsRequest::vm`.
     pub load: VmLoad,
 }
 
-/// Adds up what there is of each step.
+/// Returns the totals of each requested step.
 pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec<Sums> {
     let mut steps = vec![Sums::default(); asked.steps];
     let mut last_minute = 0;
     for Record { at_ms, what } in records {
-        // A minute is noted when it is over.
+        // Date a per-minute record by the start of the minute that it covers. Its own timestamp is too late,
+        // because it is written after that minute ends.
         let at_ms = match &what {
             RecordData::Volumes { minute, .. } | RecordData::Vms { minute, .. } => {
                 if (minute + 1) * MINUTE_MS > asked.noted_ms {
@@ -99,12 +103,12 @@ impl Sums {
         self.disk_us += u64::from(disk.answered) * u64::from(disk.took_us);
     }
 
-    /// Whether nothing was served.
+    /// Returns true if there was no volume or VM activity.
     pub fn is_idle(&self) -> bool {
         self.io == Io::default() && self.load == VmLoad::default()
     }
 
-    /// Adds what another host has of what is served in the same step. Its own state is no part of that.
+    /// Adds another host's volume and VM activity for the same step. Host measurements are not merged.
     pub fn add_workload(&mut self, other: &Self) {
         self.minutes = self.minutes.max(other.minutes);
         self.io += other.io;
@@ -129,7 +133,7 @@ mod tests {
             (0, vitals(100)),
             (1, vitals(300)),
             (1, RecordData::Disks(vec![disk(true), disk(false)])),
-            // Of the first minute, in two notes, when it is over.
+            // The first minute's volume activity, written as two records after the minute ends.
             (60, RecordData::Volumes { minute: MINUTE, uses: vec![volume(1, 10), volume(2, 100)] }),
             (60, RecordData::Volumes { minute: MINUTE, uses: vec![volume(3, 5)] }),
             (60, RecordData::Vms { minute: MINUTE, uses: vec![vm(1, 7), vm(2, 9)] }),

@@ -1,4 +1,5 @@
-//! The recorder on this host, with a file of its own, also on a file system whose power is cut (package fuse3, as root).
+//! Runs the recorder on the real host, including on a file system that simulates power cuts (requires the
+//! fuse3 package and root).
 
 use holdfast_powercut::PowerCut;
 use holdfast_recorder::{Peer, Record, RecordData, Recorder, SampleSource, records};
@@ -19,7 +20,7 @@ impl SampleSource for Node {
     }
 }
 
-/// Waits until something is so.
+/// Waits up to a minute for a condition to become true.
 fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let limit = Instant::now() + Duration::from_secs(60);
     while !is_so() {
@@ -28,14 +29,14 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
-/// What is in the file, and how many seconds that are.
+/// Returns the records in the file and the number of one-second samples among them.
 fn recorded(file: &Path) -> (Vec<Record>, usize) {
     let all: Vec<Record> = records(&std::fs::read(file).unwrap_or_default()).collect();
     let seconds = all.iter().filter(|record| matches!(record.what, RecordData::Vitals(_))).count();
     (all, seconds)
 }
 
-/// Waits until so many seconds are in the file.
+/// Waits until the file has at least `count` samples, and returns its records.
 fn wait_for_samples(file: &Path, count: usize) -> Vec<Record> {
     wait_until("seconds are on record", || recorded(file).1 >= count);
     recorded(file).0
@@ -52,7 +53,8 @@ fn a_power_cut_takes_only_the_second_that_was_being_written() {
         let recorder = Recorder::start(file.clone(), Node(mount.clone())).expect("threads can be had");
         let count = recorded(&file).1 + 2;
         wait_for_samples(&file, count);
-        // Between a write and its flush, which is short.
+        // Freeze the file system repeatedly until it holds unflushed data, so that the power cut falls
+        // between a write and its flush.
         let hung = loop {
             let hung = power.hang();
             if hung.unflushed() > 0 {

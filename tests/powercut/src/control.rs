@@ -1,10 +1,11 @@
-//! The switch for other processes: a Unix socket that takes one command a line and answers each with one line.
+//! The control socket for other processes: a Unix socket that accepts one command per line and replies with
+//! one line.
 //!
 //! ```text
-//! CUT [SEED]   the power goes            -> cut kept=N dropped=N torn=N
-//! POWER        the power comes back      -> powered
+//! CUT [SEED]   cut the power             -> cut kept=N dropped=N torn=N
+//! POWER        restore the power         -> powered
 //! STATUS                                 -> status powered=BOOL cached=BYTES durable_writes=N flushes=N
-//! STOP         flush, unmount, end       -> stopped
+//! STOP         flush, unmount, exit      -> stopped
 //! ```
 
 use crate::{PowerCut, PowerError};
@@ -14,7 +15,7 @@ use std::{
     path::Path,
 };
 
-/// The longest command.
+/// Maximum length of a command line.
 const LINE_BYTES_MAX: u64 = 256;
 
 /// Serves the socket until STOP. Connections are served one after the other.
@@ -26,7 +27,7 @@ pub fn serve(power: &PowerCut, socket: &Path) -> Result<(), PowerError> {
     let listener = UnixListener::bind(socket).map_err(|e| fail("listen on", e))?;
     loop {
         let (stream, _) = listener.accept().map_err(|e| fail("accept on", e))?;
-        // A client that goes away in the middle is no reason to end.
+        // Keep serving if a client disconnects unexpectedly.
         if let Ok(true) = serve_client(power, &stream) {
             let _ = std::fs::remove_file(socket);
             return Ok(());
@@ -34,7 +35,7 @@ pub fn serve(power: &PowerCut, socket: &Path) -> Result<(), PowerError> {
     }
 }
 
-/// Answers one client; true when it said STOP.
+/// Serves one client. Returns true if the client sent STOP.
 fn serve_client(power: &PowerCut, stream: &UnixStream) -> std::io::Result<bool> {
     let mut reader = BufReader::new(stream);
     loop {

@@ -1,6 +1,6 @@
-//! One file as a disk with a volatile cache: which writes are still in the cache, sector by sector, and what a
-//! power cut leaves of them. Source: what ATA and NVMe promise of a write cache: nothing before a flush, whole
-//! sectors ever.
+//! A file modelled as a disk with a volatile write cache. Tracks the cached writes per sector and decides
+//! which survive a power cut. The model follows ATA and NVMe: nothing is durable before a flush, and sector
+//! writes are always atomic.
 
 use bytes::Bytes;
 use std::{
@@ -10,44 +10,44 @@ use std::{
     os::unix::fs::FileExt,
 };
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically, in bytes.
 pub(crate) const SECTOR: u64 = 512;
-/// A cache that holds more than this writes itself out, as those of disks do.
+/// Cache size above which the cache is flushed automatically, as on a real disk.
 const CACHE_BYTES_MAX: u64 = 256 << 20;
 
-/// What a cut did to the writes that were not flushed.
+/// The effect of a power cut on the unflushed writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CutReport {
-    /// Writes that reached the disk whole.
+    /// Number of writes that reached the disk completely.
     pub kept: u64,
-    /// Writes that are gone.
+    /// Number of writes that were lost.
     pub dropped: u64,
-    /// Writes of which some sectors reached the disk.
+    /// Number of writes that reached the disk only in part.
     pub torn: u64,
 }
 
-/// A sector's content as one write left it.
+/// The content of a sector after one write.
 #[derive(Debug)]
 struct Version {
     write: u64,
     data: Bytes,
 }
 
-/// What becomes of a write when the power goes.
+/// The effect of a power cut on one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Keep,
     Drop,
-    /// Each sector for itself.
+    /// Each sector is kept or dropped independently.
     Tear,
 }
 
 #[derive(Debug)]
 pub(crate) struct Drive {
     backing: File,
-    /// What readers see; the backing file may be shorter.
+    /// The file size that readers see. The backing file may be shorter.
     size: u64,
-    /// Per sector what is in the cache, oldest first.
+    /// The cached versions of each sector, oldest first.
     cache: BTreeMap<u64, Vec<Version>>,
     cached_bytes: u64,
     writes: u64,
@@ -73,13 +73,13 @@ impl Drive {
         self.cached_bytes
     }
 
-    /// Writes of which something is in the cache.
+    /// Returns the number of writes that are at least partly in the cache.
     pub(crate) fn unflushed(&self) -> usize {
         let writes: BTreeSet<u64> = self.cache.values().flatten().map(|version| version.write).collect();
         writes.len()
     }
 
-    /// What a reader sees, the cache included; shorter at the end of the file.
+    /// Reads data, including cached writes. Returns fewer bytes at the end of the file.
     pub(crate) fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
         let len = (self.size.saturating_sub(offset)).min(len as u64) as usize;
         let sectors = offset / SECTOR..(offset + len as u64).div_ceil(SECTOR);
@@ -92,7 +92,7 @@ impl Drive {
         Ok(content)
     }
 
-    /// Whole sectors; zeros beyond the end.
+    /// Reads whole sectors. Bytes beyond the end of the file are zero.
     fn read_sectors(&self, first: u64, end: u64) -> io::Result<Vec<u8>> {
         let mut content = vec![0; ((end.saturating_sub(first)) * SECTOR) as usize];
         let mut filled = 0;
@@ -115,7 +115,7 @@ impl Drive {
         Ok(content)
     }
 
-    /// A write into the cache, or through it when `durable`: this write then, and no other.
+    /// Writes to the cache, or through it if `durable`. A durable write does not flush other writes.
     pub(crate) fn write(&mut self, offset: u64, data: &[u8], durable: bool) -> io::Result<()> {
         let end = offset + data.len() as u64;
         let (first, last) = (offset / SECTOR, end.div_ceil(SECTOR));
@@ -123,7 +123,7 @@ impl Drive {
         let whole = if aligned {
             Bytes::copy_from_slice(data)
         } else {
-            // A disk knows whole sectors only: what is around the data is written with it.
+            // A disk writes only whole sectors, so include the surrounding bytes.
             let mut whole = self.read_sectors(first, last)?;
             let at = (offset - first * SECTOR) as usize;
             whole[at..at + data.len()].copy_from_slice(data);
@@ -150,20 +150,20 @@ impl Drive {
         Ok(())
     }
 
-    /// Drops what the cache holds of a sector: something newer is on the disk.
+    /// Drops the cached versions of a sector after they have become obsolete.
     fn forget(&mut self, sector: u64) {
         if let Some(versions) = self.cache.remove(&sector) {
             self.cached_bytes -= versions.len() as u64 * SECTOR;
         }
     }
 
-    /// Puts sectors on the disk, none of it beyond the end of the file.
+    /// Writes sectors to the backing file, omitting bytes beyond the file size.
     fn store(&self, first: u64, content: &[u8]) -> io::Result<()> {
         let room = self.size.saturating_sub(first * SECTOR).min(content.len() as u64) as usize;
         self.backing.write_all_at(&content[..room], first * SECTOR)
     }
 
-    /// Everything that is in the cache goes to the disk.
+    /// Writes the whole cache to the backing file.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         let cache = std::mem::take(&mut self.cache);
         self.cached_bytes = 0;
@@ -175,7 +175,7 @@ impl Drive {
         Ok(())
     }
 
-    /// Puts sectors in rising order on the disk, neighbours in one write.
+    /// Writes sectors, given in ascending order, to the backing file. Adjacent sectors share one write.
     fn store_runs(&self, sectors: impl Iterator<Item = (u64, Bytes)>) -> io::Result<()> {
         let mut run: Vec<u8> = Vec::new();
         let mut first = 0;
@@ -190,8 +190,8 @@ impl Drive {
         self.store(first, &run)
     }
 
-    /// The power goes: each write in the cache meets its fate. Between a write that was kept and an older one of
-    /// the same sector the newer wins; the file ends where what was kept ends.
+    /// Simulates a power cut: each cached write is kept, dropped or torn. The newest surviving version of a
+    /// sector wins. The file then ends where the surviving data ends.
     pub(crate) fn cut(&mut self, seed: u64) -> io::Result<CutReport> {
         let cache = std::mem::take(&mut self.cache);
         self.cached_bytes = 0;
@@ -221,12 +221,12 @@ impl Drive {
         Ok(report)
     }
 
-    /// The medium lost a sector.
+    /// Makes the sector at byte `offset` unreadable, simulating a media error.
     pub(crate) fn lose(&mut self, offset: u64) {
         self.lost.insert(offset / SECTOR);
     }
 
-    /// Makes the file shorter or longer, durably at once.
+    /// Truncates or extends the file. The change is durable immediately.
     pub(crate) fn set_size(&mut self, size: u64) -> io::Result<()> {
         if size < self.size {
             let gone: Vec<u64> =
@@ -234,7 +234,7 @@ impl Drive {
             for sector in gone {
                 self.forget(sector);
             }
-            // What lies behind the new end in its last sector must read as zeros if the file grows again.
+            // The rest of the last sector must read as zeros if the file grows again.
             if let Some(versions) = self.cache.get_mut(&(size / SECTOR)) {
                 for version in versions {
                     let mut data = version.data.to_vec();
@@ -248,13 +248,13 @@ impl Drive {
         Ok(())
     }
 
-    /// The file was reserved up to there in the backing folder.
+    /// Records that the backing file was allocated up to `end`.
     pub(crate) fn grown_to(&mut self, end: u64) {
         self.size = self.size.max(end);
     }
 }
 
-/// A third of the writes each.
+/// Chooses the fate of a write. All three outcomes are equally likely.
 fn fate(seed: u64, write: u64) -> Fate {
     match mix(seed ^ mix(write)) % 3 {
         0 => Fate::Keep,
@@ -263,7 +263,7 @@ fn fate(seed: u64, write: u64) -> Fate {
     }
 }
 
-/// splitmix64: spreads any number over all 64 bits.
+/// Hashes a number over all 64 bits (splitmix64).
 pub(crate) fn mix(number: u64) -> u64 {
     let mut z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! The calls of the kernel, each turned into one on a drive.
+//! The FUSE handlers, which translate kernel requests into calls on a `Drive`.
 
 use crate::{
     drive::Drive,
@@ -21,11 +21,12 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// The kernel keeps nothing: after a cut it must ask again.
+/// A zero cache lifetime, so that the kernel uses no stale entries or attributes after a power cut.
 const NO_CACHE: Duration = Duration::ZERO;
-/// Requests that the kernel has under way at once.
+/// Maximum number of background requests that the kernel keeps in flight.
 const BACKGROUND_MAX: u16 = 128;
-/// Every file bypasses the page cache, so that a write is here when it is answered; writes go on side by side.
+/// Flags for every open file. Direct I/O bypasses the page cache, so a completed write has reached this file
+/// system. Writes may run in parallel.
 const OPEN_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 
 pub(crate) struct PowerFs {
@@ -47,7 +48,8 @@ impl PowerFs {
         self.shared.backing.join(name)
     }
 
-    /// Runs a call on a file that was opened since the last cut.
+    /// Runs `call` on an open file's drive. Fails with EIO if the power is off or `handle` was opened before
+    /// the last power cut.
     fn on_open<T>(
         &self,
         ino: INodeNo,
@@ -95,7 +97,7 @@ impl PowerFs {
         let mut state = self.shared.state_mut();
         powered(&state)?;
         std::fs::remove_file(self.path(name))?;
-        // The drive stays for those who have the file open.
+        // Remove only the name. The entry in `state.files` stays for processes that still have the file open.
         state.names.remove(name);
         Ok(())
     }
@@ -126,7 +128,8 @@ impl PowerFs {
     }
 
     fn reserve(&self, ino: INodeNo, handle: FileHandle, offset: u64, len: u64, mode: i32) -> Answer<()> {
-        // Only reserving: punching holes would have to go through the cache.
+        // Refuse every mode except plain allocation. Other modes, such as punching holes, change data and
+        // would bypass the simulated write cache.
         let flags = FallocateFlags::from_bits(mode as u32).ok_or(Errno::EOPNOTSUPP)?;
         if !(flags - FallocateFlags::KEEP_SIZE).is_empty() {
             return Err(Errno::EOPNOTSUPP);
@@ -164,7 +167,7 @@ fn attributes(ino: u64, kind: FileType, size: u64, meta: &std::fs::Metadata) -> 
 
 impl Filesystem for PowerFs {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // An old kernel that lacks one of these is slower, not wrong.
+        // Ignore errors: an old kernel without these features is slower but still correct.
         let _ = config.add_capabilities(InitFlags::FUSE_ASYNC_DIO);
         let _ = config.set_max_background(BACKGROUND_MAX);
         Ok(())
@@ -279,7 +282,7 @@ impl Filesystem for PowerFs {
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        // O_DSYNC and O_SYNC of the open file, and RWF_DSYNC and RWF_SYNC of the single write, all arrive here.
+        // This flag covers O_DSYNC and O_SYNC on the file as well as RWF_DSYNC and RWF_SYNC on the write.
         let durable = flags.0 & OFlags::DSYNC.bits() as i32 != 0;
         if durable {
             lock(&self.shared.counters).durable_writes += 1;
@@ -298,7 +301,7 @@ impl Filesystem for PowerFs {
         _lock_owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        // That is close(2), which flushes nothing.
+        // FUSE sends `flush` for close(2), which makes nothing durable.
         reply.ok();
     }
 

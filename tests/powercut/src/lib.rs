@@ -1,15 +1,18 @@
-//! A file system for tests whose power can be cut. SIGKILL of a daemon proves little about durability: the page
-//! cache survives it. Here, what was written and not flushed lies in memory, and a cut drops it, keeps it or
-//! tears it, by a seed, as the cache of a disk does.
+//! A test file system that simulates power cuts. Killing a daemon with SIGKILL proves little about
+//! durability, because the page cache survives. This file system keeps unflushed writes in memory. Like a
+//! disk cache, it drops, keeps or tears them at a power cut, as determined by a seed.
 //!
-//! Promises: what a flush, a sync write or RWF_DSYNC was answered for is in the backing folder; of everything
-//! else each write is kept, dropped or torn at sectors, the same way for the same seed and the same writes; after
-//! the cut every call on the mount and on files opened before answers EIO.
-//! It keeps metadata simple: one flat folder; creating, removing, renaming, cutting to size and reserving space
-//! are durable at once, so an error in the order of those is not found here. The backing folder itself is not
-//! synced: the host of the test keeps its power.
+//! Guarantees:
+//! - Data covered by a completed flush, synchronous write or RWF_DSYNC write is in the backing directory.
+//! - Every other write is kept, dropped or torn at sector boundaries. Equal seeds and writes give equal
+//!   results.
+//! - After the cut, every call on the mount and on previously opened files fails with EIO.
 //!
-//! Source: fuse(4); in the kernel, RWF_DSYNC reaches a FUSE server as O_DSYNC in the flags of the write.
+//! Metadata handling is simple, with one flat directory. Creating, removing, renaming, truncating and
+//! allocating are durable immediately, so ordering bugs among these operations are not detected. The backing
+//! directory is never synced, because the test host does not lose power.
+//!
+//! Source: fuse(4). The kernel passes RWF_DSYNC to a FUSE server as O_DSYNC in the flags of the write.
 
 mod control;
 mod drive;

@@ -1,4 +1,4 @@
-//! The file system as a process: `holdfast-powercut MOUNT BACKING --control SOCKET`. Ends on STOP.
+//! Runs the file system as a process: `holdfast-powercut MOUNT BACKING --control SOCKET`. Exits on STOP.
 
 use holdfast_powercut::{PowerCut, serve};
 use std::{path::Path, process::ExitCode};

@@ -21,33 +21,30 @@ use std::{
 };
 use thiserror::Error;
 
-/// Threads that answer the kernel.
+/// Number of threads that serve FUSE requests.
 const THREADS: usize = 2;
-/// The folder's own inode number.
+/// The inode number of the root directory.
 pub(crate) const ROOT: u64 = 1;
 
-/// Why the file system cannot be mounted, or be cut.
+/// An error from mounting or controlling the file system.
 #[derive(Debug, Error)]
 #[error("cannot {doing} {}", path.display())]
 pub struct PowerError {
-    /// What was tried.
+    /// The operation that failed.
     pub doing: &'static str,
-    /// On what.
     pub path: PathBuf,
-    /// Why it failed.
     pub source: io::Error,
 }
 
-/// How the file system is doing.
+/// The power state and counters of the file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Whether it has power.
     pub powered: bool,
-    /// Bytes that a cut would put at stake.
+    /// Unflushed bytes that a power cut could lose.
     pub cached_bytes: u64,
-    /// Writes that asked to be on stable storage, since the mount.
+    /// Number of synchronous writes since mounting.
     pub durable_writes: u64,
-    /// Flushes, since the mount.
+    /// Number of flushes since mounting.
     pub flushes: u64,
 }
 
@@ -58,19 +55,19 @@ pub struct PowerCut {
     shared: Arc<Shared>,
 }
 
-/// A file system that answers nothing, as long as this is kept: whoever touches data waits for the switch.
+/// A guard that makes the file system hang. All data access blocks until the guard is dropped.
 pub struct HangGuard<'a> {
     power: &'a PowerCut,
     switch: RwLockWriteGuard<'a, State>,
 }
 
-/// Every file and the power switch. Calls hold the switch for reading while they touch data, so that a cut falls
-/// between them.
+/// The files and the power state. Calls hold a read lock on `state` while they access data, so a power cut
+/// happens only between calls.
 pub(crate) struct Shared {
     pub(crate) backing: PathBuf,
     state: RwLock<State>,
     pub(crate) counters: Mutex<Counters>,
-    /// Nanoseconds that each call on data takes besides.
+    /// Extra latency for each data access, in nanoseconds.
     delay: AtomicU64,
 }
 
@@ -81,7 +78,7 @@ pub(crate) struct Counters {
 }
 
 pub(crate) struct State {
-    /// Counts the cuts: a file that was opened before one is dead for ever.
+    /// A counter incremented by each power cut. File handles opened before a cut stay invalid permanently.
     pub(crate) life: u64,
     pub(crate) powered: bool,
     pub(crate) names: BTreeMap<OsString, u64>,
@@ -103,7 +100,8 @@ impl State {
         let mut total = CutReport::default();
         for (name, inode) in &self.names {
             if let Some(drive) = self.files.get(inode) {
-                // Each file its own fates, whatever the order of files.
+                // Derive the seed from the name, so that each file gets its own outcome regardless of file
+                // order.
                 let report = lock(drive).cut(seed ^ hash(name))?;
                 total.kept += report.kept;
                 total.dropped += report.dropped;
@@ -128,8 +126,8 @@ impl Shared {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the drive takes its time for: that is the fault, and nobody waits for anything else here. Calls take it side by
-    /// side, as those of a disk's queue do.
+    /// Sleeps for the latency set by [`PowerCut::slow_down`], to simulate a slow disk. Concurrent calls sleep
+    /// in parallel, like requests in a disk's queue.
     pub(crate) fn inject_delay(&self) {
         match self.delay.load(Ordering::Relaxed) {
             0 => {}
@@ -161,14 +159,14 @@ fn hash(name: &OsStr) -> u64 {
     name.as_bytes().iter().fold(0, |hash, byte| mix(hash ^ u64::from(*byte)))
 }
 
-/// Opens a file of the backing folder for the drive on it.
+/// Opens the backing file for a drive.
 pub(crate) fn open_backing(path: &Path, create: bool) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create_new(create).open(path)
 }
 
 impl PowerCut {
-    /// Mounts on `mount` what is in the folder `backing`, with its power on. A mount that a killed process left
-    /// behind there is taken away first.
+    /// Mounts the content of the directory `backing` on `mount`, with the power on. First removes any stale
+    /// mount that a killed process left there.
     pub fn mount(mount: &Path, backing: &Path) -> Result<PowerCut, PowerError> {
         let fail = |doing, path: &Path| {
             let path = path.to_path_buf();
@@ -201,40 +199,39 @@ impl PowerCut {
         Ok(PowerCut { session: Some(session), mount: mount.to_path_buf(), shared })
     }
 
-    /// Cuts the power: what was not flushed meets its fate, and everything answers EIO from here on.
+    /// Cuts the power. Unflushed writes are kept, dropped or torn, and all further calls fail with EIO.
     pub fn cut(&self, seed: u64) -> Result<CutReport, PowerError> {
         self.hang().cut(seed)
     }
 
-    /// Turns the power on again. Files that were open before the cut stay dead; new ones work.
+    /// Restores the power. Files opened before the cut keep failing; newly opened files work.
     pub fn power_on(&self) {
         self.shared.power_on();
     }
 
-    /// It answers nothing until what is given back is dropped, and then everything.
+    /// Blocks all file system requests until the returned guard is dropped.
     pub fn hang(&self) -> HangGuard<'_> {
         HangGuard { power: self, switch: self.shared.state_mut() }
     }
 
-    /// From here on each read, write and flush takes so much longer. Zero: as long as it takes.
+    /// Adds the latency `by` to each later read, write and flush. Zero removes the delay.
     pub fn slow_down(&self, by: Duration) {
         self.shared.delay.store(by.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    /// The sector at this byte of a file cannot be read until it is written, as one that the medium lost. Whether there is
-    /// such a file.
+    /// Makes the sector at byte `offset` unreadable until it is rewritten, simulating a media error. Returns
+    /// false if the file does not exist.
     pub fn lose_sector(&self, file: &OsStr, offset: u64) -> bool {
         let state = self.shared.state();
         let drive = state.names.get(file).and_then(|inode| state.files.get(inode));
         drive.inspect(|drive| lock(drive).lose(offset)).is_some()
     }
 
-    /// Everything goes to the disk, as when a machine is shut down.
+    /// Flushes all files, as in a clean shutdown.
     pub fn flush_all(&self) -> Result<(), PowerError> {
         self.shared.flush_all().map_err(|source| self.error("flush", source))
     }
 
-    /// How it is doing.
     pub fn status(&self) -> Status {
         self.shared.status()
     }
@@ -245,12 +242,12 @@ impl PowerCut {
 }
 
 impl HangGuard<'_> {
-    /// Writes that were not flushed, and that a cut puts at stake.
+    /// Returns the number of unflushed writes that a power cut could lose.
     pub fn unflushed(&self) -> usize {
         self.switch.files.values().map(|drive| lock(drive).unflushed()).sum()
     }
 
-    /// Cuts the power, as [`PowerCut::cut`] does, with nothing flushed meanwhile.
+    /// Cuts the power like [`PowerCut::cut`], without letting any blocked flush run first.
     pub fn cut(mut self, seed: u64) -> Result<CutReport, PowerError> {
         self.switch.cut(seed).map_err(|source| self.power.error("cut the power of", source))
     }
@@ -258,7 +255,7 @@ impl HangGuard<'_> {
 
 impl Drop for PowerCut {
     fn drop(&mut self) {
-        // Detached first: files may still be open on it, and an unmount must not wait for those.
+        // Detach first, so that unmounting does not wait for files that are still open.
         let _ = unmount(&self.mount, UnmountFlags::DETACH);
         drop(self.session.take());
     }

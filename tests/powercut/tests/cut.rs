@@ -1,4 +1,4 @@
-//! The file system mounted for real: what a cut takes and what it leaves. Needs /dev/fuse and the right to mount.
+//! Tests of power cuts on a real mount. They need `/dev/fuse` and permission to mount.
 
 use bytes::Bytes;
 use holdfast_disk::{Backend, Disks, create_file};
@@ -111,7 +111,7 @@ async fn finish(disks: &mut Disks) -> Vec<DiskDone> {
     done.into_iter().map(|(_, done)| done).collect()
 }
 
-/// The store's own way to the disk, over both backends: this is how RWF_DSYNC is known to arrive.
+/// Uses the store's I/O path with both backends, to verify that RWF_DSYNC reaches the file system.
 #[test]
 fn durable_orders_of_both_backends_survive_and_others_do_not() {
     for backend in [Backend::Uring, Backend::Threads] {
@@ -184,7 +184,7 @@ fn it_is_fast_enough_to_carry_a_cluster() {
     assert!(per_second > 100.0, "{per_second}: a third of what a cluster's tests need");
 }
 
-/// A process that is ended with the test, and never left behind with its mount.
+/// A child process that is killed when the test ends, so that it does not keep running with its mount.
 struct Running(Child);
 
 impl Drop for Running {
@@ -224,7 +224,8 @@ fn the_binary_obeys_its_socket_and_takes_over_from_a_killed_one() {
     let (mount, backing) = (folder.path().join("mount"), folder.path().join("backing"));
     std::fs::create_dir(&mount).unwrap();
     std::fs::create_dir(&backing).unwrap();
-    // The path of a socket is short, however long that of the target directory is.
+    // Put the socket in the system's temporary directory. A path under Cargo's target directory may exceed
+    // the length limit for socket paths.
     let short = tempfile::tempdir().unwrap();
     let socket = short.path().join("control");
 

@@ -1,12 +1,13 @@
-//! Words by which a line tells of trouble, whatever program wrote it: what no rule knows is judged by them alone.
+//! Generic error keywords, used to rate log lines that match no rule.
 //!
-//! Promise: such a line proves nothing and is never part of a chain; it is shown as it stands, and keeps the program from calling a host
-//! healthy. The words are found by the one search that finds the literals of all rules, thus in no case but these three: `error`,
-//! `Error`, `ERROR`.
+//! A keyword match proves nothing and is never part of a causal chain. The line is shown verbatim and
+//! prevents the host from being reported as healthy. Keywords are found by the same case-sensitive search as
+//! the rules' literals. Each keyword therefore matches in only three spellings, such as `error`, `Error` and
+//! `ERROR`.
 
 use crate::rules::Severity::{self, Critical, Error, Warning};
 
-/// The words, and how bad it is what they tell of.
+/// The keywords and their severities.
 const WORDS: [(&str, Severity); 30] = [
     ("panic", Critical),
     ("fatal", Critical),
@@ -40,12 +41,12 @@ const WORDS: [(&str, Severity); 30] = [
     ("not responding", Warning),
 ];
 
-/// What takes a word back before it: `no errors`.
+/// Prefixes that negate a keyword, as in `no errors`.
 const NEGATIONS: [&[u8]; 3] = [b"no ", b" 0 ", b"without "];
-/// And after it: `errors=remount-ro` is an option of a mount.
+/// Suffixes that turn a keyword into a mount option, as in `errors=remount-ro`.
 const MOUNT_OPTIONS: [&[u8]; 2] = [b"=remount", b"=continue"];
 
-/// Each word in its three cases.
+/// Returns each keyword in lower case, capitalised and in upper case.
 pub fn literals() -> impl Iterator<Item = String> {
     WORDS.iter().flat_map(|(word, _)| {
         let (first, rest) = word.split_at(1);
@@ -53,8 +54,8 @@ pub fn literals() -> impl Iterator<Item = String> {
     })
 }
 
-/// How bad it is what the literal with this number tells, which ends before `end`; none when it is no word of this kind, or when what
-/// stands beside it takes it back.
+/// Returns the severity of the keyword found in `text` just before offset `end`. `literal` is its index in
+/// [`literals`]. Returns `None` if the index is out of range or the context is harmless, as in `no errors`.
 pub fn keyword_severity(literal: usize, text: &[u8], end: usize) -> Option<Severity> {
     let (word, severity) = WORDS.get(literal / 3)?;
     let (before, rest) = text.split_at(end - word.len());
@@ -69,8 +70,8 @@ pub fn keyword_severity(literal: usize, text: &[u8], end: usize) -> Option<Sever
     (!taken_back && !is_zero(after)).then_some(*severity)
 }
 
-/// Whether the word is a part of a longer one, such as the name of a package or a file: `liberror-perl`, `libgpg-error0`, `error.log`.
-/// `ValueError` is none.
+/// Returns true if the keyword is part of a package or file name, as in `liberror-perl`, `libgpg-error0` or
+/// `error.log`. Returns false for camel case such as `ValueError`, which does report an error.
 fn is_name(before: &[u8], found: &[u8], after: &[u8]) -> bool {
     let is_letter = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphabetic);
     let last = before.last();
@@ -82,7 +83,7 @@ fn is_name(before: &[u8], found: &[u8], after: &[u8]) -> bool {
         || after.starts_with(b"_log")
 }
 
-/// Whether a count of nothing follows: `errors: 0`, `dropped=0`.
+/// Returns true if a count of zero follows, as in `errors: 0` or `dropped=0`.
 fn is_zero(after: &[u8]) -> bool {
     let from = after.iter().take_while(|b| b" :=".contains(b)).count();
     let value = &after[from..];

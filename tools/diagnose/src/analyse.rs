@@ -1,6 +1,7 @@
-//! The whole way: bundle in, report out.
+//! The analysis pipeline, from bundle to report.
 //!
-//! Promise: deterministic; an input that cannot be opened is an error, anything less is a notice in the report.
+//! The result is deterministic. An input that cannot be opened is an error. Lesser problems become notices in
+//! the report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -25,45 +26,42 @@ use crate::unknown;
 use crate::window::{TimeArg, Window, host_has_evidence};
 use crate::words::Localised;
 
-/// What to look at.
+/// Filters and limits for an analysis.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// Only facts at or after this time.
+    /// Start of the time window (inclusive).
     pub since: Option<TimeArg>,
-    /// Only facts before this time.
+    /// End of the time window (exclusive).
     pub until: Option<TimeArg>,
-    /// Only this host.
+    /// The host to report on. `None` selects all hosts.
     pub host: Option<String>,
-    /// Bounds of reading.
+    /// Resource limits for reading the bundles.
     pub limits: Limits,
 }
 
-/// The analysis could not be made.
+/// An error that prevents the analysis.
 #[derive(Debug, thiserror::Error)]
 pub enum AnalyseError {
-    /// An input does not open.
+    /// An input cannot be opened.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The rules cannot be read: a fault of the program.
+    /// The built-in rules are invalid, which is a bug in this program.
     #[error(transparent)]
     Rules(#[from] &'static RuleError),
-    /// The host that was asked for is not in the input.
+    /// The requested host is not in the input.
     #[error("no host {name} in this input; it has {hosts}")]
     NoSuchHost {
-        /// The name asked for.
+        /// The requested host name.
         name: String,
-        /// The names that are there.
+        /// The host names found in the input.
         hosts: String,
     },
-    /// The input holds nothing that can be read as evidence.
+    /// The input contains no readable evidence.
     #[error("{detail}")]
-    NoEvidence {
-        /// In words.
-        detail: String,
-    },
+    NoEvidence { detail: String },
 }
 
-/// Reads the bundles and makes the report.
+/// Reads the bundles and builds the report.
 pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> Result<Report, AnalyseError> {
     let rules = RuleSet::builtin()?;
     let knowledge = Knowledge::builtin()?;
@@ -113,7 +111,8 @@ fn require_evidence(files: &[FileReport], notices: &[Notice]) -> Result<(), Anal
     Err(AnalyseError::NoEvidence { detail })
 }
 
-/// The same file twice (a bundle inside a bundle) would count every line twice.
+/// Removes duplicate logs, for example from a bundle inside a bundle. Their lines would otherwise be counted
+/// twice.
 fn drop_duplicate_files(files: &mut Vec<FileReport>, notices: &mut Vec<Notice>) {
     let mut seen: BTreeMap<(u64, u64, u64), String> = BTreeMap::new();
     files.retain(|f| {
@@ -155,13 +154,13 @@ struct Builder<'a> {
     facts: &'a [Fact],
     boots: &'a [Boot],
     window: Window,
-    /// Facts outside the window.
+    /// Number of facts excluded by the requested host and time range (`window`).
     outside: usize,
 }
 
-/// Facts shown in the timeline at most.
+/// Maximum number of facts in the timeline.
 const MAX_MOMENTS: usize = 2000;
-/// Missing evidence named at most.
+/// Maximum number of missing-evidence entries in the report.
 const MAX_MISSING: usize = 40;
 
 impl Builder<'_> {
@@ -169,7 +168,8 @@ impl Builder<'_> {
         let impacts: Vec<&Fact> =
             self.facts.iter().filter(|f| f.role == FactRole::Impact && f.start.is_some()).collect();
         let incident_start = impacts.iter().filter_map(|f| f.start).min();
-        // A reboot in order makes many new lines and no incident.
+        // Find the start of the first impact above `Info`. The report lists unfamiliar log lines around that
+        // time. `Info` is excluded, because a clean reboot produces many such lines but is not an incident.
         let hurt = impacts.iter().filter(|f| f.severity > Severity::Info).filter_map(|f| f.start).min();
         let incident_end = impacts.iter().filter_map(|f| f.end).max();
         let first = causes.first();
@@ -231,7 +231,8 @@ impl Builder<'_> {
         ("nothing-conclusive", text)
     }
 
-    /// By urgency; then what the likelier cause asks for, and repairs of what stays last.
+    /// Returns the recommendations, sorted by urgency. Within each urgency, likelier causes come first and
+    /// repairs of lasting damage last.
     fn recommendations(&self, causes: &[Cause]) -> Vec<RecommendationOut> {
         let mut out: Vec<RecommendationOut> = Vec::new();
         for cause in causes.iter().filter(|c| c.consequence_of.is_none()).take(3) {
@@ -256,7 +257,7 @@ impl Builder<'_> {
         format!("{}{}", local.replace(' ', "T"), suffix.trim_start_matches("UTC"))
     }
 
-    /// In the zone of the report: for times of the whole cluster.
+    /// Formats a time that belongs to no single host, using the time zone of `window.zone_host`.
     fn format_cluster_time(&self, micros: i64) -> String {
         self.format_host_time(&self.window.zone_host, micros)
     }
@@ -349,7 +350,7 @@ impl Builder<'_> {
             })
             .collect();
         let states = self.facts.iter().filter(|f| f.role == FactRole::State && !c.explains.is_empty());
-        // The same weakness on several hosts is one.
+        // Group the weaknesses (`State` facts) by title, so that each is listed once with all its hosts.
         let mut single: BTreeMap<[&str; 2], [Vec<&str>; 2]> = BTreeMap::new();
         for f in states {
             let [hosts, ids] = single.entry([&f.title, &f.title_zh]).or_default();

@@ -1,7 +1,10 @@
-//! From facts to causes: a graph of what may have caused what, and the roots that explain the damage.
+//! Builds the graph of possible causal links between facts, and ranks the root causes by the damage they
+//! explain.
 //!
-//! Promise: an edge needs its mechanism, the right hosts and a delay that the mechanism allows; a cause needs facts with lines
-//! and, unless it speaks for itself, a way through the graph to an impact. What follows from another cause is ranked below it.
+//! Two facts get an edge if an edge rule links them, and their hosts and the delay between them fit that
+//! rule. A cause is reported only if log lines support it. It also needs a path to an impact (a user-visible
+//! effect), unless its rule declares it self-evident. A cause that follows from another cause is ranked below
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,67 +14,71 @@ use crate::rules::{FactRole, Severity};
 use crate::words::chinese;
 
 const MICROS: i64 = 1_000_000;
-/// Causes below this score are not named.
+/// Minimum score for a cause to be reported.
 const MIN_SCORE: f64 = 0.3;
-/// How much of the damage a cause is taken to explain when the evidence shows no damage at all.
+/// Fallback for a cause's coverage, which is the fraction of the damage that it explains. Used for scoring if
+/// the logs show no damage at all.
 const DEFAULT_COVERAGE: f64 = 0.5;
-/// What rests on facts of one kind alone is possible, and no more than that: each wrong answer that a published log got, it got
-/// from a line that other causes than the named one print too. Above this score little is added.
+/// Soft cap on the score of a cause supported by only one kind of fact. It keeps the confidence at
+/// "possible", because one kind of log line can have several causes. In tests with published logs, every
+/// wrong diagnosis rested on such an ambiguous line.
 const THIN_EVIDENCE_CAP: f64 = 0.4;
-/// Causing facts looked at for one effect, nearest first.
+/// Maximum number of edges that one edge rule may add into one fact. The edges with the shortest delay are
+/// kept.
 const MAX_PARENTS: usize = 12;
 
-/// An edge between two facts.
+/// A possible causal link between two facts.
 #[derive(Debug, Clone)]
 pub struct Edge {
     /// Index of the causing fact.
     pub from: usize,
-    /// Index of the caused fact.
+    /// Index of the resulting fact.
     pub to: usize,
-    /// Index of the rule.
+    /// Index in `Knowledge::edges` of the rule that allows this link.
     pub rule: usize,
-    /// Seconds between the two; `None` when one has no time.
+    /// Seconds between the two facts. `None` if either has no time.
     pub delay: Option<f64>,
 }
 
-/// A cause that the facts carry.
+/// A cause that the facts support.
 #[derive(Debug, Clone)]
 pub struct Cause {
-    /// Id of its rule.
+    /// ID of the cause rule.
     pub id: String,
-    /// One sentence.
+    /// Summary in one sentence.
     pub title: String,
-    /// In Chinese.
+    /// The title in Chinese.
     pub title_zh: String,
-    /// 0 to 1.
+    /// Ranking score, from 0 to 1.
     pub score: f64,
     /// `strong`, `likely` or `possible`.
     pub confidence: &'static str,
-    /// Facts that start it.
+    /// Indices of the facts at the start of the causal chain.
     pub roots: Vec<usize>,
     /// Edges from the roots to the impacts.
     pub chain: Vec<Edge>,
-    /// Impacts explained.
+    /// Indices of the impacts (user-visible effects) that this cause explains.
     pub explains: Vec<usize>,
-    /// Impacts that it does not explain.
+    /// Indices of the impacts (user-visible effects) that this cause does not explain.
     pub unexplained: Vec<usize>,
-    /// Facts that support it beside the chain.
+    /// Indices of further facts that support this cause, apart from those in `chain`.
     pub supports: Vec<usize>,
-    /// Facts that contradict it.
+    /// Facts that contradict this cause.
     pub contradicts: Vec<usize>,
-    /// All that speaks for it is facts of one kind.
+    /// True if only one kind of fact supports this cause and none of those facts is critical.
     pub thin_evidence: bool,
-    /// The cause that it follows from.
+    /// ID of another cause that led to this one.
     pub consequence_of: Option<String>,
-    /// What would have prevented it.
+    /// Measures that would have prevented this cause.
     pub prevented_by: String,
-    /// What to do.
+    /// Recommended actions.
     pub recommend: Vec<Recommendation>,
-    /// What would decide it: file and how to get it.
+    /// Missing files that would confirm or refute this cause, each with instructions for obtaining it.
     pub missing: Vec<(String, String)>,
 }
 
-/// Finds all edges between facts.
+/// Finds all possible causal links between `facts`. `uncertainty` is the possible clock error between hosts,
+/// in microseconds.
 pub fn graph(knowledge: &Knowledge, facts: &[Fact], uncertainty: i64) -> Vec<Edge> {
     let mut edges = Vec::new();
     let present = |pattern: &String| facts.iter().any(|f| id_matches(pattern, &f.rule));
@@ -113,7 +120,8 @@ fn edge(
         return None;
     }
     if cause.standing || effect.standing {
-        // What was there before its first line has no start; its last sign before the effect says something.
+        // Skip the timing check, because a `standing` fact is a persistent condition with no known start.
+        // Report the delay from the cause's last log line to the effect.
         let delay = match (cause.start, cause.end, effect.start) {
             (Some(c0), Some(c1), Some(e0)) if !effect.standing && c0 <= e0 => {
                 Some((e0 - c1.min(e0)) as f64 / MICROS as f64)
@@ -125,9 +133,10 @@ fn edge(
     let (Some(c0), Some(c1), Some(e0)) = (cause.start, cause.end, effect.start) else {
         return Some((0, Edge { from, to, rule: index, delay: None }));
     };
-    // Between hosts an order finer than the clocks is no order.
+    // Allow some slack in the timing check. Between two hosts, it must cover the uncertainty of their clocks.
     let slack = if cause.host == effect.host { 2 * MICROS } else { uncertainty.max(2 * MICROS) };
-    // A host that stopped without a word did so at any time between its last line and its boot.
+    // Find the latest time at which the effect can have happened. A reset may lie anywhere between the host's
+    // last log line (`start`) and its next boot (`end`).
     let latest = if effect.rule == "host.reset" { effect.end.unwrap_or(e0) } else { e0 };
     let soon_enough = e0 <= c1 + rule.max_seconds * MICROS + slack;
     let late_enough = latest + slack >= c0 + rule.min_seconds * MICROS;
@@ -146,8 +155,8 @@ fn weight(fact: &Fact) -> f64 {
     }
 }
 
-/// Facts reachable from `roots`, and the edges of a tree that reaches each in as few steps as any does. Of several ways of one
-/// length the tree keeps the closest: what merely stood there makes a thing possible and starts nothing.
+/// Returns the facts reachable from `roots` and the edges of a shortest-path tree. If several equally short
+/// paths lead to a fact, `is_closer` picks the most direct cause.
 fn reach(
     facts: &[Fact],
     edges: &BTreeMap<usize, Vec<&Edge>>,
@@ -179,9 +188,15 @@ fn reach(
     (seen, used)
 }
 
-/// Whether one cause of an effect is closer to it than another: an event before a state, what came before it before what came
-/// after, one on its own host before one elsewhere. Of several of one kind it is the latest; of several kinds the first, which
-/// the others follow from.
+/// Returns true if `edge` starts at a more direct cause than `known` does. Both edges lead to the same
+/// effect.
+///
+/// The criteria, in order:
+///
+/// - An event beats a pre-existing state, which enables an effect but does not trigger it.
+/// - A cause that starts no later than the effect beats one that starts after it.
+/// - A cause on the effect's host beats one on another host.
+/// - If both causes are facts of the same rule, the later one wins. Otherwise `known` is kept.
 fn is_closer(facts: &[Fact], edge: &Edge, known: &Edge) -> bool {
     let rank = |e: &Edge| {
         let (cause, effect) = (&facts[e.from], &facts[e.to]);
@@ -192,12 +207,12 @@ fn is_closer(facts: &[Fact], edge: &Edge, known: &Edge) -> bool {
         || rank(edge) == rank(known) && cause.rule == other.rule && cause.start > other.start
 }
 
-/// Damage that is still there when the incident is over, such as a broken crontab.
+/// Returns true for damage that remains after the incident, such as a broken crontab.
 pub fn is_lasting_damage(fact: &Fact) -> bool {
     fact.standing && fact.role == FactRole::Symptom && fact.severity >= Severity::Error
 }
 
-/// Keeps the edges that lie on a way to one of `ends`.
+/// Returns the edges that are on a path to one of `ends`.
 fn edges_leading_to(edges: &[Edge], ends: &[usize]) -> Vec<Edge> {
     let mut wanted: BTreeSet<usize> = ends.iter().copied().collect();
     let mut kept: Vec<Edge> = Vec::new();
@@ -211,7 +226,7 @@ fn edges_leading_to(edges: &[Edge], ends: &[usize]) -> Vec<Edge> {
     kept
 }
 
-/// Ranks the causes that the facts carry.
+/// Ranks the causes that the facts support.
 pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause> {
     let mut out_of: BTreeMap<usize, Vec<&Edge>> = BTreeMap::new();
     for edge in edges {
@@ -222,14 +237,16 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
     for rule in &knowledge.causes {
         let Some(roots) = roots_of(rule, facts) else { continue };
         let (seen, tree) = reach(facts, &out_of, &roots);
-        // An error that starts a cause is no damage that it does.
+        // Select the damage that this cause has to explain. If errors stand in for user-visible impacts
+        // (`unfelt`), exclude the cause's own roots, so that it does not explain itself.
         let due = impacts.iter().copied().filter(|i| !(unfelt && roots.contains(i)));
         let total: f64 = due.clone().map(|i| weight(&facts[i])).sum();
         let explains: Vec<usize> = due.filter(|i| seen.contains(i)).collect();
         if explains.is_empty() && !is_self_evident(rule, &roots, facts) {
             continue;
         }
-        // A root that leads to nothing while others do is a bystander.
+        // Weight the score by the explained share of the damage. A cause that explains none of it is probably
+        // unrelated.
         let covered: f64 = explains.iter().map(|i| weight(&facts[*i])).sum();
         let coverage = if total > 0.0 { covered / total } else { DEFAULT_COVERAGE };
         let pick = |patterns: &[String]| -> Vec<usize> {
@@ -283,13 +300,15 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
     order(found)
 }
 
-/// Whether all that speaks for a cause is facts of one kind, none of which says by itself that something was lost.
+/// Returns true if all facts that support a cause are of one kind and none is critical.
 fn is_thin(rests_on: &BTreeSet<usize>, facts: &[Fact]) -> bool {
     let kinds: BTreeSet<&str> = rests_on.iter().map(|i| facts[*i].rule.as_str()).collect();
     kinds.len() < 2 && rests_on.iter().all(|i| facts[*i].severity < Severity::Critical)
 }
 
-/// What has to be explained: what users felt, or, where no line shows that, the errors on the way to it.
+/// Returns the indices of the facts that a cause must explain. Normally these are the user-visible impacts.
+/// If no impact is above `Info`, symptoms of severity `Error` or worse are added. The returned flag is true
+/// if any symptom was added.
 fn damage(facts: &[Fact]) -> (Vec<usize>, bool) {
     let of = |is: &dyn Fn(&Fact) -> bool| (0..facts.len()).filter(|i| is(&facts[*i])).collect::<Vec<_>>();
     let felt = of(&|f| f.role == FactRole::Impact);
@@ -301,7 +320,8 @@ fn damage(facts: &[Fact]) -> (Vec<usize>, bool) {
     (felt.into_iter().chain(errors).collect(), unfelt)
 }
 
-/// A cause whose facts rest on lines that carry a better one is the same thing under a vaguer name.
+/// Removes a cause if a higher-scoring cause is rooted in the same log lines, through different facts. The
+/// removed cause only describes the same fault less precisely.
 fn drop_redundant_causes(found: &mut Vec<(Cause, BTreeSet<usize>)>, facts: &[Fact]) {
     let lines = |cause: &Cause| -> BTreeSet<(String, u64)> {
         let proofs = cause.roots.iter().filter_map(|i| facts[*i].evidence.first());
@@ -319,12 +339,12 @@ fn drop_redundant_causes(found: &mut Vec<(Cause, BTreeSet<usize>)>, facts: &[Fac
     found.retain(|_| !dropped.next().unwrap_or(false));
 }
 
-/// Whether advice is for what starts the cause here.
+/// Returns true if a recommendation applies to the given root facts.
 fn applies(advice: &Recommendation, roots: &[usize], facts: &[Fact]) -> bool {
     advice.when.is_empty() || roots.iter().any(|i| advice.when.iter().any(|p| id_matches(p, &facts[*i].rule)))
 }
 
-/// Whether a cause is worth naming though no way leads from it to an impact.
+/// Returns true if a cause should be reported even without a path to an impact.
 fn is_self_evident(rule: &CauseRule, roots: &[usize], facts: &[Fact]) -> bool {
     let hosts = roots.iter().map(|i| facts[*i].host.as_str()).collect::<BTreeSet<_>>().len();
     rule.standalone
@@ -332,7 +352,7 @@ fn is_self_evident(rule: &CauseRule, roots: &[usize], facts: &[Fact]) -> bool {
         || rule.alone.iter().any(|a| facts.iter().any(|f| a.is_satisfied_by(f, facts)))
 }
 
-/// The facts that may start a cause, if its conditions hold.
+/// Returns the root facts of a cause, or `None` if the rule's conditions are not met.
 fn roots_of(rule: &CauseRule, facts: &[Fact]) -> Option<Vec<usize>> {
     let mut roots: Vec<usize> =
         (0..facts.len()).filter(|i| rule.roots.iter().any(|p| id_matches(p, &facts[*i].rule))).collect();
@@ -346,7 +366,8 @@ fn roots_of(rule: &CauseRule, facts: &[Fact]) -> Option<Vec<usize>> {
     (hosts.len() >= rule.min_hosts.max(1) && hosts.len() <= rule.max_hosts).then_some(roots)
 }
 
-/// The facts within one window that cover the most hosts.
+/// Returns the group of `roots` that spans the most hosts and starts within a period of `within`
+/// microseconds.
 fn widest_group(roots: &[usize], facts: &[Fact], within: i64) -> Vec<usize> {
     let mut best: (usize, Vec<usize>) = (0, Vec::new());
     for first in roots {
@@ -364,20 +385,22 @@ fn widest_group(roots: &[usize], facts: &[Fact], within: i64) -> Vec<usize> {
     best.1
 }
 
-/// Puts consequences below what they follow from, and names confidences.
+/// Sorts the causes by score, drops those that score too low, and assigns confidence labels. A cause that
+/// follows from another cause has its score halved and goes last.
 fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
     let count = found.len();
     for b in 0..count {
         let over = (0..count).filter(|a| *a != b).find(|a| {
             let (above, seen) = &found[*a];
             let (below, below_seen) = &found[b];
-            // Above reaches a root of below, and below reaches none of above.
+            // The cause `below` follows from `above` if a path leads from `above` to a root of `below`
+            // (`down`), and none leads the other way (`up`).
             let down = below.roots.iter().any(|r| seen.contains(r) && !above.roots.contains(r));
             let up = above.roots.iter().any(|r| below_seen.contains(r) && !below.roots.contains(r));
             let shares =
                 below.roots.iter().all(|r| above.roots.contains(r)) && above.roots.len() > below.roots.len();
             above.score > MIN_SCORE
-                // Where no damage shows, the way from one to the other still says which came first.
+                // A cause that explains no damage may only outrank another cause that explains none.
                 && (!above.explains.is_empty() || below.explains.is_empty())
                 && (down && !up || shares && above.score >= below.score)
         });
@@ -409,7 +432,6 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
 }
 
 impl Edge {
-    /// The rule of this edge.
     pub fn rule<'k>(&self, knowledge: &'k Knowledge) -> &'k EdgeRule {
         &knowledge.edges[self.rule]
     }

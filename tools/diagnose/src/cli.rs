@@ -1,7 +1,8 @@
-//! The commands `diagnose` and `collect`; their options stand in `holdfast-grammar`, which `holdfast` has as well.
+//! The `diagnose` and `collect` commands. Their options are defined in `holdfast-grammar`, which `holdfast`
+//! also uses.
 //!
-//! Promise: exit 0 when a cause was found, 1 when nothing is conclusive, 2 when the input is unusable; a one-line error on
-//! standard error; output that another program closes early is no error.
+//! The exit code is 0 if a cause was found, 1 if the result is inconclusive, and 2 if the input is unusable.
+//! Errors are printed as one line on standard error. A closed output pipe is not an error.
 
 mod lab;
 mod rules;
@@ -27,8 +28,9 @@ use crate::{Options, analyse, collect};
 
 pub use rules::lint_findings;
 
-/// The program: `diagnose` with `collect` as a further subcommand. Started by `holdfast`, and under its name, it takes the line that
-/// was given to that.
+/// Runs `diagnose`, with `collect` as an additional subcommand. If the program name in `args` is `holdfast`,
+/// the main binary has forwarded its own command line. `args` is then parsed as `holdfast diagnose ...` or
+/// `holdfast collect ...`.
 pub fn main_with(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
     if args.peek().is_some_and(|name| name == "holdfast") {
@@ -53,7 +55,7 @@ fn fail(message: &str) -> ExitCode {
 }
 
 fn print(text: &str) {
-    // A closed pipe (`| head`) is the reader's choice.
+    // The reader may close the pipe early (`| head`); ignore the error.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }
 
@@ -79,7 +81,7 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
         ("--root", Some(root.as_path()), "it is the root of the tree to read"),
         ("--dir", data, "it is the folder that `holdfast node run --dir` got"),
     ] {
-        // What was asked for and is not there would be missed only when the bundle is read.
+        // Fail early. Otherwise a missing directory would only be noticed when the bundle is analysed.
         if let Some(folder) = folder
             && let Err(e) = std::fs::read_dir(folder)
         {
@@ -145,7 +147,8 @@ fn run_analysis(matches: &ArgMatches) -> ExitCode {
     analyse_and_print(matches, &bundles)
 }
 
-/// A bundle of this host in a folder that only this user may read, and that goes with this value.
+/// A temporary bundle of this host's logs, for `--live`. The directory is private to the user and is removed
+/// on drop.
 struct LiveBundle {
     dir: PathBuf,
 }
@@ -218,7 +221,8 @@ fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), Strin
     } else if matches.get_flag("json") {
         print(&json()?);
     } else {
-        // On a terminal the first screen would scroll away; a pipe or a file is searched, and gets everything.
+        // On a terminal, print only the summary by default, because the details would scroll it off the
+        // screen. Pipes and files can be searched, so they get the details too.
         let first_only = std::io::stdout().is_terminal() && !matches.get_flag("details");
         print(&terminal::render(report, lang, !matches.get_flag("brief") && !first_only));
         if first_only {
@@ -231,7 +235,8 @@ fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), Strin
     Ok(())
 }
 
-/// Shows on a terminal how much was read and how long the rest takes, while work lasts longer than a moment.
+/// Runs `work`. Shows a progress bar if standard error is a terminal and the work is not finished almost
+/// immediately.
 fn with_progress<T>(work: impl FnOnce(&Progress) -> T) -> T {
     let progress = Progress::default();
     if !std::io::stderr().is_terminal() {

@@ -1,8 +1,9 @@
-//! The clocks of hosts against each other, from events that several of them saw.
+//! Estimates clock offsets between hosts from events that several hosts logged.
 //!
-//! Promise: an event pairs hosts only where its own number does (a ring's id, a generation's), or where both ends of one connection
-//! log it; the n-th of one host is the n-th of another only where both saw as many. One pair alone corrects nothing, and pairs
-//! that do not agree only widen the uncertainty.
+//! Two log lines are paired if they share an identifier (such as a Corosync ring ID), or come from the two
+//! ends of one connection. The n-th occurrences on two hosts are paired only if both hosts logged the same
+//! number of occurrences. Correcting a clock needs at least two pairs. If the pairs give conflicting offsets,
+//! the clock is not corrected and its uncertainty grows.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use crate::resolve::{BundleHost, Resolver};
 use crate::rules::RuleSet;
 use crate::scan::FileReport;
 
-/// The same event in two files of a host, or said twice at once.
+/// Interval within which events on one host count as duplicates, for example from two log files.
 const DUPLICATE_WINDOW: i64 = 2 * MICROS;
 
-/// Events that several hosts saw: the instant on each, by a name of the event.
+/// Returns the events that can be paired across hosts, as a map from event name to `(host, instant)` pairs.
 pub fn shared_events(
     rules: &RuleSet,
     files: &[FileReport],
@@ -55,7 +56,8 @@ pub fn shared_events(
     shared
 }
 
-/// Fits clocks from events that several hosts saw at once: (host, instant) for each shared key.
+/// Estimates each host's clock offset and stores it in `hosts`. `shared` holds the `(host, instant)` pairs of
+/// each event that several hosts logged. The host with the most such events is the reference.
 pub fn fit(hosts: &mut BTreeMap<String, BundleHost>, shared: &BTreeMap<String, Vec<(String, i64)>>) {
     const MAX_PLAUSIBLE: i64 = 12 * 3600 * MICROS;
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -106,7 +108,8 @@ mod tests {
     use super::*;
     use crate::resolve::new_host;
 
-    /// Hosts a, b and c; what b and c say of events that a saw at 1000 s, 2000 s and so on, in seconds.
+    /// Fits the clocks of hosts a, b and c. Host a logs events at 1000 s, 2000 s and so on. `b` and `c` are
+    /// the other hosts' offsets per event, in seconds.
     fn fitted(b: &[i64], c: &[i64]) -> BTreeMap<String, BundleHost> {
         let mut hosts: BTreeMap<String, BundleHost> =
             ["a", "b", "c"].map(|n| (n.to_owned(), new_host(n))).into_iter().collect();
@@ -128,7 +131,8 @@ mod tests {
         assert_eq!((hosts["b"].clock_offset, hosts["c"].clock_offset), (300 * MICROS, -75 * MICROS));
         assert_eq!(hosts["b"].clock_evidence, "+300.0 s against a, from 4 events that both saw; corrected");
         assert_eq!(hosts["a"].clock_offset, 0);
-        // A second is within the resolution of syslog; one pair may be chance; pairs that differ prove nothing.
+        // The clock must not be corrected in these cases: an offset of one second (the resolution of syslog),
+        // a single shared event (possibly a coincidence), and conflicting offsets.
         for (b, said) in [
             (&[1, 0, 1][..], "agrees with a within 1 s (3 events)"),
             (&[300][..], "agrees with a within 1 s (1 events)"),

@@ -1,8 +1,8 @@
-//! A bundle of this host: logs, configuration and the answers of a few commands, bounded and without secrets.
+//! Collects a bundle of this host: logs, configuration and the output of a few commands.
 //!
-//! Promise: reads only, never more than [`MAX_TOTAL`] bytes, leaves out what holds keys, blanks out values of password-like
-//! settings (in packed logs too), and says in `COLLECT.txt` what it could not read or had to cut. Of a log or journal that is too
-//! long the newest part is taken. A link is taken as a link.
+//! Collection does not modify the host and stops at [`MAX_TOTAL`] bytes. Key files are omitted, and
+//! password-like values are redacted, also in compressed logs. `COLLECT.txt` lists everything that was
+//! unreadable or truncated. An oversized log or journal is cut to its newest part. Links are stored as links.
 
 mod capture;
 mod redact;
@@ -17,15 +17,15 @@ use holdfast_evidence::read::{Limits, NoticeKind, Progress, Source, is_packed, r
 
 use redact::redact;
 
-/// Bytes in all before compression.
+/// Maximum bundle size in bytes, before compression.
 pub const MAX_TOTAL: u64 = 1 << 30;
-/// Bytes of one file; of a longer one the end is taken.
+/// Maximum number of bytes per file. Only the end of a longer file is collected.
 const MAX_FILE: u64 = 64 << 20;
-/// Bytes of one command's answer.
+/// Maximum size of a command's output, in bytes.
 const MAX_OUTPUT: u64 = 32 << 20;
-/// Time for one command.
+/// Timeout for each command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
-/// Depth of folders below a root.
+/// Maximum directory depth below each collected path.
 const MAX_DEPTH: usize = 6;
 
 const TREES: [&str; 25] = [
@@ -58,7 +58,7 @@ const TREES: [&str; 25] = [
 
 const COMMANDS: [(&str, &[&str]); 9] = [
     ("dmesg", &["dmesg"]),
-    // The newest entry first, so that what a bound cuts off is the oldest.
+    // `-r` prints the newest entry first, so that truncating the output drops the oldest entries.
     (JOURNAL, &["journalctl", "--no-pager", "-r", "-o", "export", "-n", "200000"]),
     ("ip_link", &["ip", "-d", "-s", "link"]),
     ("ip_addr", &["ip", "addr"]),
@@ -71,41 +71,45 @@ const COMMANDS: [(&str, &[&str]); 9] = [
 
 const JOURNAL: &str = "journalctl";
 
-/// The data folder of a node below the root, where nothing else is said.
+/// Default data directory of a node, relative to the file system root.
 const DATA_DIR: &str = "var/lib/holdfast";
-/// What is taken of a data folder: never its tokens, its identity or the state of its control plane.
+/// The entries of a node's data directory that go into the bundle. Tokens, the node identity and control
+/// plane state are never collected.
 const DATA: [&str; 2] = ["events", "daemon.log"];
 
-/// Names that are never taken. Who types a password where the name is asked for has it in `btmp`.
+/// Name fragments of files that are never collected. `btmp` contains passwords typed at the user name prompt
+/// by mistake.
 const EXCLUDED_NAMES: [&str; 9] =
     ["shadow", "gshadow", "id_rsa", "id_ed25519", "authkey", ".pem", ".key", "private", "btmp"];
 
-/// What was done.
+/// Summary of a collection run.
 #[derive(Debug, Default)]
 pub struct Collected {
-    /// Files and answers in the bundle.
+    /// Number of files and command outputs in the bundle.
     pub taken: u64,
     /// Bytes before compression.
     pub bytes: u64,
-    /// What the system refused or a command failed at, and why.
+    /// Unreadable files and failed commands, each with the reason.
     pub refused: Vec<String>,
-    /// What was left out or cut on purpose, and why.
+    /// Items that were deliberately omitted or truncated, each with the reason.
     pub left_out: Vec<String>,
 }
 
 impl Collected {
-    /// How many things the bundle lacks.
+    /// Returns the number of items that failed or were omitted or truncated.
     pub fn omission_count(&self) -> usize {
         self.refused.len() + self.left_out.len()
     }
 }
 
-/// The file that says what a bundle lacks, and the lines below which it says so.
+/// Name of the file that lists a bundle's omissions. The next two constants are its section headings.
 const NOTE: &str = "COLLECT.txt";
 const REFUSED: &str = "could not be read:";
 const LEFT_OUT: &str = "left out or cut:";
 
-/// What the note of a bundle says that it lacks, for whoever reads it elsewhere; with it, whether the host refused it.
+/// Parses `note`, the content of `COLLECT.txt`, into the items that the bundle lacks. Each item has a flag
+/// that is true if it was unreadable, and false if it was left out or truncated. Yields nothing if `path`
+/// names another file.
 pub fn parse_omissions<'a>(path: &str, note: &'a str) -> impl Iterator<Item = (bool, &'a str)> {
     let is_note = path.rsplit('/').next() == Some(NOTE);
     let below = |head: &mut &'a str, line: &'a str| {
@@ -118,8 +122,9 @@ pub fn parse_omissions<'a>(path: &str, note: &'a str) -> impl Iterator<Item = (b
     note.lines().scan("", below).flatten().filter(move |_| is_note)
 }
 
-/// Writes a bundle of the host whose tree is at `root` to `out` (a tar.gz), with the events of the node whose data folder is
-/// `data`, be its daemon there or not. Commands are asked only for the live root `/`.
+/// Writes a tar.gz bundle of the logs and configuration under `root` to `out`. Includes the event log from
+/// the node's data directory `data`, whether or not the daemon is running. If `root` is `/`, also includes
+/// the output of commands such as `dmesg`.
 pub fn collect(root: &Path, data: Option<&Path>, out: &Path) -> io::Result<Collected> {
     let file = File::options().write(true).create_new(true).open(out)?;
     let mut done = Collected::default();
@@ -164,7 +169,7 @@ pub fn collect(root: &Path, data: Option<&Path>, out: &Path) -> io::Result<Colle
     let mut note = format!("files {}\nbytes {}\n", done.taken, done.bytes);
     for (head, lines) in [(REFUSED, &done.refused), (LEFT_OUT, &done.left_out)] {
         note.push_str(&format!("{head}\n"));
-        // One line each: a name may hold a newline, and must not make a heading.
+        // Replace newlines, so that a crafted file name cannot add a section heading to `COLLECT.txt`.
         lines.iter().for_each(|line| note.push_str(&format!("  {}\n", line.replace('\n', " "))));
     }
     append(&mut tar, &format!("{host}/{NOTE}"), note.as_bytes(), 0, &mut done)?;
@@ -172,7 +177,8 @@ pub fn collect(root: &Path, data: Option<&Path>, out: &Path) -> io::Result<Colle
     Ok(done)
 }
 
-/// Puts a file, or what is in a folder, into the bundle: `path`, as it is named from `root`, stands below `below` there.
+/// Adds a file or directory tree to the bundle. `path` is stored relative to `root`, under the prefix
+/// `below`.
 fn add_path<W: Write>(
     tar: &mut tar::Builder<W>,
     root: &Path,
@@ -275,18 +281,19 @@ fn is_login_record(name: &str) -> bool {
     name.starts_with("wtmp")
 }
 
-/// A name, a modification time, and what was packed.
+/// Name, modification time and gzip-compressed content of an extracted file.
 type Leaf = (String, u64, Vec<u8>);
 
-/// What was found in a packed file.
+/// The files extracted from an archive or compressed file.
 struct Extracted {
     leaves: Vec<Leaf>,
     left_out: Vec<String>,
-    /// Bytes that further leaves may take.
+    /// Remaining byte budget for further files.
     remaining: usize,
 }
 
-/// What is in a packed file, each leaf without its secrets and packed again as gz.
+/// Extracts an archive or compressed file. Each extracted file has its secrets redacted and is recompressed
+/// with gzip.
 fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Leaf> {
     let found =
         Mutex::new(Extracted { leaves: Vec::new(), left_out: Vec::new(), remaining: MAX_FILE as usize });
@@ -314,13 +321,13 @@ fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Lea
         if let Some(e) = copied.as_ref().err().or(packed.as_ref().err()) {
             found.left_out.push(format!("{shown}: {e}"));
         }
-        // What came before an error is taken.
+        // Keep the data that was read before an error.
         if let Ok(packed) = packed {
             found.remaining -= packed.bytes.len();
             found.leaves.push((source.path.to_string(), mtime, packed.bytes));
         }
     };
-    // One thread: the order of the leaves is the file's own.
+    // Use one thread to preserve the order of the archive members.
     let limits = Limits { threads: 1, ..Limits::default() };
     let read = read_all(&[path.to_owned()], &limits, &Progress::default(), &pack);
     let found = found.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -338,7 +345,8 @@ fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Lea
     found.leaves
 }
 
-/// Memory for one packed leaf, of what all leaves of a file may take.
+/// Buffer for one recompressed file, which fails a write beyond `limit` bytes. All files of an archive share
+/// one size budget, and `limit` is the part that is left.
 struct BoundedBuffer {
     bytes: Vec<u8>,
     limit: usize,
@@ -360,7 +368,8 @@ impl Write for BoundedBuffer {
     }
 }
 
-/// The end of a file, from the start of a line: half a line may hold a secret without its name.
+/// Reads at most the last `MAX_FILE` bytes of a file, starting at a line boundary. A partial first line is
+/// dropped, because it could contain a secret without the keyword that triggers redaction.
 fn tail(path: &Path, len: u64) -> io::Result<Vec<u8>> {
     let mut file = BufReader::new(File::open(path)?);
     let mut bytes = Vec::new();
@@ -398,7 +407,7 @@ fn append<W: Write>(
 mod tests {
     use super::*;
 
-    /// The root of a host's tree that has a name and no logs yet.
+    /// Creates a host tree with a host name but no logs, and returns its root.
     fn host(dir: &Path) -> PathBuf {
         let root = dir.join("tree");
         for folder in ["etc", "var/log"] {
@@ -440,7 +449,7 @@ mod tests {
         assert_eq!(of("n7/NOTES.txt"), []);
     }
 
-    /// A data folder as a daemon leaves it that was killed: its last event torn, its socket and lock still there.
+    /// Creates the data directory of a killed daemon, with a torn last event and a stale socket.
     fn write_killed_node_dir(data: &Path, node: u32) {
         for folder in ["events", "run", "control"] {
             fs::create_dir_all(data.join(folder)).unwrap();
@@ -501,7 +510,8 @@ mod tests {
         fs::write(root.join("etc/machine-id"), "0123456789abcdef0123456789abcdef\n").unwrap();
         let mut bundles = Vec::new();
         for node in [1, 2] {
-            // The machine goes on logging between the two collections.
+            // Give each bundle a syslog of a different length, as if the host kept logging between the two
+            // collections.
             let again = "Mar  3 10:00:00 n7 kernel: [128.000001] Kernel panic - not syncing: x\n";
             fs::write(
                 root.join("var/log/syslog"),
@@ -527,7 +537,7 @@ mod tests {
             report.contradictions
         );
 
-        // Another id is another machine, whatever it calls itself.
+        // A different machine ID means a different host, even with the same host name.
         fs::write(root.join("etc/machine-id"), "fedcba9876543210fedcba9876543210\n").unwrap();
         let other = dir.path().join("other.tar.gz");
         collect(&root, Some(&dir.path().join("data1")), &other).unwrap();

@@ -1,7 +1,7 @@
-//! Facts that no single line states: unclean boots, resets at the same time, silences, clock steps, broken crontabs, closed
-//! ports, configuration faults.
+//! Facts that no single line states: unclean boots, simultaneous resets, silences, clock steps, broken
+//! crontabs, closed ports and configuration faults.
 //!
-//! Promise: computed from facts and scans only, with the lines they rest on.
+//! These facts are derived only from other facts and scan results, and they cite the underlying lines.
 
 pub mod catalogue;
 mod config;
@@ -19,17 +19,20 @@ use crate::rules::{FactRole, Severity};
 use crate::scan::{FileReport, Gap, LogTime};
 use crate::words::Localised;
 
-/// Boots closer together than this are one boot seen by several files.
+/// Maximum time between two boot records of a host that count as the same boot. Several log files may record
+/// one boot.
 const SAME_BOOT: i64 = 120 * MICROS;
-/// A shutdown line within this time before a boot makes it a clean one.
+/// A boot is clean if a shutdown line precedes it within this time.
 const CLEAN_WINDOW: i64 = 900 * MICROS;
-/// Hosts that reset within this time did so together.
+/// Interval within which resets of different hosts count as simultaneous.
 const SIMULTANEOUS_WINDOW: i64 = 180 * MICROS;
-/// A silence of a host that is worth a fact.
+/// Minimum time without any log line that is reported as a `host.silent` fact.
 const MIN_SILENCE: i64 = 90 * MICROS;
-/// A silence is told from a pause only by a log that is so many times as long.
+/// Minimum ratio of a log's time span to the length of a gap in it, for the gap to be reported. A shorter log
+/// cannot show that the gap is unusual.
 const MIN_SPAN_RATIO: i64 = 8;
-/// So many other pauses at least half as long make a silence an ordinary one.
+/// Number of similar gaps that make a gap in a log normal, so that it is not reported. Another gap is similar
+/// if it is more than half as long.
 const SIMILAR_GAPS: usize = 3;
 
 struct Draft<'a> {
@@ -70,23 +73,23 @@ impl Draft<'_> {
 /// A boot of one host.
 #[derive(Debug, Clone)]
 pub struct Boot {
-    /// Host.
     pub host: String,
-    /// When the kernel's first lines were logged.
+    /// Time of the boot, in UTC microseconds.
     pub at: i64,
-    /// The last line before, if one is known.
+    /// The last line before the boot and its time, if known.
     pub before: Option<(i64, Proof)>,
-    /// Whether a log that would hold the words of an orderly shutdown goes back to before it: one of the kernel alone does not.
+    /// True if a clean shutdown before this boot would be visible in the available logs. A log with only
+    /// kernel messages is not enough.
     shutdown_observable: bool,
-    /// Whether the login records have an orderly shutdown before it.
+    /// True if `wtmp` records a clean shutdown before the boot.
     wtmp_shutdown: bool,
-    /// Whether it followed an orderly shutdown; `None` when nothing that would say so is left.
+    /// True if the boot followed a clean shutdown. `None` if there is no evidence either way.
     pub clean: Option<bool>,
-    /// Line of the boot.
+    /// The line that shows the boot.
     pub proof: Proof,
 }
 
-/// All boots of all hosts in order.
+/// Returns the boots of all hosts in chronological order.
 pub fn boots(
     facts: &[Fact],
     files: &[FileReport],
@@ -98,7 +101,8 @@ pub fn boots(
         for episode in file.episodes.iter().filter(|e| Some(e.rule) == rule_index) {
             let host = settled.host_of(files, index, &episode.host);
             let Some(logged) = settled.instant(index, &host, episode.first.at) else { continue };
-            // A logger that started late wrote the kernel's first lines down when it started.
+            // Compute the real boot time as a line's timestamp minus its kernel uptime. `logged` may be too
+            // late, because a syslog daemon stamps the buffered boot messages with its own start time.
             let started = file.uptimes.iter().find_map(|(at, uptime)| {
                 settled.instant(index, &host, *at).filter(|at| *at >= logged).map(|at| at - uptime)
             });
@@ -121,7 +125,9 @@ pub fn boots(
             });
         }
         for (number, record) in file.wtmp.iter().enumerate().filter(|(_, r)| r.kind == WtmpKind::Boot) {
-            // Between two boots of the records an orderly shutdown has one too; before the first they may not go back.
+            // Look for a shutdown record since the previous boot record. Its absence proves an unclean stop
+            // only if there is a previous boot record (`heard`). Otherwise the file may simply start too
+            // late.
             let since = file.wtmp[..number].iter().rev().take_while(|r| r.kind != WtmpKind::Boot);
             let ordered = since.clone().any(|r| r.kind == WtmpKind::Shutdown);
             let heard = since.count() < number;
@@ -154,7 +160,8 @@ pub fn boots(
                 last.shutdown_observable |= boot.shutdown_observable;
                 last.wtmp_shutdown |= boot.wtmp_shutdown;
                 let later = boot.before.as_ref().map(|(t, _)| *t) > last.before.as_ref().map(|(t, _)| *t);
-                // A file that logs the boot late has its own boot's lines before it; only lines before the boot count.
+                // Keep the latest line that precedes the boot in any file. Check its time, because in a file
+                // that logs the boot late, the preceding line may already belong to the new boot.
                 if later && boot.before.as_ref().is_some_and(|(t, _)| *t < last.at - MICROS) {
                     last.before = boot.before;
                 }
@@ -189,7 +196,7 @@ pub fn boots(
     boots
 }
 
-/// Facts about boots.
+/// Derives facts about resets, boot loops and clean reboots.
 pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
     let mut out = Vec::new();
     for boot in boots.iter().filter(|b| b.clean == Some(false)) {
@@ -217,7 +224,7 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
     }
     out.extend(simultaneous_resets(boots));
     out.extend(boot_loops(boots));
-    // Boots that were asked for are worth a fact: they explain silences and membership changes.
+    // Report clean reboots as facts too, because they explain gaps in logs and changes of cluster membership.
     let asked_for = |b: &Boot| {
         Draft {
             rule: "host.rebooted",
@@ -310,7 +317,7 @@ fn boot_loops(boots: &[Boot]) -> Vec<Fact> {
     out
 }
 
-/// Silences, clock steps, crontabs and their like, from the scans.
+/// Derives facts from the scan results: silences, clock steps, NUL runs and broken crontabs.
 pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
     let mut out = silences(files, settled, boots);
     for (index, file) in files.iter().enumerate() {
@@ -338,7 +345,7 @@ pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> V
         out.extend(config::nul_facts(file, host));
         out.extend(config::crontab_facts(file, host));
     }
-    // The same step stands in syslog and kern.log.
+    // Deduplicate the clock steps, because the same step can appear in both syslog and kern.log.
     let mut seen = BTreeSet::new();
     out.retain(|f| {
         f.rule != "clock.step-kernel" || seen.insert((f.host.clone(), f.start.map(|s| s / (5 * MICROS))))
@@ -346,15 +353,15 @@ pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> V
     out
 }
 
-/// Whether a living host writes into a log all the time: the system's own, with lines that name the host. A package manager's
-/// or an installer's has days between its lines, and so may a single daemon's.
+/// Returns true for a system log with host names, which a running host writes continuously. Logs of package
+/// managers, installers and individual daemons may be idle for days.
 fn is_continuous_log(file: &FileReport) -> bool {
     let (series, _) = rotation(&file.path);
     let name = series.rsplit('/').next().unwrap_or(&series);
     !file.hosts.is_empty() && ["syslog", "messages", "journal"].iter().any(|n| name.starts_with(n))
 }
 
-/// A host is silent when every log of it that covers the time is.
+/// Finds the periods in which all logs of a host are silent.
 fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
     let mut spans: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
@@ -367,7 +374,8 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
     let mut out = Vec::new();
     for (host, indexes) in spans {
         let length = |i: usize| files[i].span.map_or(0, |(a, b)| b.micros() - a.micros());
-        // The file that speaks most often decides what is unusual.
+        // Look for gaps in the host's busiest system log. `rate` is the mean interval between lines, so the
+        // smallest value wins.
         let rate = |i: &usize| length(*i) / files[*i].lines.max(1) as i64;
         let talkers = indexes.iter().filter(|i| is_continuous_log(&files[**i]));
         let Some(best) = talkers.min_by_key(|i| (rate(i), **i)) else { continue };
@@ -384,7 +392,8 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
             .collect();
         for (gap, from, to) in &gaps {
             let (from, to, silence) = (*from, *to, *to - *from);
-            // Cron's hourly line alone makes pauses of an hour usual; what came several times is usual too.
+            // Count the other gaps of similar length, because recurring gaps are normal. For example, a log
+            // with only cron's hourly line has many one-hour gaps.
             let alike = gaps.iter().filter(|(_, f, t)| (t - f) * 2 > silence).count() - 1;
             let long = silence >= MIN_SILENCE
                 && silence > 20 * rate(best)
@@ -422,7 +431,7 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
     out
 }
 
-/// Whether another file may have lines in the interval: it covers it and has no gap over it.
+/// Returns true if the file probably has lines in the interval: it spans the interval and has no gap there.
 fn covers(files: &[FileReport], settled: &Resolver, index: usize, host: &str, from: i64, to: i64) -> bool {
     let Some((a, b)) = files[index].span else { return false };
     let (Some(a), Some(b)) = (settled.instant(index, host, a), settled.instant(index, host, b)) else {
@@ -435,7 +444,13 @@ fn covers(files: &[FileReport], settled: &Resolver, index: usize, host: &str, fr
     a < from && b > to && !gapped && (b - a) / files[index].lines.max(1) as i64 <= (to - from) / 4
 }
 
-/// Facts that follow from other facts: closed ports, quorum below the majority, local portals, which fence decided.
+/// Derives facts from other facts:
+///
+/// - the reason why OCFS2 reset a host
+/// - iSCSI initiator names that several hosts share
+/// - a storage quorum configured below a majority
+/// - the time for which an iSCSI port refused connections
+/// - a shared disk that depends on one iSCSI portal on the local host
 pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
     let mut out = fencing::reset_reasons(facts);
     out.extend(config::shared_initiators(facts));

@@ -1,7 +1,8 @@
-//! Facts: what happened on which host from when to when, each with its lines.
+//! Facts: events with their host, time range and supporting log lines.
 //!
-//! Promise: a fact has at least one line of evidence; the same event in two files is one fact; counts are of one file series,
-//! never added over copies. Ids are given in order of time, so they are stable for one bundle.
+//! Every fact has at least one line of evidence. An event that appears in two files yields one fact. Its line
+//! counts are summed over the rotated files of one log. They are not summed over different logs, which may
+//! contain the same lines. IDs are assigned in chronological order, so they are stable for a bundle.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +13,15 @@ use crate::rules::{FactRole, RuleSet, Severity, fill};
 use crate::scan::{FileReport, Line, LogTime};
 use crate::words::chinese;
 
-/// A line that proves something.
+/// A line cited as evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// Logical file.
+    /// Path of the file within the bundle. Archives appear as directories.
     pub file: String,
     /// Line number, 0 for the file as a whole.
     pub line: u64,
     /// Byte offset.
     pub offset: u64,
-    /// The line itself.
     pub text: String,
 }
 
@@ -36,42 +36,41 @@ impl From<&Line> for Proof {
     }
 }
 
-/// Something that happened.
+/// An event or condition found in the evidence.
 #[derive(Debug, Clone)]
 pub struct Fact {
-    /// Id in the report (`F1`...), given last.
+    /// ID in the report (`F1`, `F2`, ...). Empty until `assign_ids` runs.
     pub id: String,
-    /// The rule or computation that found it.
+    /// ID of the rule or computation that produced the fact.
     pub rule: String,
-    /// Host.
     pub host: String,
-    /// First instant, UTC microseconds; `None` when its file has no times.
+    /// Start time in UTC microseconds. `None` if the file has no timestamps.
     pub start: Option<i64>,
-    /// Last instant.
+    /// End time in UTC microseconds.
     pub end: Option<i64>,
-    /// Lines.
+    /// Number of matching lines.
     pub count: u64,
-    /// How bad.
     pub severity: Severity,
-    /// Its part in a chain.
+    /// The fact's role in a causal chain.
     pub role: FactRole,
-    /// A condition rather than an event.
+    /// True for a persistent condition, false for an event.
     pub standing: bool,
-    /// Captured values.
+    /// Values captured by the rule's pattern.
     pub fields: BTreeMap<String, String>,
-    /// One sentence.
+    /// Summary in one sentence.
     pub title: String,
-    /// The sentence in Chinese.
+    /// The title in Chinese.
     pub title_zh: String,
-    /// Source of the knowledge.
+    /// The source code or document on which the rule is based.
     pub source: String,
-    /// What would refute it.
+    /// Evidence that would refute the fact.
     pub refuted_by: String,
-    /// Lines.
+    /// A sample of the supporting lines.
     pub evidence: Vec<Proof>,
 }
 
-/// Turns the episodes of all files into facts.
+/// Turns the episodes (runs of lines that match one rule) of all files into facts. Episodes of the same event
+/// are merged into one fact.
 pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) -> Vec<Fact> {
     let mut groups: BTreeMap<(usize, String, String), Vec<(String, Fact)>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
@@ -148,7 +147,7 @@ fn joins(last: &Fact, next: &Fact, gap: i64) -> bool {
     }
 }
 
-/// Gives ids in order of time, host and rule.
+/// Sorts the facts by time, host and rule, and assigns their IDs.
 pub fn assign_ids(facts: &mut [Fact]) {
     facts.sort_by(|a, b| {
         (a.start.is_none(), a.start, &a.host, &a.rule, &a.title).cmp(&(
@@ -164,7 +163,7 @@ pub fn assign_ids(facts: &mut [Fact]) {
     }
 }
 
-/// Whether a rule id fits a pattern such as `malware.*`.
+/// Returns true if a rule ID matches a pattern such as `malware.*`.
 pub fn id_matches(pattern: &str, id: &str) -> bool {
     match pattern.strip_suffix('*') {
         Some(prefix) => id.starts_with(prefix),

@@ -1,7 +1,8 @@
-//! What the program knows of causes: which fact may have caused which, what a cause looks like, and which file decides when no
-//! cause is carried. The data stand in `rules/edges.toml`, `rules/causes.toml` and `rules/decides.toml`.
+//! The knowledge base: possible causal links between facts, definitions of causes, and the files to request
+//! if no cause is found. The data is in `rules/edges.toml`, `rules/causes.toml` and `rules/decides.toml`.
 //!
-//! Promise: every name in them is one that some rule or computation finds (`rules lint`); nothing here looks at a bundle.
+//! `rules lint` checks that a rule or computation produces every fact ID used there. This module does not
+//! read bundles.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,7 +14,7 @@ use crate::facts::{Fact, id_matches};
 use crate::rules::RuleError;
 use crate::words::chinese;
 
-/// An edge of the knowledge.
+/// A rule stating that one kind of fact may cause another.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EdgeRule {
@@ -22,18 +23,21 @@ pub struct EdgeRule {
     pub(crate) scope: Scope,
     pub(crate) min_seconds: i64,
     pub(crate) max_seconds: i64,
-    /// How the one causes the other.
+    /// The mechanism by which the cause produces the effect.
     pub mechanism: String,
-    /// What else could have.
+    /// An alternative explanation of the effect.
     #[serde(default)]
     pub alternative: String,
-    /// Only with one of these facts.
+    /// Fact ID patterns, of which at least one must match a fact for this rule to apply. Empty means no
+    /// requirement.
     #[serde(default)]
     pub(crate) needs: Vec<String>,
-    /// Only without any of these facts: a longer way through them is the true one.
+    /// Fact ID patterns that disable this rule if they match any fact. The cause then acts through that fact
+    /// instead of directly.
     #[serde(default)]
     pub(crate) unless: Vec<String>,
-    /// Only without any of these facts on the host of the effect: they decided for another way.
+    /// Fact ID patterns that disable this rule if they match a fact on the effect's host. A matching fact
+    /// shows that the effect came about in another way.
     #[serde(default)]
     pub(crate) unless_here: Vec<String>,
 }
@@ -45,14 +49,14 @@ pub(crate) enum Scope {
     Any,
 }
 
-/// A cause of the knowledge.
+/// The definition of a root cause.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CauseRule {
-    /// Stable id.
+    /// Stable ID.
     pub id: String,
     pub(crate) base: f64,
-    /// One sentence.
+    /// Summary in one sentence.
     pub title: String,
     pub(crate) roots: Vec<String>,
     #[serde(default)]
@@ -63,10 +67,11 @@ pub struct CauseRule {
     pub(crate) contradicts: Vec<String>,
     #[serde(default)]
     pub(crate) standalone: bool,
-    /// Facts that speak for themselves, without a way to an impact.
+    /// Facts that suffice to report this cause, even if it explains no user-visible impact.
     #[serde(default)]
     pub(crate) alone: Vec<SufficientFact>,
-    /// Roots on so many hosts speak for themselves; 0 for never.
+    /// Number of affected hosts from which this cause is reported even if it explains no user-visible impact.
+    /// A host is affected if one of its facts matches `roots`. 0 disables this.
     #[serde(default)]
     pub(crate) alone_on_hosts: usize,
     #[serde(default)]
@@ -82,20 +87,22 @@ pub struct CauseRule {
     pub(crate) recommend: Vec<Recommendation>,
 }
 
-/// A fact that needs no impact to be worth naming.
+/// A condition under which a fact suffices to report a cause, even if the cause explains no user-visible
+/// impact.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SufficientFact {
     rule: String,
-    /// Fields of which one must be a number as large as `at_least`, whatever its sign.
+    /// Names of numeric fields of the fact. If any are listed, one must have an absolute value of `at_least`
+    /// or more.
     #[serde(default)]
     fields: Vec<String>,
     #[serde(default)]
     at_least: f64,
-    /// Only beside one of these facts.
+    /// Other facts of which at least one must be present. Empty means no requirement.
     #[serde(default)]
     pub(crate) with: Vec<String>,
-    /// Only with so many lines.
+    /// Minimum number of matching lines.
     #[serde(default)]
     lines: u64,
 }
@@ -128,22 +135,23 @@ pub(crate) struct MissingRule {
     pub(crate) how: String,
 }
 
-/// Something to do.
+/// A recommended action.
 #[derive(Debug, Clone, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(deny_unknown_fields)]
 pub struct Recommendation {
     /// `now`, `soon` or `later`.
     pub urgency: String,
-    /// Who.
+    /// The team responsible for the action.
     pub owner: String,
-    /// What.
     pub text: String,
-    /// Only when one of these facts starts the cause; always when empty.
+    /// Fact ID patterns. The recommendation applies only if one matches a root fact of the cause. Empty means
+    /// that it always applies.
     #[serde(default)]
     pub when: Vec<String>,
 }
 
-/// Facts of one kind, and the file that decides why they came when nothing else says so. `{host}` and `{time}` are filled in.
+/// A group of related facts, and the file to ask the user for if no cause explains them. In the texts,
+/// `{host}` and `{time}` are replaced by those of the fact.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FactFamily {
@@ -154,18 +162,19 @@ pub struct FactFamily {
 }
 
 impl FactFamily {
-    /// Whether it is for a fact of this rule.
+    /// Returns true if facts of this rule belong to the family.
     pub fn includes(&self, rule: &str) -> bool {
         self.facts.iter().any(|p| id_matches(p, rule))
     }
 }
 
-/// The knowledge about causes.
+/// The knowledge base: edge rules, cause rules and fact families.
 pub struct Knowledge {
     pub(crate) edges: Vec<EdgeRule>,
     /// Causes in file order.
     pub causes: Vec<CauseRule>,
-    /// Families of facts in file order; the first that fits counts, and the last fits all.
+    /// Fact families in the order of `decides.toml`. A fact belongs to the first family that matches it. The
+    /// last family matches every fact.
     pub families: Vec<FactFamily>,
 }
 
@@ -185,7 +194,7 @@ struct CauseFile {
 }
 
 impl Knowledge {
-    /// The knowledge that comes with the program, read once.
+    /// Returns the built-in knowledge base, which is parsed on first use.
     pub fn builtin() -> Result<&'static Knowledge, &'static RuleError> {
         static BUILTIN: LazyLock<Result<Knowledge, RuleError>> = LazyLock::new(Knowledge::read);
         BUILTIN.as_ref()
@@ -202,7 +211,7 @@ impl Knowledge {
         Ok(Knowledge { edges: edges.edge, causes: causes.cause, families: families.family })
     }
 
-    /// Every text that a report may show.
+    /// Returns every text that may appear in a report.
     pub fn report_texts(&self) -> impl Iterator<Item = &str> {
         let edges = self.edges.iter().flat_map(|e| [&e.mechanism, &e.alternative]);
         let causes = self.causes.iter().flat_map(|c| {
@@ -214,7 +223,7 @@ impl Knowledge {
         edges.chain(causes).chain(families).map(String::as_str).filter(|t| !t.is_empty())
     }
 
-    /// Every pattern of fact ids that the knowledge names, for the linter.
+    /// Returns every fact ID pattern in the knowledge base, for the linter.
     pub fn patterns(&self) -> BTreeSet<&str> {
         let mut out = BTreeSet::new();
         for edge in &self.edges {
@@ -233,7 +242,7 @@ impl Knowledge {
 }
 
 impl CauseRule {
-    /// All about the cause, for `rules explain`.
+    /// Describes the cause for `rules explain`.
     pub fn explain(&self) -> String {
         let mut out = format!("{} (a cause)\n  {}\n  {}\n", self.id, self.title, chinese(&self.title));
         let mut line = |name: &str, text: String| {

@@ -1,7 +1,8 @@
-//! From a bundle of logs to the cause, with the evidence.
+//! Finds the cause of an incident in a bundle of logs and presents the evidence.
 //!
-//! Promise: no claim without a line, no cause where the evidence carries none, the same output for the same input. It reads
-//! bundles offline and changes nothing on the host. Formats come from `holdfast-evidence`, knowledge from the rule files.
+//! Every claim cites a line, and no cause is reported without evidence. The output is deterministic. The
+//! analysis runs offline and changes nothing on the host. `holdfast-evidence` parses the formats, and the
+//! rule files supply the domain knowledge.
 
 pub mod alarm;
 pub mod analyse;

@@ -1,42 +1,49 @@
-//! All literals of all rules found in one pass over a block.
+//! Finds the literals (fixed search strings) of all rules in one pass over a block of log text.
 //!
-//! Promise: every occurrence, overlapping ones too, in the order of their ends, of two with one end the longer first. A literal has
-//! at least [`SHORTEST`] bytes. So each holds two neighbouring grams of four bytes, of which one lies at an even offset of the
-//! block wherever the literal stands: only even offsets are looked at, each by itself, which no automaton that goes from byte to
-//! byte can do. Of a long literal the two grams are taken that text holds least often.
+//! Every occurrence is reported, including overlapping ones. Results are ordered by end offset, and the
+//! longer literal comes first in a tie.
+//!
+//! A literal has at least [`SHORTEST`] bytes, so it contains two 4-byte substrings (grams) that start one
+//! byte apart. Wherever the literal occurs, one of the two is at an even offset. The search therefore tests
+//! only even offsets, whereas an automaton must visit every byte in sequence. For a longer literal, the pair
+//! of grams that is rarest in typical text is used.
 
-/// Bytes of the shortest literal that is found: two grams.
+/// Minimum length of a literal in bytes. The search needs two substrings of `GRAM` bytes that start one byte
+/// apart.
 pub const SHORTEST: usize = GRAM + STRIDE - 1;
 const GRAM: usize = 4;
 const STRIDE: usize = 2;
-/// Bits of a gram's hash: its table of one bit each stays in the first cache.
+/// Width in bits of the hash of a gram (4-byte substring). Chosen so that a bitmap with one bit per hash fits
+/// in the L1 cache.
 const HASH_BITS: u32 = 16;
 
-/// A literal was found.
+/// An occurrence of a literal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
-    /// Offset of its last byte.
+    /// Offset of the last byte of the occurrence.
     pub at: usize,
-    /// Which literal.
+    /// Index of the literal.
     pub literal: usize,
 }
 
-/// A gram of a literal.
+/// A gram (4-byte substring) of a literal.
 struct Entry {
     gram: u32,
     literal: u16,
-    /// Where in the literal it begins.
+    /// Offset of the gram within the literal.
     offset: u16,
 }
 
-/// The literals and the tables that find them.
+/// A set of literals with its search tables.
 pub struct Literals {
     literals: Vec<Box<[u8]>>,
-    /// One bit for each hash that a gram has.
+    /// Bitmap with a bit set for the hash of each gram (4-byte substring) in `entries`.
     bitmap: Box<[u64; (1 << HASH_BITS) / 64]>,
-    /// The bits that are set before each word of them.
+    /// Number of set bits that precede each word of `bitmap`. Used to turn a hash into an index into
+    /// `bucket_starts`.
     ranks: Vec<u16>,
-    /// Where the entries of each bit that is set begin, and where the last ones end.
+    /// Index of the first item in `entries` for each hash that is set in `bitmap`. The last element is the
+    /// length of `entries`.
     bucket_starts: Vec<u16>,
     /// The grams, sorted by hash.
     entries: Vec<Entry>,
@@ -50,7 +57,7 @@ fn gram(bytes: &[u8]) -> u32 {
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
-/// How often text holds a byte, roughly.
+/// Returns the approximate relative frequency of a byte in log text.
 fn weight(byte: u8) -> u32 {
     match byte {
         b' ' | b'e' | b't' | b'a' | b'o' | b'i' | b'n' | b's' | b'r' => 8,
@@ -62,7 +69,7 @@ fn weight(byte: u8) -> u32 {
 }
 
 impl Literals {
-    /// Tables for literals of at least [`SHORTEST`] bytes; a shorter one is never found.
+    /// Builds the search tables. A literal shorter than [`SHORTEST`] bytes is never found.
     pub fn new(literals: &[String]) -> Literals {
         let mut known = [0u64; (1 << HASH_BITS) / 64];
         let mut entries = Vec::new();
@@ -90,7 +97,7 @@ impl Literals {
         Literals { literals, bitmap: Box::new(known), ranks: before, bucket_starts: begins, entries }
     }
 
-    /// Puts all that a block holds into `found`.
+    /// Replaces the content of `found` with all occurrences in `block`.
     pub fn find(&self, block: &[u8], found: &mut Vec<Candidate>) {
         found.clear();
         for (step, pair) in block.windows(GRAM).step_by(STRIDE).enumerate() {

@@ -1,4 +1,4 @@
-//! The analyser as a program of its own; `holdfast diagnose` and `holdfast collect` start it.
+//! The standalone analyser binary, started by `holdfast diagnose` and `holdfast collect`.
 
 use std::process::ExitCode;
 

@@ -1,8 +1,8 @@
-//! What would decide what stays open: for each impact or error that no named cause explains, the file that says why and the way
-//! to get it.
+//! Missing evidence: for each unexplained impact or error, the file that would explain it and how to obtain
+//! that file.
 //!
-//! Promise: something failed and no cause is named, then something is missing and named; the first of a chain is asked for, not
-//! each of its consequences.
+//! If something failed and no cause is reported, at least one missing file is listed. Evidence is requested
+//! for the first fact of a chain, not for each consequence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,10 @@ use crate::model::MissingEvidence;
 use crate::rules::{FactRole, Severity};
 use crate::words::Localised;
 
-/// Facts named for one missing file at most.
+/// Maximum number of facts listed per missing file.
 const MAX_FACTS: usize = 8;
 
-/// What would confirm or refute the first cause.
+/// Returns the missing evidence that would confirm or refute the top-ranked cause.
 pub fn for_top_cause(causes: &[Cause], facts: &[Fact]) -> Vec<MissingEvidence> {
     let Some(first) = causes.first() else { return Vec::new() };
     let roots: Vec<String> = first.roots.iter().take(MAX_FACTS).map(|i| facts[*i].id.clone()).collect();
@@ -32,22 +32,24 @@ pub fn for_top_cause(causes: &[Cause], facts: &[Fact]) -> Vec<MissingEvidence> {
     first.missing.iter().map(of).collect()
 }
 
-/// Whether a fact is a failure. A state is what was so all along.
+/// Returns true if a fact with this severity and role is a failure. A `State` fact is a pre-existing
+/// condition and is never a failure.
 pub fn is_failure(severity: Severity, role: FactRole) -> bool {
     severity >= Severity::Error && role != FactRole::State
 }
 
-/// Whether a fact must be explained by something: it is a failure, or users felt it.
+/// Returns true if a fact is a failure or a user-visible impact above `Info`.
 pub fn needs_explanation(severity: Severity, role: FactRole) -> bool {
     is_failure(severity, role) || role == FactRole::Impact && severity > Severity::Info
 }
 
-/// Whether a fact is a sign of trouble, though no failure: worth a look where nothing worse is seen.
+/// Returns true if a fact is a warning sign but not a failure. Warning signs are shown if nothing worse was
+/// found.
 pub fn is_warning_sign(severity: Severity, role: FactRole) -> bool {
     severity == Severity::Warning && !matches!(role, FactRole::State | FactRole::Context)
 }
 
-/// What would say why the unexplained facts came, the worst first.
+/// Returns the missing evidence for the unexplained facts, most severe first.
 pub fn for_unexplained(
     knowledge: &Knowledge,
     facts: &[Fact],
@@ -55,7 +57,7 @@ pub fn for_unexplained(
     edges: &[Edge],
     shown: impl Fn(&Fact, i64) -> String,
 ) -> Vec<MissingEvidence> {
-    // One file answers for all facts of a family on a host.
+    // Group the unexplained facts by `FactFamily` and host, so that the report asks for each file only once.
     let mut groups: BTreeMap<(usize, &str), Vec<usize>> = BTreeMap::new();
     for head in unexplained_roots(facts, causes, edges) {
         if let Some(family) = knowledge.families.iter().position(|f| f.includes(&facts[head].rule)) {
@@ -81,7 +83,8 @@ pub fn for_unexplained(
     groups.into_iter().map(of).collect()
 }
 
-/// The first facts of the chains that end in something unexplained.
+/// Follows the edges backwards from each problem that no cause explains. Returns the indices of the facts at
+/// which these chains start.
 fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeSet<usize> {
     let mut down: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut up: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
@@ -94,7 +97,8 @@ fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeS
         c.roots.iter().chain(&c.explains).chain(&c.supports).copied().chain(steps).collect::<Vec<_>>()
     });
     let mut explained = reachable_from(named, &down);
-    // Two facts of one line are one event under two names.
+    // Also treat a fact as explained if an explained fact cites the same log line. Both describe the same
+    // event.
     let line = |i: usize| facts[i].evidence.first().filter(|p| p.line > 0).map(|p| (p.file.as_str(), p.line));
     let told: BTreeSet<_> = explained.iter().filter_map(|i| line(*i)).collect();
     explained.extend((0..facts.len()).filter(|i| line(*i).is_some_and(|l| told.contains(&l))));
@@ -110,7 +114,8 @@ fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeS
             && facts[*i].severity > Severity::Info
     };
     let mut heads: BTreeSet<usize> = before.into_iter().filter(is_head).collect();
-    // What only a circle, or a standing condition, leads to is asked for itself.
+    // Add each unexplained fact that no fact in `heads` leads to. This happens if its chain starts in a cycle
+    // or at a pre-existing condition.
     let mut reached = reachable_from(heads.iter().copied(), &down);
     for i in open {
         if reached.insert(i) {
@@ -121,7 +126,7 @@ fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeS
     heads
 }
 
-/// All that can be reached from a set.
+/// Returns all facts reachable from `from`, including `from` itself.
 fn reachable_from(from: impl Iterator<Item = usize>, next: &BTreeMap<usize, Vec<usize>>) -> BTreeSet<usize> {
     let mut queue: Vec<usize> = from.collect();
     let mut seen: BTreeSet<usize> = queue.iter().copied().collect();
@@ -135,7 +140,7 @@ fn reachable_from(from: impl Iterator<Item = usize>, next: &BTreeMap<usize, Vec<
     seen
 }
 
-/// Boots of which nothing says whether they were asked for.
+/// Returns a request for earlier logs for each boot that could not be classified as clean or unclean.
 pub fn for_boots(boots: &[Boot], shown: impl Fn(&str, i64) -> String) -> Vec<MissingEvidence> {
     let of = |boot: &Boot| MissingEvidence {
         file: Localised::new(
@@ -149,7 +154,7 @@ pub fn for_boots(boots: &[Boot], shown: impl Fn(&str, i64) -> String) -> Vec<Mis
     boots.iter().filter(|b| b.clean.is_none()).map(of).collect()
 }
 
-/// Hosts that lines speak of and that gave no log.
+/// Returns a request for the logs of each host that log lines mention but the bundle lacks.
 pub fn for_peers(facts: &[Fact], known: &BTreeSet<&str>) -> Vec<MissingEvidence> {
     let mut peers: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for fact in facts {
@@ -175,7 +180,7 @@ pub fn for_peers(facts: &[Fact], known: &BTreeSet<&str>) -> Vec<MissingEvidence>
     peers.into_iter().take(64).map(of).collect()
 }
 
-/// Files of the bundle that need a tool, or that are cut.
+/// Lists the files of the bundle that are truncated or need another tool.
 pub fn for_files(notices: &[Notice]) -> Vec<MissingEvidence> {
     let of = |n: &Notice| MissingEvidence {
         file: Localised::both(n.path.clone(), n.path.clone()),

@@ -1,6 +1,7 @@
-//! The report as data: what `--json` prints and what every other output is made from.
+//! The report's data model. `--json` prints it, and all other outputs are rendered from it.
 //!
-//! Promise: the field names are a contract; the same bundle gives the same bytes (no clock, no hash order, no machine name).
+//! The field names are a stable interface. The output depends only on the bundle, not on the clock, hash
+//! order or the local host name.
 
 use std::collections::BTreeMap;
 
@@ -8,284 +9,267 @@ use serde::Serialize;
 
 use crate::words::Localised;
 
-/// The whole report.
+/// The complete result of an analysis.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// What happened, in short.
     pub summary: Summary,
-    /// Hosts.
     pub hosts: Vec<HostOut>,
-    /// Facts in order of time, shortened for a lane chart.
+    /// Abridged facts in chronological order, for the per-host timeline chart.
     pub timeline: Vec<TimelineEntry>,
-    /// All facts.
     pub facts: Vec<FactOut>,
-    /// Ranked causes.
+    /// Causes, most likely first.
     pub causes: Vec<CauseOut>,
-    /// What does not fit.
+    /// Inconsistencies and doubts about the diagnosis.
     pub contradictions: Vec<Contradiction>,
-    /// What would decide what stays open.
+    /// Files that would answer the open questions.
     pub missing_evidence: Vec<MissingEvidence>,
-    /// What to do.
+    /// Recommended actions, most urgent first.
     pub recommendations: Vec<RecommendationOut>,
-    /// What could not be read as it stands.
+    /// Problems encountered while reading the bundle.
     pub notices: Vec<NoticeOut>,
-    /// Kinds of line that no rule knows and that appear only near the incident.
+    /// Kinds of log line that match no rule and first appear around the incident.
     pub new_lines: Vec<NewLine>,
-    /// Kinds of line that no rule knows and whose words tell of trouble, the worst first, the latest of them before the others.
+    /// Lines that match no rule but contain error keywords. Sorted by severity, then most recent first.
     pub alarms: Vec<KeywordAlarm>,
 }
 
-/// In short.
+/// The verdict and overall statistics of a report.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
     /// `cause-found` or `nothing-conclusive`.
     pub verdict: &'static str,
-    /// One sentence.
+    /// The result in one sentence.
     pub headline: String,
-    /// The sentence in Chinese.
+    /// The headline in Chinese.
     pub headline_zh: String,
-    /// First impact.
+    /// Start of the first user-visible impact, if there is one.
     pub incident_start: Option<String>,
-    /// Last impact.
+    /// End of the last user-visible impact, if there is one.
     pub incident_end: Option<String>,
-    /// The start of the time that was asked for.
+    /// Start of the requested time window.
     pub since: Option<String>,
-    /// Its end.
+    /// End of the requested time window.
     pub until: Option<String>,
-    /// Files that might have spoken and could not be read, or not whole; `notices` names them.
+    /// Number of potentially relevant files that could not be read completely. `notices` lists them.
     pub unread: u64,
     /// Files read.
     pub files: u64,
     /// Lines read.
     pub lines: u64,
-    /// Bytes read, decompressed.
+    /// Size of the input in bytes, after decompression.
     pub bytes: u64,
 }
 
-/// A host.
+/// A host in the report.
 #[derive(Debug, Clone, Serialize)]
 pub struct HostOut {
-    /// Name.
     pub name: String,
-    /// `UTC+08:00`.
+    /// UTC offset, such as `UTC+08:00`.
     pub zone: String,
-    /// How the zone is known.
+    /// Explanation of how the zone was determined.
     pub zone_evidence: String,
-    /// How the year is known.
+    /// Explanation of how the year was determined for timestamps that lack one.
     pub year_evidence: Vec<String>,
-    /// How its clock compares.
+    /// Description of the clock offset relative to the other hosts.
     pub clock: String,
-    /// Boots seen: when and whether orderly.
     pub boots: Vec<BootOut>,
 }
 
-/// A boot.
+/// A boot in the report.
 #[derive(Debug, Clone, Serialize)]
 pub struct BootOut {
-    /// When.
+    /// Local time of the boot, with UTC offset.
     pub at: String,
-    /// `true`, `false`, or null when no log is left that would tell.
+    /// True if the boot followed a clean shutdown. `None` if the logs do not show it.
     pub clean: Option<bool>,
 }
 
-/// A point in the timeline.
+/// An entry in the timeline.
 #[derive(Debug, Clone, Serialize)]
 pub struct TimelineEntry {
-    /// Local time of the host with its offset.
+    /// Local time of the host, with UTC offset.
     pub at: String,
-    /// UTC microseconds.
+    /// Time of the entry, in microseconds since 1970 UTC.
     pub micros: i64,
-    /// Host.
     pub host: String,
-    /// Fact.
+    /// ID of the fact.
     pub fact: String,
-    /// Text.
     pub text: String,
 }
 
-/// A fact.
+/// A fact in the report.
 #[derive(Debug, Clone, Serialize)]
 pub struct FactOut {
-    /// Id.
+    /// ID within the report, such as `F1`.
     pub id: String,
-    /// Rule.
+    /// ID of the rule or computation that produced the fact.
     pub rule: String,
-    /// Host.
     pub host: String,
-    /// Severity.
     pub severity: crate::rules::Severity,
-    /// Role.
     pub role: crate::rules::FactRole,
-    /// From.
+    /// Local start time, with UTC offset.
     pub start: Option<String>,
-    /// To.
+    /// Local end time, with UTC offset.
     pub end: Option<String>,
     /// UTC microseconds of the start.
     pub start_micros: Option<i64>,
     /// UTC microseconds of the end.
     pub end_micros: Option<i64>,
-    /// Lines.
+    /// Number of matching lines.
     pub count: u64,
-    /// One sentence.
+    /// Summary in one sentence.
     pub title: String,
-    /// In Chinese.
+    /// The title in Chinese.
     pub title_zh: String,
-    /// Captured values.
+    /// Values captured by the rule's pattern.
     pub fields: BTreeMap<String, String>,
-    /// Where the knowledge comes from.
+    /// The source code or document on which the rule is based.
     pub source: String,
-    /// What would refute it.
+    /// Evidence that would refute the fact.
     pub refuted_by: Localised,
-    /// Lines.
+    /// A sample of the supporting lines.
     pub evidence: Vec<EvidenceOut>,
 }
 
-/// A line.
+/// A line cited as evidence in the report.
 #[derive(Debug, Clone, Serialize)]
 pub struct EvidenceOut {
-    /// File.
+    /// Path of the file within the bundle. Archives appear as directories.
     pub file: String,
-    /// Line number.
+    /// Line number, starting at 1. The value 0 refers to the whole file.
     pub line: u64,
     /// Byte offset.
     pub offset: u64,
-    /// The line itself.
     pub text: String,
 }
 
-/// A cause.
+/// A cause in the report.
 #[derive(Debug, Clone, Serialize)]
 pub struct CauseOut {
-    /// Rank from 1.
+    /// Rank, starting at 1.
     pub rank: usize,
-    /// Id.
+    /// ID of the cause rule.
     pub id: String,
-    /// One sentence.
+    /// Summary in one sentence.
     pub title: String,
-    /// In Chinese.
+    /// The title in Chinese.
     pub title_zh: String,
-    /// 0 to 1.
+    /// Ranking score, from 0 to 1.
     pub score: f64,
-    /// In a word.
+    /// `strong`, `likely` or `possible`.
     pub confidence: &'static str,
-    /// Facts that start it.
+    /// IDs of the facts at the start of the causal chain.
     pub roots: Vec<String>,
-    /// Steps from root to impact.
+    /// The causal links from the root facts to the user-visible impacts.
     pub chain: Vec<EdgeOut>,
-    /// Impacts explained.
+    /// IDs of the impacts that this cause explains.
     pub explains: Vec<String>,
-    /// Impacts left open.
+    /// IDs of the impacts that this cause does not explain.
     pub leaves_open: Vec<String>,
-    /// Facts that support it.
+    /// IDs of the facts that support this cause.
     pub supports: Vec<String>,
-    /// Facts that contradict it.
+    /// IDs of the facts that contradict this cause.
     pub contradicts: Vec<String>,
-    /// The cause that it follows from.
+    /// ID of another cause that led to this one.
     pub consequence_of: Option<String>,
-    /// Single points of failure on its way.
+    /// Pre-existing weaknesses that may have contributed to the impact.
     pub single_points_of_failure: Vec<Localised>,
-    /// What would have prevented it.
+    /// Measures that would have prevented this cause.
     pub prevented_by: Localised,
 }
 
-/// A step.
+/// A step in a causal chain.
 #[derive(Debug, Clone, Serialize)]
 pub struct EdgeOut {
-    /// Causing fact.
+    /// ID of the causing fact.
     pub from: String,
-    /// Caused fact.
+    /// ID of the resulting fact.
     pub to: String,
-    /// Seconds between.
+    /// Delay between the two facts, if known.
     pub delay_seconds: Option<f64>,
-    /// How.
+    /// The mechanism by which the cause produces the effect.
     pub mechanism: Localised,
-    /// What else could have.
+    /// An alternative explanation of the effect.
     pub alternative: Localised,
 }
 
-/// Something that does not fit.
+/// An inconsistency in the evidence or a doubt about the diagnosis.
 #[derive(Debug, Clone, Serialize)]
 pub struct Contradiction {
-    /// What.
     pub text: Localised,
-    /// Facts.
+    /// IDs of the facts involved.
     pub facts: Vec<String>,
 }
 
-/// Something missing.
+/// A file that the bundle lacks and that would help the diagnosis.
 #[derive(Debug, Clone, Serialize, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingEvidence {
-    /// Which file.
+    /// Name or description of the file.
     pub file: Localised,
-    /// What it would decide.
+    /// The question that the file would answer.
     pub decides: Localised,
-    /// How to get it.
+    /// Instructions for obtaining the file.
     pub how: Localised,
-    /// Facts that it would explain.
+    /// IDs of the facts that the file would explain.
     pub facts: Vec<String>,
 }
 
-/// Something to do.
+/// A recommended action in the report.
 #[derive(Debug, Clone, Serialize, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecommendationOut {
-    /// `now`, `soon`, `later`.
+    /// `now`, `soon` or `later`.
     pub urgency: Localised,
-    /// Who.
+    /// The team responsible for the action.
     pub owner: Localised,
-    /// What.
     pub text: Localised,
-    /// For which cause.
+    /// ID of the cause or rule that the action addresses.
     pub cause: String,
-    /// Facts that call for it.
+    /// IDs of the facts that prompted the recommendation.
     pub facts: Vec<String>,
 }
 
-/// A word on reading.
+/// A problem encountered while reading a file.
 #[derive(Debug, Clone, Serialize)]
 pub struct NoticeOut {
-    /// Path.
     pub path: String,
-    /// Kind.
+    /// Name of the `NoticeKind` variant.
     pub kind: String,
-    /// Detail.
     pub detail: String,
 }
 
 impl NoticeOut {
-    /// Whether it is about a file that might have spoken and was not read, or not whole.
+    /// Returns true if a potentially relevant file could not be read completely.
     pub fn is_unread(&self) -> bool {
         ["Unreadable", "Truncated", "Damaged", "Bomb", "Limit", "NeedsTool"].contains(&self.kind.as_str())
     }
 }
 
-/// A new kind of line.
+/// A kind of log line that matches no rule and first appears around the incident.
 #[derive(Debug, Clone, Serialize)]
 pub struct NewLine {
-    /// Host.
     pub host: String,
-    /// Template with `<*>` for what varies.
+    /// The line with its variable parts replaced by `<*>`.
     pub template: String,
-    /// How often.
+    /// Number of occurrences.
     pub count: u64,
-    /// When first.
+    /// Time of the first occurrence.
     pub first: String,
-    /// An example.
+    /// An example line.
     pub evidence: EvidenceOut,
 }
 
-/// A kind of line that tells of trouble, and that no rule knows.
+/// A group of similar lines that match no rule but contain an error keyword.
 #[derive(Debug, Clone, Serialize)]
 pub struct KeywordAlarm {
-    /// Host.
     pub host: String,
-    /// How bad it is by its words.
+    /// Severity of the worst error keyword in the line.
     pub severity: crate::rules::Severity,
-    /// How often.
+    /// Number of occurrences.
     pub count: u64,
-    /// When first.
+    /// Time of the first occurrence.
     pub first: Option<String>,
-    /// When last.
+    /// Time of the last occurrence.
     pub last: Option<String>,
-    /// The first of them.
+    /// The first occurrence.
     pub evidence: EvidenceOut,
 }

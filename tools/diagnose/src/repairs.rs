@@ -1,12 +1,12 @@
-//! What must be put right by hand, whatever the cause was: damage that stays when the incident is over.
+//! Recommendations for repairing damage that remains after the incident, such as a broken crontab.
 //!
-//! Promise: only from facts with a line; nothing here judges causes.
+//! They are derived directly from facts, so they appear whichever cause is found.
 
 use crate::facts::Fact;
 use crate::model::RecommendationOut;
 use crate::words::Localised;
 
-/// Repairs that facts call for.
+/// Returns a recommendation for each fact that needs a manual repair.
 pub fn repairs(facts: &[Fact]) -> Vec<RecommendationOut> {
     facts
         .iter()

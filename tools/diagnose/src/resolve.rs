@@ -1,7 +1,8 @@
-//! Which host a file belongs to, and what its times mean: years, zones, kernel seconds, clocks.
+//! Resolves the host of each file and the meaning of its timestamps: year, zone, kernel uptime and clock
+//! offset.
 //!
-//! Promise: every inference carries its evidence in words; what was assumed is called assumed. Nothing is ordered more finely
-//! than [`Host::uncertainty`] allows.
+//! Every inference has a human-readable explanation, and assumptions are labelled as such.
+//! [`BundleHost::uncertainty`] limits how precisely times from different hosts can be compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,50 +13,51 @@ use holdfast_evidence::zone::{Offset, from_name};
 
 use crate::scan::{FileReport, Line, LogTime};
 
-/// A host of the bundle.
+/// A host found in the bundle.
 #[derive(Debug, Clone)]
 pub struct BundleHost {
-    /// Name, made unique.
+    /// Host name, made unique within the bundle.
     pub name: String,
-    /// Offset of its local time.
+    /// UTC offset of the host's local time.
     pub zone: Offset,
-    /// How the zone is known.
+    /// Explanation of how the zone was determined.
     pub zone_evidence: String,
-    /// The line that fixes the zone, if one does.
+    /// The line from which the zone was determined, if any.
     pub zone_line: Option<Line>,
-    /// How the year is known; empty when its logs write it.
+    /// Explanation of how the year was determined. Empty if the logs include the year.
     pub year_evidence: BTreeSet<String>,
-    /// Microseconds to take from its times to get the reference host's.
+    /// Microseconds by which this host's clock is ahead of the reference host, which `clocks::fit` chooses.
     pub clock_offset: i64,
-    /// How well its clock is known against the others, in microseconds.
+    /// Uncertainty of `clock_offset`, in microseconds.
     pub uncertainty: i64,
-    /// How the clock was fitted.
+    /// Explanation of how the clock offset was estimated.
     pub clock_evidence: String,
 }
 
-/// Which host each file belongs to, and how its times become instants.
+/// The mapping from files to hosts and from logged times to UTC instants.
 #[derive(Debug, Default)]
 pub struct Resolver {
     /// Hosts by name.
     pub hosts: BTreeMap<String, BundleHost>,
-    /// For each file, the host that speaks where a line names none.
+    /// Default host of each file, used for lines without a host name.
     pub file_host: Vec<String>,
-    /// For each file, the year of its nominal first year.
+    /// The year in which each file starts, for timestamps without a year.
     year: Vec<i32>,
-    /// For each file, wall-clock base of kernel seconds in UTC microseconds, by boot number.
+    /// Boot times in UTC microseconds, per file and boot index. Used to convert kernel uptimes.
     kernel_base: Vec<BTreeMap<u32, i64>>,
-    /// Names that stood for two machines.
+    /// Host names that are used by more than one host.
     pub duplicate_names: Vec<String>,
-    /// (root, line's host) to unique name.
+    /// Map from `(root directory of a host's files, logged host name)` to a unique host name. Only has
+    /// entries for `duplicate_names`.
     alias: BTreeMap<(String, String), String>,
 }
 
-/// Where a bundle of `holdfast collect` has the data folder of a node, wherever it lay on the machine.
+/// Path of the node's data directory in a `holdfast collect` bundle, regardless of its location on the host.
 const NODE_DATA: &str = "var/lib/holdfast/";
 const UNKNOWN_HOST: &str = "unknown-host";
 
 impl Resolver {
-    /// Settles hosts, years, zones and kernel bases of all files.
+    /// Resolves the hosts, years, zones and boot times of all files.
     pub fn new(files: &[FileReport]) -> Resolver {
         let mut out = Resolver::default();
         out.find_hosts(files);
@@ -65,7 +67,8 @@ impl Resolver {
         out
     }
 
-    /// The unique name of the host that a line of a file names.
+    /// Returns the unique name for a host name logged in a file. An empty name yields the file's default
+    /// host.
     pub fn host_of(&self, files: &[FileReport], file: usize, named: &str) -> String {
         if named.is_empty() {
             return self.file_host[file].clone();
@@ -73,12 +76,13 @@ impl Resolver {
         self.unique_name(&files[file].root, named).to_owned()
     }
 
-    /// The unique name of a host as the lines below a root call it.
+    /// Returns the unique name for a host name logged in the files under `root`.
     pub fn unique_name<'a>(&'a self, root: &str, named: &'a str) -> &'a str {
         self.alias.get(&(root.to_owned(), named.to_owned())).map_or(named, String::as_str)
     }
 
-    /// The instant of a time of a file, UTC microseconds on the reference clock.
+    /// Converts a logged time to UTC microseconds, corrected by the host's clock offset. Returns `None` if
+    /// the time cannot be dated.
     pub fn instant(&self, file: usize, host: &str, at: LogTime) -> Option<i64> {
         let zone = self.hosts.get(host).map_or(Offset::UTC, |h| h.zone);
         let raw = match at {
@@ -92,7 +96,8 @@ impl Resolver {
     }
 
     fn find_hosts(&mut self, files: &[FileReport]) {
-        // A root's own name: what most of its lines say, else its path.
+        // Find the host name for each root directory. Prefer its `etc/hostname`, then the most frequent host
+        // name in its log lines (`votes`), then a guess from its path.
         let mut votes: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
         for file in files {
             for (host, count) in &file.hosts {
@@ -195,7 +200,8 @@ impl Resolver {
 
     fn find_years(&mut self, files: &[FileReport]) {
         self.year = vec![2000; files.len()];
-        // The latest explicit time of each root and of the bundle.
+        // Find the latest timestamp that includes a year, per root directory and for the whole bundle. It is
+        // used below to date the logs that omit the year.
         let mut explicit: BTreeMap<&str, (i64, &str)> = BTreeMap::new();
         for (index, file) in files.iter().enumerate() {
             let zone = self.hosts.get(&self.file_host[index]).map_or(Offset::UTC, |h| h.zone);
@@ -292,7 +298,8 @@ pub(crate) fn new_host(name: &str) -> BundleHost {
     }
 }
 
-/// Whether roots with one name are one machine, of which several bundles were made: they have its id.
+/// Returns true if all directories in `roots` have the same `etc/machine-id`, which means that they come from
+/// one host.
 fn are_same_host(files: &[FileReport], roots: &BTreeSet<String>) -> bool {
     let id = |root: &String| {
         let file = files.iter().find(|f| f.root == *root && f.path.ends_with("etc/machine-id"))?;
@@ -303,7 +310,8 @@ fn are_same_host(files: &[FileReport], roots: &BTreeSet<String>) -> bool {
     first.is_some() && ids.all(|id| id == first)
 }
 
-/// Two roots with one name are two machines when both hold the same log over the same time with different content.
+/// Returns true if the directories in `roots`, which share a host name, come from different hosts. This is
+/// assumed if two of them have the same log file with overlapping times but different content.
 fn are_distinct_hosts(files: &[FileReport], roots: &BTreeSet<String>) -> bool {
     let mut seen: BTreeMap<&str, Vec<&FileReport>> = BTreeMap::new();
     for file in files.iter().filter(|f| roots.contains(&f.root) && f.span.is_some()) {
@@ -319,19 +327,20 @@ fn are_distinct_hosts(files: &[FileReport], roots: &BTreeSet<String>) -> bool {
     })
 }
 
-/// A nominal time of a file without years, with the file's first year put in.
+/// Converts a time without a year to local microseconds, given the year in which the file starts.
 fn nominal_to_micros(nominal: i64, first_year: i32) -> Option<i64> {
     let year_len = 366 * DAY_SECONDS * MICROS;
     let wraps = nominal.div_euclid(year_len) as i32;
     let base =
         Civil::from_micros(nominal.rem_euclid(year_len) + days_from_civil(2000, 1, 1) * DAY_SECONDS * MICROS);
     let civil = Civil { year: first_year + wraps, ..base };
-    // 29 February in a year that has none can only be a wrong year; the day after is the least wrong instant.
+    // 29 February in a non-leap year means that the guessed year is wrong. Use 1 March as the closest date.
     let civil = if civil.is_valid() { civil } else { Civil { month: 3, day: 1, ..civil } };
     civil.is_valid().then(|| civil.to_micros())
 }
 
-/// The latest first year that puts `last` at or before `limit`.
+/// Guesses the year in which a log without years starts. Returns the latest year that puts the log's final
+/// timestamp, `last`, at or before `limit`.
 fn latest_year(last: i64, limit: i64) -> i32 {
     let top = if limit == i64::MAX { 2000 } else { Civil::from_micros(limit).year.clamp(1971, 9998) };
     for year in (top - 3..=top).rev() {
@@ -342,7 +351,8 @@ fn latest_year(last: i64, limit: i64) -> i32 {
     top
 }
 
-/// The time in a folder such as `/var/crash/201601071820/` or `127.0.0.1-2016-01-07-18:20:11/`.
+/// Parses the time in a crash directory name such as `/var/crash/201601071820/` or
+/// `127.0.0.1-2016-01-07-18:20:11/`.
 fn crash_dir_time(path: &str) -> Option<i64> {
     for part in path.split('/') {
         let digits: String =

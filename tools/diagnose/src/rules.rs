@@ -1,8 +1,9 @@
-//! The rules: what a line must look like to be a fact, in data files beside this crate.
+//! Rules that turn log lines into facts. They are defined in the crate's `rules` directory.
 //!
-//! Promise: every rule has an id, a source, what would refute it, and an example line that it is tested against. One search
-//! for all literals finds candidate lines at the speed of memory; only those meet a regular expression, which is built when the
-//! first of them comes: most bundles ask for few of them.
+//! Every rule has an ID, a source, a note on evidence that would refute its fact, and an example line for
+//! testing. A fast search for the rules' literals (fixed strings) selects the candidate lines. Only these are
+//! matched against a regular expression. Each expression is compiled on first use, because most bundles need
+//! only a few.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,109 +15,113 @@ use serde::{Deserialize, Serialize};
 use crate::alarm;
 use crate::literals::{Candidate, Literals, SHORTEST};
 
-/// How bad a fact is.
+/// The severity of a fact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Worth knowing.
     Info,
     /// A sign of trouble.
     Warning,
-    /// Trouble.
+    /// A failure.
     Error,
     /// A service or host is lost.
     Critical,
 }
 
-/// The part a fact can play in a chain of causes.
+/// The role that a fact can play in a causal chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FactRole {
-    /// It can start a chain.
+    /// An event that can start a chain.
     Trigger,
-    /// A standing condition, such as a missing fence device.
+    /// A persistent condition, such as a missing fence device.
     State,
-    /// It stands in the middle of a chain.
+    /// An intermediate step in a chain.
     Symptom,
-    /// What users felt: a host reset, a volume gone.
+    /// A user-visible effect, such as a host reset or a lost volume.
     Impact,
-    /// It explains nothing by itself.
+    /// Background information that explains nothing on its own.
     Context,
 }
 
-/// One rule as its file states it.
+/// A rule as defined in a rule file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// Stable id, such as `iscsi.refused`.
+    /// Stable ID, such as `iscsi.refused`.
     pub id: String,
-    /// How bad.
     pub severity: Severity,
-    /// Its part in a chain.
+    /// The role of the resulting facts in a causal chain.
     pub role: FactRole,
-    /// Strings of which a matching line holds at least one; the fast filter.
+    /// Prefilter: a matching line must contain at least one of these strings.
     #[serde(default)]
     pub literals: Vec<String>,
-    /// The regular expression over the whole line.
+    /// Regular expression, applied to the whole line.
     #[serde(default)]
     pub pattern: String,
-    /// Lines that fit the pattern and prove nothing, such as a request that a web server refused.
+    /// Regular expression for harmless lines that `pattern` also matches, such as a request that a web server
+    /// rejected.
     #[serde(default)]
     pub except: Option<String>,
-    /// A regular expression over the logical path, for rules about files rather than lines.
+    /// Regular expression for a file's path within the bundle. Only set for rules about files rather than
+    /// lines.
     #[serde(default)]
     pub path: Option<String>,
-    /// What a file at that path must hold, each in one of its lines; `{name}` is the path's capture of that name. A name proves
-    /// nothing: packages own init scripts of every name.
+    /// Regular expressions that must each match a line of a file selected by `path`. `{name}` expands to the
+    /// capture group `name` of `path`. A file rule needs at least one, because a suspicious file name alone
+    /// proves nothing.
     #[serde(default)]
     pub holds: Vec<String>,
-    /// Captures that tell episodes apart.
+    /// Names of capture groups, such as a device name. Lines with different values in these groups become
+    /// separate facts.
     #[serde(default)]
     pub key: Vec<String>,
-    /// Lines further apart than this are separate episodes.
+    /// Maximum gap between consecutive matching lines that are merged into one fact.
     #[serde(default = "default_gap")]
     pub gap_seconds: i64,
-    /// Fewer lines than this in one episode prove nothing.
+    /// Minimum number of matching lines that a fact needs to be reported.
     #[serde(default = "one")]
     pub at_least_lines: u64,
-    /// The capture that several hosts share for one event: fits their clocks.
+    /// Name of the capture group whose value identifies the same event on several hosts. Used to estimate
+    /// clock offsets.
     #[serde(default)]
     pub pair: Option<String>,
-    /// The capture that names the other end of a connection: both ends log the event, each with the other's name.
+    /// Name of the capture group that holds the peer's host name, for an event that both ends of a connection
+    /// log. Used to estimate clock offsets.
     #[serde(default)]
     pub between: Option<String>,
-    /// True before its first line too: a condition that was there, not an event.
+    /// True if the rule detects a condition that already existed before its first line, rather than an event.
     #[serde(default)]
     pub standing: bool,
-    /// Marks the start of a boot; the line before it is kept.
+    /// True if a match marks the start of a boot. The preceding line is then recorded too.
     #[serde(default)]
     pub boot: bool,
-    /// English title with `{captures}`.
+    /// English title of the resulting fact. `{name}` expands to the capture group `name`.
     pub title: String,
-    /// Where the knowledge comes from.
+    /// The source code or document on which the rule is based.
     pub source: String,
-    /// What would show that the fact is not what it seems.
+    /// Evidence that would refute the fact.
     pub refuted_by: String,
     /// A line (or path) that matches.
     pub example: String,
-    /// More lines that it must take, in other wordings of its pattern.
+    /// Additional example lines, for the other wordings that the pattern covers.
     #[serde(default)]
     pub also: Vec<String>,
-    /// What the file at that path holds.
+    /// Example file content, for rules with a `path`.
     #[serde(default)]
     pub example_text: String,
 }
 
-/// How the names of files end that a source may name.
+/// File extensions that count as a file reference in a rule's `source`.
 const SOURCE_FILES: [&str; 11] = ["c", "cc", "cpp", "h", "rs", "pm", "go", "rst", "md", "yml", "yar"];
 
 impl Rule {
-    /// The lines that it must take.
+    /// Returns all example lines that the rule must match.
     pub fn examples(&self) -> impl Iterator<Item = &str> {
         self.also.iter().chain([&self.example]).map(String::as_str)
     }
 
-    /// Whether the source names a file or an address where the knowledge can be read, or says that there is none to read.
+    /// Returns true if `source` names a file or URL, or states that the program is closed source.
     pub fn source_can_be_read(&self) -> bool {
         let names_a_file = |word: &str| {
             word.rsplit_once('.').is_some_and(|(stem, end)| !stem.is_empty() && SOURCE_FILES.contains(&end))
@@ -140,31 +145,18 @@ struct RuleFile {
     rule: Vec<Rule>,
 }
 
-/// A rule file could not be used.
+/// An error in the rule files.
 #[derive(Debug, thiserror::Error)]
 pub enum RuleError {
-    /// Not TOML of the expected shape.
+    /// The file is not valid TOML or does not match the schema.
     #[error("rule file {file}: {source}")]
-    Syntax {
-        /// The file.
-        file: &'static str,
-        /// The parser's word.
-        source: toml::de::Error,
-    },
+    Syntax { file: &'static str, source: toml::de::Error },
     /// A literal is too short to be searched for.
     #[error("rule {id}: the literal {literal:?} has less than {SHORTEST} bytes")]
-    LiteralTooShort {
-        /// The rule.
-        id: String,
-        /// The literal.
-        literal: String,
-    },
-    /// Two rules share an id.
+    LiteralTooShort { id: String, literal: String },
+    /// Two rules have the same ID.
     #[error("rule {id} stands twice")]
-    DuplicateId {
-        /// The rule.
-        id: String,
-    },
+    DuplicateId { id: String },
 }
 
 /// All rule files, in a fixed order.
@@ -179,7 +171,7 @@ const FILES: [(&str, &str); 8] = [
     ("holdfast.toml", include_str!("../rules/holdfast.toml")),
 ];
 
-/// A regular expression that is built when it is first asked for.
+/// A regular expression that is compiled on first use.
 struct LazyRegex {
     text: String,
     built: OnceLock<Option<Regex>>,
@@ -190,7 +182,7 @@ impl LazyRegex {
         LazyRegex { text: text.to_owned(), built: OnceLock::new() }
     }
 
-    /// None when it is no regular expression, which [`RuleSet::faults`] finds.
+    /// Returns `None` if the expression is invalid. [`RuleSet::faults`] reports invalid expressions.
     fn get(&self) -> Option<&Regex> {
         self.built.get_or_init(|| Regex::new(&self.text).ok()).as_ref()
     }
@@ -203,32 +195,33 @@ struct Patterns {
     path: Option<LazyRegex>,
 }
 
-/// A file that fits a rule by its path and by what it holds.
+/// A file whose path and content match a rule.
 pub struct FileMatch {
     /// Index of the rule.
     pub rule: usize,
-    /// The captures of its path and its lines.
+    /// The captures from the path and the matching lines.
     pub fields: BTreeMap<String, String>,
-    /// The lines that decided, as ranges of the content, in order.
+    /// Byte ranges of the matching lines, in file order.
     pub lines: Vec<Range<usize>>,
 }
 
-/// The rules and what finds them.
+/// All rules, with their matchers.
 pub struct RuleSet {
     /// The rules in file order.
     pub rules: Vec<Rule>,
     patterns: Vec<Patterns>,
     literals: Literals,
-    /// For each literal, the rules that own it.
+    /// Indices of the rules that use each literal.
     owners: Vec<Vec<u16>>,
     by_id: BTreeMap<String, usize>,
 }
 
-/// The literal of the repeat line, which is no rule. The words of alarms follow it.
+/// The search string for syslog's "message repeated" lines. It belongs to no rule and has index 0 in the list
+/// of literals. The error keywords of `alarm::literals` follow from index 1.
 const REPEAT: &str = "message repeated ";
 
 impl RuleSet {
-    /// The rules that come with the program, read once.
+    /// Returns the built-in rules, which are parsed on first use.
     pub fn builtin() -> Result<&'static RuleSet, &'static RuleError> {
         static BUILTIN: LazyLock<Result<RuleSet, RuleError>> = LazyLock::new(RuleSet::read);
         BUILTIN.as_ref()
@@ -276,7 +269,7 @@ impl RuleSet {
         Ok(RuleSet { rules, patterns, literals, owners, by_id })
     }
 
-    /// What in the rules is no regular expression; such a rule never finds anything.
+    /// Returns an error message for each invalid regular expression. An invalid expression never matches.
     pub fn faults(&self) -> Vec<String> {
         let mut out = Vec::new();
         for rule in &self.rules {
@@ -291,37 +284,39 @@ impl RuleSet {
         out
     }
 
-    /// The index of a rule.
+    /// Returns the index of the rule with this ID.
     pub fn index(&self, id: &str) -> Option<usize> {
         self.by_id.get(id).copied()
     }
 
-    /// All literals found in a block, in order of their ends.
+    /// Stores all occurrences of literals in `block` in `found`, ordered by end offset.
     pub fn candidates(&self, block: &[u8], found: &mut Vec<Candidate>) {
         self.literals.find(block, found);
     }
 
-    /// Whether a literal is the mark of a repeat line.
+    /// Returns true if the literal marks a "message repeated" line.
     pub fn is_repeat(literal: usize) -> bool {
         literal == 0
     }
 
-    /// How bad it is what a literal in a text tells by itself, whether or not a rule knows the line.
+    /// Returns the severity if the literal found is a generic error keyword, whether or not a rule matches
+    /// the line.
     pub fn alarm(candidate: &Candidate, text: &[u8]) -> Option<Severity> {
         alarm::keyword_severity(candidate.literal.checked_sub(1)?, text, candidate.at + 1)
     }
 
-    /// Whether a rule knows a line as one that proves nothing.
+    /// Returns true if the line matches the rule's `except` pattern and is therefore harmless.
     pub fn is_exception(&self, rule: usize, line: &[u8]) -> bool {
         self.patterns[rule].except.as_ref().and_then(LazyRegex::get).is_some_and(|e| e.is_match(line))
     }
 
-    /// The rules that a literal may lead to.
+    /// Returns the indices of the rules that use a literal.
     pub fn owners(&self, literal: usize) -> &[u16] {
         &self.owners[literal]
     }
 
-    /// Whether one of a rule's literals stands in a line, so that its pattern is tried at all.
+    /// Returns true if the line contains one of the rule's literals. Otherwise the scanner never tries the
+    /// rule's pattern.
     pub fn passes_prefilter(&self, rule: usize, line: &[u8]) -> bool {
         let mut found = Vec::new();
         self.candidates(line, &mut found);
@@ -335,19 +330,19 @@ impl RuleSet {
         (!self.is_exception(rule, line)).then_some(captures)
     }
 
-    /// The named captures of a match, for facts.
+    /// Returns the named captures of a match, which become the fields of a fact.
     pub fn fields(&self, rule: usize, captures: &Captures<'_>) -> BTreeMap<String, String> {
         let pattern = self.patterns[rule].pattern.as_ref().and_then(LazyRegex::get);
         pattern.map_or_else(BTreeMap::new, |p| named_captures(p, captures))
     }
 
-    /// Whether what a file holds decides a rule, so that its content must be kept.
+    /// Returns true if a file rule matches the path, so the scanner must keep the file's content.
     pub fn needs_content(&self, path: &str) -> bool {
         let mut paths = self.patterns.iter().filter_map(|p| p.path.as_ref()?.get());
         paths.any(|p| p.is_match(path.as_bytes()))
     }
 
-    /// The rules that a file fits, by its path and by its content.
+    /// Returns the rules that match both the path and the content of a file.
     pub fn file_matches(&self, path: &str, content: &[u8]) -> Vec<FileMatch> {
         let fits = |(rule, patterns): (usize, &Patterns)| {
             let regex = patterns.path.as_ref()?.get()?;
@@ -366,7 +361,7 @@ impl RuleSet {
     }
 }
 
-/// A regular expression over the lines of a file, with the captures of its path put in.
+/// Compiles a `holds` pattern, substituting the captures from the file's path.
 fn content_pattern(held: &str, fields: &BTreeMap<String, String>) -> Result<Regex, regex::Error> {
     let put_in =
         |h: String, (name, v): (&String, &String)| h.replace(&format!("{{{name}}}"), &regex::escape(v));
@@ -379,7 +374,7 @@ fn named_captures(regex: &Regex, captures: &Captures<'_>) -> BTreeMap<String, St
     regex.capture_names().flatten().filter_map(|n| Some((n.to_owned(), value(n)?))).collect()
 }
 
-/// Fills `{name}` from fields; an absent field leaves nothing.
+/// Replaces each `{name}` with the value of that field, or with nothing if the field is absent.
 pub fn fill(template: &str, fields: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
     let mut rest = template;

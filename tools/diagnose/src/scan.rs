@@ -1,7 +1,7 @@
-//! One file of the bundle, read once: episodes of rule matches, boots, gaps, clock steps, unknown lines.
+//! Scans a file in one pass for rule matches, boots, gaps, clock steps and lines that match no rule.
 //!
-//! Promise: memory per file is bounded whatever the file's length; the result depends on the content only. Times stay as the
-//! file gives them ([`At`]); years and zones are settled later, when all files are known.
+//! Memory per file is bounded regardless of its length, and the result depends only on the content. Times are
+//! stored as logged ([`LogTime`]). Years and zones are resolved later, once all files are known.
 
 mod journal;
 mod results;
@@ -27,21 +27,24 @@ use crate::literals::Candidate;
 use crate::rules::{RuleSet, Severity};
 use search_ahead::SearchPool;
 
-/// Longest line text kept as evidence.
+/// Maximum length of a line stored as evidence.
 const MAX_TEXT: usize = 400;
-/// Episodes of one rule kept per file; later lines extend the last one.
+/// Soft limit on the episodes (runs of matching lines) per rule and file. Once it is reached, a pause between
+/// matching lines no longer starts a new episode.
 const MAX_EPISODES: usize = 400;
-/// Distinct shapes of unknown lines kept per file.
+/// Maximum number of shapes recorded per file. A shape groups unmatched lines that differ only in their
+/// digits.
 const MAX_SHAPES: usize = 1024;
-/// Distinct shapes of unknown lines that tell of trouble, kept per file for each degree of it.
+/// Maximum number of shapes (groups of similar unmatched lines) with an error keyword, per file and severity.
 const MAX_ALARMS: usize = 256;
-/// Largest gaps kept per file.
+/// Maximum number of gaps (periods without lines) recorded per file. The longest are kept.
 const MAX_GAPS: usize = 48;
-/// Gaps shorter than this are not looked at.
+/// Minimum time between two lines that is recorded as a gap.
 const MIN_GAP: i64 = 60 * MICROS;
-/// Lines remembered for a boot: the one before it and what a logger may put between.
+/// Number of recent lines kept to find the last line before a boot. More than one is needed, because the
+/// syslog daemon may log its own start before the kernel's first message.
 const LINES_BEFORE: usize = 4;
-/// What sysklogd (syslogd.c, klogd.c) and rsyslog (imklog.c, rsyslogd.c) say when they start.
+/// Startup messages of sysklogd (syslogd.c, klogd.c) and rsyslog (imklog.c, rsyslogd.c).
 const LOGGER_STARTS: [&str; 5] = [
     "log source = /proc/kmsg started",
     "syslogd startup succeeded",
@@ -49,10 +52,11 @@ const LOGGER_STARTS: [&str; 5] = [
     ": restart.",
     "] start",
 ];
-/// Small files kept whole, such as `/etc/hostname`.
+/// Maximum number of bytes stored for files whose content is needed, such as `/etc/hostname`.
 const MAX_KEPT: usize = 64 * 1024;
 
-/// Scans one source; with more than one thread, other cores search the blocks of a long one ahead of the walk over its lines.
+/// Scans one file. If the file is long and `threads` is above 1, helper threads search upcoming blocks for
+/// the rules' literals (fixed strings).
 pub fn scan(rules: &RuleSet, source: Source<'_>, threads: usize) -> FileReport {
     let kind = kind_of(&source.path);
     let mut scanner = Scanner::new(rules, &source, kind);
@@ -80,14 +84,14 @@ pub fn scan(rules: &RuleSet, source: Source<'_>, threads: usize) -> FileReport {
     scanner.finish()
 }
 
-/// What the literals in a line lead to.
+/// The result of searching one line for the rules' literals (fixed strings) and for error keywords.
 #[derive(Default)]
 struct Hits {
     /// Rules that may match.
     rules: Vec<usize>,
-    /// It may be a repeat line.
+    /// True if the line may be a "message repeated" line.
     repeat: bool,
-    /// How bad it is what its words tell.
+    /// The highest severity among the line's alarm keywords.
     alarm: Option<Severity>,
 }
 
@@ -108,17 +112,17 @@ impl Hits {
     }
 }
 
-/// A line that was passed: its number, offset and time, and how it begins.
+/// A recently scanned line: number, offset, time and truncated text.
 type RecentLine = (u64, u64, LogTime, Vec<u8>);
 
 struct Scanner<'r> {
     rules: &'r RuleSet,
     report: FileReport,
-    /// Stamp and host part of the last line, to skip parsing the next one that starts alike.
+    /// Timestamp and host prefix of the previous line. A line with the same prefix needs no parsing.
     head: Vec<u8>,
     now: LogTime,
     host: String,
-    /// Lines of that host since it became the current one.
+    /// Number of lines since `host` last changed.
     host_lines: u64,
     wraps: i64,
     last_yearless: Option<i64>,
@@ -127,7 +131,7 @@ struct Scanner<'r> {
     clock_base: Option<(i64, i64)>,
     last_both: Option<(i64, i64)>,
     backlog: bool,
-    /// The last lines, the newest at `newest`.
+    /// Ring buffer of recent lines. The latest is at index `newest`.
     previous: [Option<RecentLine>; LINES_BEFORE],
     newest: usize,
     open: HashMap<(usize, String, String), usize>,
@@ -137,7 +141,8 @@ struct Scanner<'r> {
     pretty: Option<journal::Pretty>,
     kept: Vec<u8>,
     binary: bool,
-    /// How often the time went back by more than a relay's delay, and the first line at which it did.
+    /// Number of times that the timestamps went back by `MIN_GAP` or more, and the line number of the first
+    /// time.
     went_back: Option<(u64, u64)>,
 }
 
@@ -225,7 +230,7 @@ impl<'r> Scanner<'r> {
         }
     }
 
-    /// What whoever collected the bundle could not read is missing here too.
+    /// Turns the omissions listed in `COLLECT.txt` into notices.
     fn report_collect_omissions(&mut self, note: &[u8]) {
         const MOST: usize = 200;
         let note = String::from_utf8_lossy(note);
@@ -275,7 +280,8 @@ impl<'r> Scanner<'r> {
                     return ControlFlow::Break(());
                 }
                 if self.export.is_some() {
-                    // Its binary fields have lengths, which hold NULs; its literals are searched in whole entries.
+                    // Pass a journal export to its own parser, which searches each entry for literals. Skip
+                    // the NUL detection below, because the format's length prefixes contain NULs.
                     self.export_block(block);
                     return ControlFlow::Continue(());
                 }
@@ -328,7 +334,8 @@ impl<'r> Scanner<'r> {
         }
     }
 
-    /// Looks at the first block: whether it is no text, and whether it is a journal export or a pretty journal.
+    /// Returns true if the first block is not text. Also detects the journal formats `export` and
+    /// `json-pretty`.
     fn is_binary(&mut self, first: &[u8], elf: &mut bool) -> bool {
         *elf = first.starts_with(b"\x7fELF");
         self.report.fingerprint = hash(&first[..first.len().min(4096)]);
@@ -353,7 +360,8 @@ impl<'r> Scanner<'r> {
         while start < block.bytes.len() {
             let newline =
                 memchr::memchr(b'\n', &block.bytes[start..]).map_or(block.bytes.len(), |n| start + n);
-            // A line that a crash tore, NULs, and the first line after the boot are two lines, though no newline parts them.
+            // Treat NULs as a line break. After a crash, only NULs separate the torn line from the first line
+            // of the next boot.
             let nul = if any_nul { memchr::memchr(0, &block.bytes[start..newline]) } else { None };
             let end = nul.map_or(newline, |n| start + n);
             hits.clear();
@@ -408,11 +416,13 @@ impl<'r> Scanner<'r> {
         self.match_line(line, message_from, number, offset, hits);
     }
 
-    /// Meets a line with the rules of which it holds a literal; what no rule knows is counted by its shape.
+    /// Matches a line against the candidate rules in `hits`. A line that matches none is counted with similar
+    /// lines by `count_shape`.
     fn match_line(&mut self, line: &[u8], message_from: usize, number: u64, offset: u64, hits: &Hits) {
         let (mut matched, mut harmless) = (false, false);
         if !hits.rules.is_empty() {
-            // The patterns are over text: a GBK line is decoded first, or `.` would stop at its first character.
+            // Convert a line in GBK (a Chinese encoding) to UTF-8 first. Otherwise `.` in a rule's pattern
+            // would not match its characters.
             let (text, encoding) = decode(line);
             self.report.gbk |= encoding == Encoding::Gbk;
             for rule in &hits.rules {
@@ -423,7 +433,8 @@ impl<'r> Scanner<'r> {
         }
         if !matched {
             self.last_match = None;
-            // `RX errors 0 dropped 0` is what a command answers, and no program's word about itself.
+            // Ignore error keywords in command output without timestamps. Text such as
+            // `RX errors 0 dropped 0` is not an error message.
             let says = self.now != LogTime::None || !is_state_dump(&self.report.path);
             let alarm = hits.alarm.filter(|_| !harmless && says);
             if self.report.kind == FileKind::Log && (self.now != LogTime::None || alarm.is_some()) {
@@ -505,7 +516,8 @@ impl<'r> Scanner<'r> {
         true
     }
 
-    /// The newest line that is not the logger's own word on its start, which it writes before what it reads from the kernel.
+    /// Returns the most recent line, skipping the startup messages that a logger writes before the kernel's
+    /// boot messages.
     fn line_before(&self) -> Option<Line> {
         let newest_first = (0..LINES_BEFORE).map(|back| (self.newest + LINES_BEFORE - back) % LINES_BEFORE);
         let mut lines = newest_first.filter_map(|slot| self.previous[slot].as_ref());
@@ -516,8 +528,9 @@ impl<'r> Scanner<'r> {
         Some(Line { place, at: *at, text: printable(text, MAX_TEXT) })
     }
 
-    /// Counts the shape of an unknown line, its letters without digits, and once more where it tells of trouble: the usual talk of a
-    /// host may fill the first list.
+    /// Counts an unmatched line in `report.shapes`, by its shape (the text without digits). A line with an
+    /// error keyword also goes into `report.alarms`, so that it is kept even if routine messages have filled
+    /// `shapes`.
     fn count_shape(
         &mut self,
         message: &[u8],
@@ -549,7 +562,8 @@ impl<'r> Scanner<'r> {
     fn finish(mut self) -> FileReport {
         self.count_host();
         self.trim_gaps();
-        // Where several hosts log into one file, each has its own delay.
+        // Report backward time jumps, unless several hosts log to this file. Their lines arrive with
+        // different delays, so such jumps are normal there.
         if let Some((times, line)) = self.went_back.filter(|_| self.report.hosts.len() < 2) {
             self.notice(
                 NoticeKind::TimeGoesBack,
@@ -560,13 +574,14 @@ impl<'r> Scanner<'r> {
     }
 }
 
-/// Small files that are looked at whole though they may lie among logs.
+/// Returns true for small files whose content is needed even if they are located among logs.
 fn is_kept(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     matches!(name, "hostname" | "timezone" | "machine-id" | "date" | "timedatectl" | "uptime" | "COLLECT.txt")
 }
 
-/// Whether a file has answers of commands, or what the kernel and packages keep in files: lines without a time are no log there.
+/// Returns true for command output and for files provided by the kernel or packages. Lines without a
+/// timestamp in these files are not log messages.
 fn is_state_dump(path: &str) -> bool {
     let below = |folder: &str| path.starts_with(folder) || path.contains(&format!("/{folder}"));
     ["commands/", "sos_commands/", "proc/", "sys/", "usr/"].into_iter().any(below) || is_kept(path)
@@ -576,7 +591,8 @@ fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |h, b| (h ^ u64::from(*b)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// Whether a first block is no text: many control bytes, NULs aside (a log after a crash has NUL runs).
+/// Returns true if a file's first block has too many control bytes to be text. Long NUL runs are allowed,
+/// because crashes leave them in logs.
 fn looks_binary(block: &[u8]) -> bool {
     let head = &block[..block.len().min(4096)];
     let control = head.iter().filter(|b| matches!(**b, 1..=8 | 14..=26 | 28..=31 | 127)).count();

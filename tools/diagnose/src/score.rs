@@ -1,6 +1,7 @@
-//! How good the analysis is: precision and recall of facts and of the first cause over generated cases.
+//! Measures the precision and recall of facts and of the top-ranked cause on generated incidents.
 //!
-//! Promise: the figures are counted, per story, from bundles that the analysis sees only as files.
+//! Results are counted per story (incident scenario). The analyser sees only the generated files, not the
+//! expected result.
 
 mod real;
 
@@ -15,44 +16,43 @@ use crate::{AnalyseError, Options, analyse};
 
 pub use real::{Outcome, RealError, RealLog, RealScore, diff_from_recorded, render_real, score_real};
 
-/// Counts of one story.
+/// The results for one story (incident scenario), summed over its seeds.
 #[derive(Debug, Clone, Default)]
 pub struct Score {
-    /// Story.
+    /// Name of the story.
     pub story: String,
-    /// Cases.
+    /// Number of bundles generated and analysed, one per seed.
     pub cases: u32,
-    /// Cases whose first cause is right (or rightly absent).
+    /// Number of cases whose top-ranked cause is correct, or correctly absent.
     pub cause_right: u32,
-    /// Cases where a wrong cause was named, or one where there is none.
+    /// Number of cases with a wrong cause, or with a cause where none is expected.
     pub cause_wrong: u32,
-    /// Whether the story has no cause to name.
+    /// True if no cause is expected for the story.
     pub causeless: bool,
-    /// True facts found.
+    /// Number of expected facts that were reported.
     pub found: u64,
-    /// True facts.
+    /// Number of expected facts.
     pub truth: u64,
-    /// Facts reported that are not true.
+    /// Number of reported facts that were not expected.
     pub false_positives: u64,
-    /// The wrong first causes and the missed and invented facts, for whoever improves the rules.
+    /// Descriptions of wrong causes, missed facts and false positives, for rule authors.
     pub remarks: Vec<String>,
 }
 
-/// A case could not be made or read.
+/// An error while generating or analysing a test bundle.
 #[derive(Debug, thiserror::Error)]
 pub enum ScoreError {
-    /// Making it.
     #[error(transparent)]
     Synth(#[from] SynthError),
-    /// Reading it.
     #[error(transparent)]
     Analyse(#[from] AnalyseError),
-    /// The folder for the cases.
+    /// The directory for a case could not be created or removed.
     #[error("cannot use the folder for the cases: {0}")]
     Directory(#[from] std::io::Error),
 }
 
-/// Scores every story over `per_story` seeds below `folder`, which is left empty.
+/// Scores every story (incident scenario) with `per_story` seeds. The bundles are generated in `folder` and
+/// removed afterwards.
 pub fn score(per_story: u32, first_seed: u64, folder: &Path) -> Result<Vec<Score>, ScoreError> {
     let mut out = Vec::new();
     for story in &STORIES {
@@ -95,10 +95,11 @@ pub fn score(per_story: u32, first_seed: u64, folder: &Path) -> Result<Vec<Score
     Ok(out)
 }
 
-/// First causes that must be right, of all generated cases.
+/// Minimum fraction of generated cases whose top-ranked cause must be correct.
 const TARGET: f64 = 0.95;
 
-/// What of the target the scores miss: a right first cause in 95 % of the cases, and none where the evidence carries none.
+/// Returns an error message if the scores miss a quality target. There are two targets. The top-ranked cause
+/// must be correct in 95% of cases, and no cause may be reported where none is expected.
 pub fn below_target(scores: &[Score]) -> Option<String> {
     let cases: u32 = scores.iter().map(|s| s.cases).sum();
     let right: u32 = scores.iter().map(|s| s.cause_right).sum();
@@ -109,7 +110,7 @@ pub fn below_target(scores: &[Score]) -> Option<String> {
     Some(format!("{}: a cause is named in {} cases that carry none", invented.story, invented.cause_wrong))
 }
 
-/// The table.
+/// Formats the scores as a table, followed by up to `remarks` remarks per story.
 pub fn render(scores: &[Score], remarks: usize) -> String {
     let mut out = String::from("story              cases  cause right  wrong  fact recall  fact precision\n");
     let ratio = |a: u64, b: u64| if b == 0 { 1.0 } else { a as f64 / b as f64 };

@@ -1,7 +1,9 @@
-//! Lines that no rule knows: those that tell of trouble, and new kinds of line near the incident, surface by themselves.
+//! Reports lines that match no rule but contain error keywords or first appear around the incident.
 //!
-//! Promise: what tells of trouble is shown as it stands, the worst first. Of the rest, shapes seen before the incident are the host's usual talk; only shapes that begin within ten minutes before the
-//! first impact or five after it are shown, clustered by Drain into templates. It proves nothing and is never part of a chain.
+//! Lines with error keywords are shown verbatim, most severe first. Other lines are grouped by shape (their
+//! text without digits). A shape is shown only if it first appears between ten minutes before and five
+//! minutes after the incident starts. Shapes seen earlier count as routine messages. The Drain algorithm
+//! clusters the lines into templates. These lines prove nothing and are never part of a causal chain.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +17,20 @@ use crate::rules::Severity;
 use crate::scan::{FileReport, Shape};
 use crate::window::Window;
 
-/// How long before the first impact a new kind of line counts.
+/// Period before the start of the incident in which a previously unseen kind of line is reported.
 const BEFORE: i64 = 600 * MICROS;
-/// How long after.
+/// Period after the start of the incident in which a previously unseen kind of line is reported.
 const AFTER: i64 = 300 * MICROS;
-/// History needed before the incident to call something new.
+/// Minimum time that a log must cover before the incident. A shorter log cannot show that a kind of line is
+/// new.
 const HISTORY: i64 = 1800 * MICROS;
-/// Templates shown, and kinds of alarm.
+/// Maximum number of entries that `new_lines` and `alarms` each return.
 const MAX_SHOWN: usize = 20;
 
-/// Lines of one template on one host.
+/// A group of similar log lines from one host.
 struct LineGroup<'a> {
-    /// The file and those that it was rotated to; in another one the same lines may stand again.
+    /// Path of the log without its rotation suffix. Only files of this log add to `count`, because other logs
+    /// may contain the same lines.
     series: String,
     count: u64,
     first: Option<i64>,
@@ -34,7 +38,7 @@ struct LineGroup<'a> {
     shape: &'a Shape,
 }
 
-/// The worst of the lines in a window that tell of trouble and that no rule knows.
+/// Returns the most severe lines in the window that contain error keywords but match no rule.
 pub fn alarms(
     files: &[FileReport],
     settled: &Resolver,
@@ -84,7 +88,8 @@ fn evidence(proof: Proof) -> EvidenceOut {
     EvidenceOut { file: proof.file, line: proof.line, offset: proof.offset, text: proof.text }
 }
 
-/// New kinds of line near the first impact.
+/// Returns the kinds of unmatched line that first appear around `incident`, the time when the incident
+/// started.
 pub fn new_lines(
     files: &[FileReport],
     settled: &Resolver,
@@ -133,7 +138,8 @@ pub fn new_lines(
     out.into_iter().map(|(_, l)| l).take(MAX_SHOWN).collect()
 }
 
-/// The text after the header, so that stamps do not shape templates.
+/// Returns the message without the line's header, so that timestamps do not affect the grouping of similar
+/// lines.
 fn message_of(line: &str) -> &str {
     match holdfast_evidence::parse_line(line.as_bytes()) {
         Some(record) => {

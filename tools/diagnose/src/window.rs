@@ -1,7 +1,8 @@
-//! The part of the evidence that was asked for: a time, a host. And what may be said of it when nothing in it failed.
+//! The window of an analysis, which is the time range and host that the user requested. Also chooses the
+//! report's headline if the window contains no failure.
 //!
-//! Promise: "no sign of an incident" is said only over log lines with times in that part, of which none tells of trouble; everything
-//! less is named as what it is.
+//! The headline "no sign of an incident" requires timestamped log lines in the window, none of which
+//! indicates trouble. With weaker evidence, the headline says what is lacking.
 
 use holdfast_evidence::zone::Offset;
 
@@ -11,30 +12,31 @@ use crate::resolve::Resolver;
 use crate::scan::FileReport;
 use crate::words::Localised;
 
-/// A time as a user gives it.
+/// A time given by the user, with or without a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeArg {
-    /// With a zone: UTC microseconds.
+    /// A time with a zone, in UTC microseconds.
     Utc(i64),
-    /// Without one: in the zone of the report.
+    /// A local time without a zone, in microseconds. It is interpreted in the zone of [`Window::zone_host`].
     Local(i64),
 }
 
-/// What was asked for, as instants.
+/// The requested host and time range, resolved to UTC.
 pub struct Window {
-    /// Facts at or after this instant, UTC microseconds.
+    /// Start of the range (inclusive), in UTC microseconds.
     pub since: Option<i64>,
-    /// Facts before this one.
+    /// End of the range (exclusive), in UTC microseconds.
     pub until: Option<i64>,
-    /// The host whose zone is that of the report.
+    /// The host whose zone the report uses.
     pub zone_host: String,
     host: Option<String>,
-    /// First and last instant of the logs of that host, or of all.
+    /// First and last instant in the logs of the selected host, or of all hosts if none is selected.
     logs: Option<(i64, i64)>,
 }
 
 impl Window {
-    /// Settles what the options mean for these files; a host that is not among them is an error.
+    /// Builds the window from `options`, converting local times to UTC. Fails if the requested host is not in
+    /// the bundle.
     pub fn new(
         options: &Options,
         files: &[FileReport],
@@ -83,26 +85,27 @@ impl Window {
         })
     }
 
-    /// Whether a fact lies in it.
+    /// Returns true if the fact overlaps the window.
     pub fn includes(&self, fact: &Fact) -> bool {
         self.overlaps(&fact.host, fact.start, fact.end)
     }
 
-    /// Whether something on a host lies in it, from its first instant to its last.
+    /// Returns true if the host is selected and the interval overlaps the time range.
     pub fn overlaps(&self, host: &str, start: Option<i64>, end: Option<i64>) -> bool {
         let after = self.since.is_none_or(|s| end.is_none_or(|e| e >= s));
         let before = self.until.is_none_or(|u| start.is_none_or(|s| s < u));
         after && before && self.host.as_ref().is_none_or(|h| host == h || host == "cluster")
     }
 
-    /// Whether no log line lies in the time asked for.
+    /// Returns true if the requested time range is entirely outside the logs.
     fn misses_logs(&self) -> bool {
         self.logs.is_some_and(|(first, last)| {
             self.since.is_some_and(|s| s > last) || self.until.is_some_and(|u| u <= first)
         })
     }
 
-    /// A word on facts without a time, which are all that is left when no log line lies in the time asked for.
+    /// Returns a warning if the logs do not reach into the requested time range. The report then rests only
+    /// on facts without a time, such as those from configuration files.
     pub fn no_logs_warning(&self, shown: impl Fn(i64) -> String) -> Option<Localised> {
         let (first, last) = self.logs.filter(|_| self.misses_logs())?;
         let (a, b) = (shown(first), shown(last));
@@ -112,8 +115,12 @@ impl Window {
         ))
     }
 
-    /// What may be said when no fact in it is an error: `facts` lie in it, of which `signs` are signs of trouble, `outside` do
-    /// not, `unread` files were not read whole. `alarmed` is whether lines tell of trouble that no rule knows.
+    /// Returns the headline for a window without failures.
+    ///
+    /// - `facts` counts the facts in the window, and `signs` the warning signs among them.
+    /// - `outside` counts the facts outside the window.
+    /// - `unread` counts the files that were not read completely.
+    /// - `alarmed` is true if unmatched lines contain error keywords.
     pub fn no_failure_headline(
         &self,
         (facts, signs): (usize, usize),
@@ -158,8 +165,8 @@ impl Window {
     }
 }
 
-/// Whether anything speaks for a host: its own name file, a line with a time, a line that names it, or a fact. A folder of
-/// configuration files is none.
+/// Returns true if the host has a hostname file, a timestamped line, a line with its name, or a fact. Other
+/// configuration files alone do not count.
 pub fn host_has_evidence(files: &[FileReport], settled: &Resolver, facts: &[Fact], host: &str) -> bool {
     let in_file = |(file, owner): (&FileReport, &String)| {
         owner == host && (file.span.is_some() || file.path.ends_with("etc/hostname"))

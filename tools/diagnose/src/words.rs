@@ -1,8 +1,8 @@
-//! What the report says, in English and in Chinese.
+//! Report texts in English and Chinese.
 //!
-//! Promise: `rules/zh.toml` is the one home of the Chinese, by the English text or template; a text without an entry stays
-//! English, and a test finds every text that can be shown and has none. The labels of the report stand in pairs in
-//! [`crate::report`].
+//! `rules/zh.toml` holds the translations, keyed by the English text or template. A text without an entry
+//! stays in English, and a test detects missing entries. The report's labels are defined inline in both
+//! languages in [`crate::report`].
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -14,23 +14,22 @@ use serde::{Serialize, Serializer};
 static CHINESE: LazyLock<BTreeMap<String, String>> =
     LazyLock::new(|| toml::from_str(include_str!("../rules/zh.toml")).unwrap_or_default());
 
-/// The Chinese for an English text or template; without an entry the English.
+/// Returns the Chinese translation of a text or template, or the English text if there is none.
 pub fn chinese(english: &str) -> &str {
     CHINESE.get(english).map_or(english, String::as_str)
 }
 
-/// A text in both languages. It reads as English to the program; [`Said::speak`] decides what people see.
+/// A text in English and Chinese. It always dereferences to English; [`Localised::switch_to_chinese`] changes
+/// the displayed language.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Localised {
-    /// English.
     pub en: String,
-    /// Chinese.
     pub zh: String,
     in_chinese: bool,
 }
 
 impl Localised {
-    /// A template, filled in both languages.
+    /// Translates a template and substitutes the fields in both languages.
     pub fn new(template: &str, fields: &[(&str, &dyn Display)]) -> Localised {
         let put = |text: &str| {
             let put_in = |t: String, (name, v): &(&str, &dyn Display)| {
@@ -41,12 +40,12 @@ impl Localised {
         Localised::both(put(template), put(chinese(template)))
     }
 
-    /// A text that is put together from others.
+    /// Creates a text from finished English and Chinese strings.
     pub fn both(en: String, zh: String) -> Localised {
         Localised { en, zh, in_chinese: false }
     }
 
-    /// Shows the Chinese from now on.
+    /// Makes `Display` and `Serialize` use the Chinese text.
     pub fn switch_to_chinese(&mut self) {
         self.in_chinese = true;
     }
@@ -82,7 +81,7 @@ mod tests {
     use crate::knowledge::Knowledge;
     use crate::rules::RuleSet;
 
-    /// The templates that the code fills itself: the first text after each `Localised::new(`.
+    /// Collects the templates used in the source code: the string literal after each `Localised::new(`.
     fn collect_templates(folder: &Path, found: &mut BTreeSet<String>) {
         for entry in std::fs::read_dir(folder).expect("the sources are there").flatten() {
             let path = entry.path();

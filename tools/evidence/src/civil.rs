@@ -1,7 +1,8 @@
-//! Civil dates as plain arithmetic: the part of a calendar that is hot in a log reader.
+//! Civil date arithmetic for the hot path of the log reader.
 //!
-//! Promise: exact over the proleptic Gregorian calendar, no allocation, no table of zones (see [`crate::zone`]).
-//! Source: the days-from-civil algorithm as published by Howard Hinnant ("chrono-compatible low-level date algorithms").
+//! The results are exact for the proleptic Gregorian calendar. The arithmetic needs no allocation and no time
+//! zone table (see [`crate::zone`]). Source: Howard Hinnant's days-from-civil algorithm ("chrono-compatible
+//! low-level date algorithms").
 
 /// Seconds in a day.
 pub const DAY_SECONDS: i64 = 86_400;
@@ -21,14 +22,14 @@ pub struct Civil {
     pub hour: u8,
     /// Minute, 0 to 59.
     pub minute: u8,
-    /// Second, 0 to 60.
+    /// Second, 0 to 60. The value 60 is a leap second.
     pub second: u8,
     /// Microsecond, 0 to 999,999.
     pub micro: u32,
 }
 
 impl Civil {
-    /// The civil time of a number of microseconds since 1970-01-01 00:00:00 in the same (unnamed) zone.
+    /// Converts microseconds since 1970-01-01 00:00:00 to a civil time in the same (unspecified) zone.
     pub fn from_micros(micros: i64) -> Civil {
         let seconds = micros.div_euclid(MICROS);
         let (year, month, day) = civil_from_days(seconds.div_euclid(DAY_SECONDS));
@@ -44,14 +45,14 @@ impl Civil {
         }
     }
 
-    /// Microseconds since 1970-01-01 00:00:00, taken as if this civil time were UTC.
+    /// Returns the microseconds since 1970-01-01 00:00:00, treating this civil time as UTC.
     pub fn to_micros(self) -> i64 {
         let days = days_from_civil(self.year, self.month, self.day);
         let of_day = i64::from(self.hour) * 3600 + i64::from(self.minute) * 60 + i64::from(self.second);
         (days * DAY_SECONDS + of_day) * MICROS + i64::from(self.micro)
     }
 
-    /// Whether every field is in range and the day exists in its month (a leap second counts as existing).
+    /// Returns true if every field is in range and the day exists in its month. Leap seconds are valid.
     pub fn is_valid(self) -> bool {
         (1..=12).contains(&self.month)
             && self.day >= 1
@@ -63,7 +64,7 @@ impl Civil {
             && (0..=9999).contains(&self.year)
     }
 
-    /// `2016-01-07 18:13:11`, with the fraction only when it is not zero and `fraction` is asked for.
+    /// Formats the time as `2016-01-07 18:13:11`. Appends non-zero microseconds if `fraction` is set.
     pub fn display(self, fraction: bool) -> String {
         let base = format!(
             "{:04}-{:02}-{:02} {:02}:{:02}:{:02}",
@@ -73,7 +74,7 @@ impl Civil {
     }
 }
 
-/// Days since 1970-01-01 of a civil date.
+/// Converts a civil date to days since 1970-01-01.
 pub fn days_from_civil(year: i32, month: u8, day: u8) -> i64 {
     let y = i64::from(year) - i64::from(month <= 2);
     let era = y.div_euclid(400);
@@ -83,7 +84,7 @@ pub fn days_from_civil(year: i32, month: u8, day: u8) -> i64 {
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }
 
-/// The civil date of a number of days since 1970-01-01.
+/// Converts days since 1970-01-01 to `(year, month, day)`.
 pub fn civil_from_days(days: i64) -> (i32, u8, u8) {
     let z = days + 719_468;
     let era = z.div_euclid(146_097);
@@ -96,12 +97,11 @@ pub fn civil_from_days(days: i64) -> (i32, u8, u8) {
     ((year_of_era + era * 400 + i64::from(month <= 2)) as i32, month, day)
 }
 
-/// Whether a year has a 29 February.
 pub fn is_leap(year: i32) -> bool {
     year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
 }
 
-/// Days of a month; zero for a month that does not exist.
+/// Returns the number of days in a month, or 0 for an invalid month.
 pub fn days_in_month(year: i32, month: u8) -> u8 {
     match month {
         1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
@@ -112,7 +112,7 @@ pub fn days_in_month(year: i32, month: u8) -> u8 {
     }
 }
 
-/// The month of an English three-letter name, in any case.
+/// Parses an English three-letter month name, ignoring case.
 pub fn month_of(name: &[u8]) -> Option<u8> {
     let key = [name.first()? | 0x20, name.get(1)? | 0x20, name.get(2)? | 0x20];
     Some(match &key {
@@ -132,7 +132,7 @@ pub fn month_of(name: &[u8]) -> Option<u8> {
     })
 }
 
-/// The English three-letter name of a month, as syslog prints it.
+/// Returns the English three-letter name of a month, as syslog prints it.
 pub fn month_name(month: u8) -> &'static str {
     const NAMES: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

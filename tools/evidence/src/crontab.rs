@@ -1,10 +1,11 @@
-//! Crontabs in the grammar of Debian's cron, with the line and the byte that break them.
+//! Crontab parser for the grammar of Debian's cron. Errors carry their line and byte offset.
 //!
-//! Promise: tells exactly what cron would refuse. Debian's cron drops the whole file on one bad entry, so each error matters
-//! for all entries of its file. What only cronie understands (`0~59`, `-*/5`) is accepted: nothing in a crontab tells whose it is.
-//! It does not run or expand anything. Source: cron 3.0pl1 (Debian), entry.c and crontab(5); cronie, src/entry.c.
+//! Reports exactly the entries that cron would reject. Debian's cron ignores the whole file if one entry is
+//! bad, so each error affects all entries. Extensions of cronie (`0~59`, `-*/5`) are accepted, because a
+//! crontab does not show which cron reads it. Nothing is executed or expanded. Source: cron 3.0pl1 (Debian),
+//! entry.c and crontab(5); cronie, src/entry.c.
 
-/// Why an entry is refused, in the words that cron itself logs.
+/// The reason why cron rejects an entry. The quoted messages are from cron's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CronErrorKind {
     /// `bad minute`
@@ -23,14 +24,14 @@ pub enum CronErrorKind {
     TimeSpecifier,
     /// `bad username`
     User,
-    /// A NUL byte stands in the entry.
+    /// The entry contains a NUL byte.
     Nul,
-    /// The last line lacks its newline; cron ignores the file.
+    /// The last line has no trailing newline, so cron ignores the file.
     MissingNewline,
 }
 
 impl CronErrorKind {
-    /// The words of cron's own log.
+    /// Returns the message that cron logs for this error.
     pub fn message(self) -> &'static str {
         match self {
             CronErrorKind::Minute => "bad minute",
@@ -47,47 +48,45 @@ impl CronErrorKind {
     }
 }
 
-/// One refusal.
+/// A syntax error in a crontab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CronError {
-    /// What is wrong.
     pub kind: CronErrorKind,
-    /// Line from 1.
+    /// Line number, starting at 1.
     pub line: u64,
-    /// Offset of the first byte that breaks the entry.
+    /// File offset of the first invalid byte.
     pub offset: u64,
 }
 
-/// One accepted entry.
+/// A valid crontab entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CronEntry {
-    /// Line from 1.
+    /// Line number, starting at 1.
     pub line: u64,
-    /// Offset of the line.
+    /// Byte offset of the start of the line.
     pub offset: u64,
-    /// The five fields or the `@word`, as written.
+    /// The five time fields or a keyword such as `@daily`, as written.
     pub schedule: String,
-    /// User, in a system crontab.
+    /// The user column. Only system crontabs have one.
     pub user: Option<String>,
-    /// Command.
     pub command: String,
 }
 
-/// A crontab, read whole.
+/// A parsed crontab.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Crontab {
-    /// Entries that cron would accept one by one.
+    /// Entries without a syntax error in their fields. They are listed even if `errors` is not empty.
     pub entries: Vec<CronEntry>,
-    /// Refusals; one is enough for Debian's cron to drop all entries.
+    /// Syntax errors. Any error makes Debian's cron ignore all entries.
     pub errors: Vec<CronError>,
 }
 
-/// The largest crontab read; a real one is a few kilobytes.
+/// Maximum number of bytes parsed. A real crontab has a few kilobytes.
 pub const MAX_CRONTAB_BYTES: usize = 1 << 20;
-/// Refusals kept.
+/// Maximum number of syntax errors recorded per crontab.
 const MAX_ERRORS: usize = 32;
 
-/// Parses a crontab; `system` says that entries have a user column.
+/// Parses a crontab. If `system` is set, entries have a user column.
 pub fn parse(bytes: &[u8], system: bool) -> Crontab {
     let bytes = &bytes[..bytes.len().min(MAX_CRONTAB_BYTES)];
     let mut tab = Crontab::default();
@@ -132,7 +131,7 @@ fn parse_line(line: &[u8], system: bool) -> Result<Option<Entry>, (CronErrorKind
     }
     let mut cursor = Cursor { line, at: start };
     let schedule_from = start;
-    // cronie: such an entry runs without a line in the log.
+    // Skip a leading `-`. It is an extension of cronie (Red Hat's cron) that disables logging for the entry.
     if line[start] == b'-' {
         cursor.at += 1;
     }
@@ -212,7 +211,7 @@ fn text_of(bytes: &[u8]) -> String {
     crate::text::printable(bytes.trim_ascii(), 1000)
 }
 
-/// `NAME = value` with a name cron accepts.
+/// Returns true if the line is `NAME = value` with a name that cron accepts.
 fn is_assignment(line: &[u8]) -> bool {
     let Some(eq) = memchr::memchr(b'=', line) else { return false };
     let name: Vec<u8> =
@@ -221,7 +220,8 @@ fn is_assignment(line: &[u8]) -> bool {
     first_is_letter && name.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'_')
 }
 
-/// Checks a list of ranges; the error is the offset of the bad part in the field.
+/// Validates a time field, which is a list of ranges such as `1-5,*/10`. On error, returns the offset of the
+/// invalid part within the field.
 fn check_field(field: &[u8], low: u32, high: u32, names: &[&str]) -> Result<(), usize> {
     if field.is_empty() {
         return Err(0);
@@ -238,7 +238,8 @@ fn check_field(field: &[u8], low: u32, high: u32, names: &[&str]) -> Result<(), 
             return Err(at + range.len());
         }
         if range != b"*" {
-            // cronie: a minute by chance within the range, whose ends may be left out.
+            // Accept `~` as well as `-` in a range. With `~`, cronie (Red Hat's cron) picks a random value,
+            // and both bounds are optional.
             let by_chance = memchr::memchr(b'~', range);
             let (from, to) = match by_chance.or(memchr::memchr(b'-', range)) {
                 Some(dash) => (&range[..dash], Some(&range[dash + 1..])),
@@ -267,7 +268,7 @@ fn number(text: &[u8], names: &[&str]) -> Option<u32> {
         return text.parse().ok();
     }
     let lower = text.to_ascii_lowercase();
-    // Months count from 1 and days from 0; the caller's low bound tells which list this is.
+    // Months (the list with 12 names) count from 1, weekdays from 0.
     let base = u32::from(names.len() == 12);
     names.iter().position(|n| *n == lower).map(|i| i as u32 + base)
 }

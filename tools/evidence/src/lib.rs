@@ -1,8 +1,8 @@
-//! Log formats, time and configuration grammars read as evidence.
+//! Parsers for log formats, timestamps and configuration files.
 //!
-//! Promise: bytes from strangers come in, typed records with their exact place (file, line, byte offset) go out.
-//! Nothing here panics on bad input, follows a link, writes a file, or needs memory that grows with the input.
-//! It does not decide what a line means for a cluster: that is the work of the crate that holds the rules.
+//! Turns untrusted bytes into typed records with their exact location (file, line, byte offset). This crate
+//! never panics on bad input, follows a link or writes a file. Memory use does not grow with the input.
+//! Interpreting a line is left to `holdfast-diagnose`.
 
 pub mod civil;
 pub mod crontab;

@@ -1,17 +1,17 @@
-//! NUL runs in text files, and what their place and size say about how they came about.
+//! Finds runs of NUL bytes in text files and infers their cause from position and size.
 //!
-//! Promise: finds every run in a stream in one pass with bounded memory, and names a cause with its reason only when the
-//! bytes carry one. A file system block is zero where it was allocated but never written (delayed allocation, then a reset);
-//! an overwrite by a program has no reason to stop at a block's edge.
+//! All runs are found in one pass with bounded memory. A cause is only given if the bytes support it. A file
+//! system block reads as zero if it was allocated but never written (delayed allocation, then a reset). Zeros
+//! written by a program are unlikely to be block-aligned.
 
-/// Runs kept for one file; further ones are only counted.
+/// Maximum number of runs recorded per file. Further runs only add to the byte total.
 const MAX_RUNS: usize = 64;
 /// The smallest block that a Linux file system allocates.
 const BLOCK: u64 = 512;
 /// The usual block and page size.
 const PAGE: u64 = 4096;
 
-/// One run of NUL bytes.
+/// A run of consecutive NUL bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NulRun {
     /// Offset of the first NUL.
@@ -23,31 +23,32 @@ pub struct NulRun {
 /// All NUL runs of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NulMap {
-    /// The first runs in order.
+    /// The first `MAX_RUNS` runs, in file order.
     pub runs: Vec<NulRun>,
-    /// NUL bytes in all, those in unkept runs too.
+    /// Total number of NUL bytes, including runs that were not recorded.
     pub total: u64,
-    /// Bytes in the file.
+    /// File size in bytes.
     pub file_len: u64,
 }
 
-/// How a NUL run probably came about.
+/// The probable cause of a NUL run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NulCause {
-    /// The whole file is zero: its size reached the disk, its data never did.
+    /// The whole file is zero. The size reached the disk, but the data did not.
     WholeFile,
-    /// Zero from a block's edge to the end of the file: the tail was not flushed before the host was reset.
+    /// Zeros from a block boundary to the end of the file. The tail was not flushed before the host was
+    /// reset.
     UnflushedTail,
-    /// Zero from somewhere inside a block to the end of the file: an append was torn, the size came first.
+    /// Zeros from inside a block to the end of the file. An append persisted the new size but not the data.
     TornAppend,
-    /// Zero from one block's edge to another: a hole left by a rewrite that did not reach the disk.
+    /// Zeros between two block boundaries, left by a rewrite that did not reach the disk.
     BlockHole,
-    /// Zero that respects no block's edge: a program wrote it, or two writers met.
+    /// Zeros that are not block-aligned. A program wrote them, or two writers raced.
     Overwrite,
 }
 
 impl NulCause {
-    /// One sentence for a report.
+    /// Returns a one-sentence explanation for the report.
     pub fn explain(self) -> &'static str {
         match self {
             NulCause::WholeFile => {
@@ -70,7 +71,8 @@ impl NulCause {
 }
 
 impl NulMap {
-    /// Adds the piece of the file at `base`; pieces come in order, and what is left out between them holds no NUL.
+    /// Scans the piece of the file at offset `base`. Pieces must arrive in order. Gaps between pieces are
+    /// assumed to contain no NUL.
     pub fn feed(&mut self, base: u64, piece: &[u8]) {
         let mut at = 0;
         while let Some(found) = memchr::memchr(0, &piece[at..]) {
@@ -93,7 +95,7 @@ impl NulMap {
         }
     }
 
-    /// Names the probable cause of a run of this map.
+    /// Returns the probable cause of one of this file's runs.
     pub fn cause(&self, run: NulRun) -> NulCause {
         let end = run.offset + run.len;
         let to_the_end = end >= self.file_len;
@@ -114,7 +116,7 @@ impl NulMap {
         }
     }
 
-    /// `2048 NUL bytes at offset 4096 (4 KiB aligned)`.
+    /// Describes the length, offset and alignment of a run for the report.
     pub fn describe(run: NulRun) -> String {
         let aligned = if run.offset.is_multiple_of(PAGE) {
             " (on a 4 KiB edge)"

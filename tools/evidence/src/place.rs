@@ -1,38 +1,38 @@
-//! Where a piece of evidence stands, and what sort of file it stands in.
+//! Locations of evidence, and classification of files by path.
 //!
-//! Promise: a [`Place`] names a file by its logical path (archive members included), a line and a byte offset in the
-//! decompressed content, so that a person can find it again. The kind of a file is a guess from its path; content decides
-//! what its lines are.
+//! A [`Place`] lets a person find a line again. It has the logical path (including archive members), the line
+//! number and the byte offset in the decompressed content. The kind of a file is guessed from its path. The
+//! format of its lines is detected from the content.
 
 use std::sync::Arc;
 
-/// A line in a file of the bundle.
+/// The location of a line in a bundle (a directory or archive of logs).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Logical path, `/` between parts, archive members after their archive.
+    /// Logical path, separated by `/`. An archive appears as a directory that contains its members.
     pub file: Arc<str>,
-    /// Line number from 1; 0 when the file as a whole is meant.
+    /// Line number, starting at 1. The value 0 refers to the whole file.
     pub line: u64,
     /// Offset of the line's first byte in the decompressed file.
     pub offset: u64,
 }
 
-/// What a file is, as far as its path says.
+/// The kind of a file, guessed from its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FileKind {
-    /// A log of lines with stamps, or something that may be one.
+    /// A log with timestamped lines. Unrecognised files get this kind too.
     Log,
     /// A crontab with a user column (`/etc/crontab`, `/etc/cron.d/*`).
     SystemCrontab,
     /// A crontab without a user column (`/var/spool/cron/...`).
     UserCrontab,
-    /// Any other configuration or script that is kept as text.
+    /// Any other configuration file or script in text form.
     Config,
     /// A login record file (`wtmp`).
     Wtmp,
-    /// A binary journal of systemd, which only its own tool reads.
+    /// A binary systemd journal, which only `journalctl` can read.
     BinaryJournal,
-    /// A memory image (`vmcore`), which needs the kernel's debug data.
+    /// A memory dump (`vmcore`), which cannot be analysed without the kernel's debug symbols.
     MemoryImage,
 }
 
@@ -65,7 +65,8 @@ pub fn kind_of(path: &str) -> FileKind {
     if config_folder || config_name { FileKind::Config } else { FileKind::Log }
 }
 
-/// The path parts that end the part of a path which belongs to a host, longest first.
+/// Paths that appear directly below the root of a host's directory tree. `split_root` searches for them to
+/// find that root.
 const HOST_TREE_MARKS: [&str; 14] = [
     "logdir/var/log/",
     "logdir/",
@@ -76,7 +77,7 @@ const HOST_TREE_MARKS: [&str; 14] = [
     "etc/",
     "proc/",
     "sos_commands/",
-    // The answers of commands in a bundle of `holdfast collect`.
+    // Command output in a bundle from `holdfast collect`.
     "commands/",
     "boot/",
     "lib/",
@@ -85,9 +86,11 @@ const HOST_TREE_MARKS: [&str; 14] = [
     "events/00000000",
 ];
 
-/// Splits a logical path into the root of a host's tree and the path below it: `cas/cvk1/logdir/var/log/syslog` gives
-/// `cas/cvk1/` and `logdir/var/log/syslog`. A path without a known folder keeps its last folder as the root, but for the folders
-/// that programs make in `/var/log`: `n1/apt/history.log` belongs to the root of `n1/syslog`.
+/// Splits a logical path into the root of a host's tree and the path below it. For example,
+/// `cas/cvk1/logdir/var/log/syslog` yields `cas/cvk1/` and `logdir/var/log/syslog`.
+///
+/// If the path contains no known directory, the root is the parent directory. Well-known subdirectories of
+/// `/var/log` are skipped, so `n1/apt/history.log` and `n1/syslog` have the same root.
 pub fn split_root(path: &str) -> (&str, &str) {
     let mut best: Option<usize> = None;
     for mark in HOST_TREE_MARKS {
@@ -114,7 +117,7 @@ pub fn split_root(path: &str) -> (&str, &str) {
     }))
 }
 
-/// Folders that programs make in `/var/log`. Those of services that may well be a host's name (`mysql`, `nginx`) are left out.
+/// Well-known subdirectories of `/var/log`. Omits names that could also be host names (`mysql`, `nginx`).
 const LOG_SUBDIRS: [&str; 18] = [
     "anaconda",
     "apt",
@@ -136,13 +139,14 @@ const LOG_SUBDIRS: [&str; 18] = [
     "unattended-upgrades",
 ];
 
-/// Folder names that never name a host.
+/// Directory names that are never treated as host names.
 const NOT_HOSTS: [&str; 14] = [
     "log", "logs", "logdir", "var", "cas", "tmp", "home", "root", "bundle", "hosts", "data", "node", "nodes",
     "dump",
 ];
 
-/// The host that a path suggests: the last folder of its root that is not a general word, without sosreport decoration.
+/// Guesses the host name from a file's path. Uses the last directory of the root (see [`split_root`]) that is
+/// not a generic name such as `logs`. For `sosreport-db-01-2024-02-03-abcd`, returns `db-01`.
 pub fn host_from_path(path: &str) -> Option<String> {
     let (root, _) = split_root(path);
     for part in root.split('/').rev() {
@@ -151,7 +155,8 @@ pub fn host_from_path(path: &str) -> Option<String> {
             continue;
         }
         if let Some(rest) = part.strip_prefix("sosreport-") {
-            // A host name may itself hold a dash and digits: cut before the four digits of the year or case number.
+            // Take the parts before the first number with four or more digits, which is the year or support
+            // case number. Shorter numbers belong to the host name, as in `db-01`.
             let is_number = |p: &&str| p.len() >= 4 && p.bytes().all(|b| b.is_ascii_digit());
             let host = rest.split('-').take_while(|p| !is_number(p)).collect::<Vec<_>>().join("-");
             return Some(host);
@@ -169,8 +174,9 @@ fn strip_archive_suffix(name: &str) -> &str {
     name.strip_suffix(".tar").unwrap_or(name)
 }
 
-/// The series and age of a rotated log: `syslog.4.gz` is (`syslog`, 4); `messages-20160108` is (`messages`, by date).
-/// A larger age is older; the live file has age 0.
+/// Returns the base name and age of a rotated log, such as `("syslog", 4)` for `syslog.4.gz`. Files with the
+/// same base name form a rotation series. For `messages-20160108` the age is derived from the date. Older
+/// files have a larger age, and the live file has age 0.
 pub fn rotation(path: &str) -> (String, u64) {
     let (folder, name) = match path.rfind('/') {
         Some(at) => path.split_at(at + 1),
@@ -217,7 +223,8 @@ mod tests {
         );
         assert_eq!(host_from_path("node1/events/00000000000000000001.jsonl").as_deref(), Some("node1"));
         assert_eq!(host_from_path("syslog"), None);
-        // No folder within a host's tree is a host, whatever part of the tree somebody packed.
+        // All these files must be attributed to host `n1`. A subdirectory such as `commands` or `apt` must
+        // not be mistaken for a host.
         for file in [
             "commands/dmesg",
             "commands/ip_link",

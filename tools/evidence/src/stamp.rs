@@ -1,29 +1,29 @@
-//! The stamp at the start of a log line, in every form that the programs we read use.
+//! Parsers for the timestamp at the start of a log line. Each returns the timestamp and its length in bytes.
 //!
-//! Promise: a stamp says which of its parts were written (year, zone, epoch) and invents none; an impossible date is no stamp.
-//! Sources: RFC 3164 4.1.2, RFC 3339, printk, OVS vlog, libvirt and QEMU logs, Ceph, lich.
+//! A timestamp records which optional parts (year, zone, Unix time) were present. Missing parts are never
+//! guessed, and impossible dates are rejected. Sources: RFC 3164 4.1.2, RFC 3339, printk, OVS vlog, and the
+//! logs of libvirt, QEMU, Ceph and the lich storage daemon.
 
 use crate::civil::{Civil, MICROS, month_of};
 use crate::zone::{Offset, from_suffix};
 
-/// When a line says it was written.
+/// The timestamp of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
-    /// The civil time as written; `year` is 0 when none was written.
+    /// The civil time as logged. `year` is 0 if the line has no year.
     pub civil: Civil,
-    /// The offset, when written (also when only an epoch was written: then UTC).
+    /// The UTC offset, if logged. A timestamp that is only a Unix time gets `Offset::UTC`.
     pub offset: Option<Offset>,
-    /// Epoch seconds written beside the local time.
+    /// Unix time in seconds, if logged.
     pub epoch: Option<i64>,
 }
 
 impl Stamp {
-    /// Whether the year was written.
     pub fn has_year(&self) -> bool {
         self.civil.year != 0
     }
 
-    /// A stamp that is an exact instant.
+    /// Creates a UTC timestamp from microseconds since the epoch.
     pub fn from_epoch_micros(micros: i64) -> Stamp {
         Stamp {
             civil: Civil::from_micros(micros),
@@ -33,7 +33,7 @@ impl Stamp {
     }
 }
 
-/// Reads a run of digits of at most nine places.
+/// Parses up to nine leading digits. Returns the value and the number of digits.
 pub(crate) fn digits(text: &[u8]) -> (u32, usize) {
     let mut value = 0u32;
     let mut len = 0;
@@ -50,7 +50,8 @@ fn two_digits(text: &[u8], at: usize) -> Option<u8> {
     (a <= 9 && b <= 9).then_some(a * 10 + b)
 }
 
-/// `hh:mm:ss` at the start, then an optional fraction after `.` or `,`; gives the fields and the length.
+/// Parses `hh:mm:ss` with an optional fraction after `.` or `,`. Returns hour, minute, second, microsecond
+/// and the length consumed.
 fn time_of_day(text: &[u8]) -> Option<(u8, u8, u8, u32, usize)> {
     if text.len() < 8 || text[2] != b':' || text[5] != b':' {
         return None;
@@ -66,7 +67,8 @@ fn time_of_day(text: &[u8]) -> Option<(u8, u8, u8, u32, usize)> {
     Some((hour, minute, second, micro, len))
 }
 
-/// `Jan  7 18:14:30`, also with a zero-padded or unpadded day, an optional fraction, and an optional year after the day.
+/// Parses `Jan  7 18:14:30`. The day may be zero-padded or unpadded. A fraction and a year after the day are
+/// optional.
 pub fn bsd(text: &[u8]) -> Option<(Stamp, usize)> {
     if text.len() < 14 || text[3] != b' ' {
         return None;
@@ -96,7 +98,7 @@ pub fn bsd(text: &[u8]) -> Option<(Stamp, usize)> {
     check.is_valid().then_some((Stamp { civil, offset: None, epoch: None }, at + len))
 }
 
-/// `9月 16 19:31:41`, `9 月 16 日 19:31:41`: what journalctl writes in a Chinese or Japanese locale.
+/// Parses `9月 16 19:31:41` or `9 月 16 日 19:31:41`, which journalctl writes in a Chinese or Japanese locale.
 pub fn cjk(text: &[u8]) -> Option<(Stamp, usize)> {
     const MONTH: &[u8] = "月".as_bytes();
     const DAY: &[u8] = "日".as_bytes();
@@ -122,7 +124,7 @@ pub fn cjk(text: &[u8]) -> Option<(Stamp, usize)> {
     check.is_valid().then_some((Stamp { civil, offset: None, epoch: None }, at + len))
 }
 
-/// `2016-01-07 18:13:11`, `2016-01-07T18:13:11.123456+08:00`, `2016/01/07 18:13:11`.
+/// Parses `2016-01-07 18:13:11`, `2016-01-07T18:13:11.123456+08:00` or `2016/01/07 18:13:11`.
 pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
     if text.len() < 19
         || !matches!(text[4], b'-' | b'/')
@@ -148,7 +150,7 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
         offset = Some(found);
         end += n;
     } else if text.get(end) == Some(&b'[') {
-        // lich: the epoch second follows in brackets.
+        // The lich storage daemon appends the Unix time in brackets: `2016-01-07 18:13:11[1452161591]`.
         let rest = &text[end + 1..];
         let n = rest.iter().take_while(|b| b.is_ascii_digit()).count();
         if (9..=11).contains(&n) && rest.get(n) == Some(&b']') {
@@ -159,7 +161,7 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
     Some((Stamp { civil, offset, epoch }, end))
 }
 
-/// `Thu Jan  7 18:13:11 2016`, as ctime(3) and `dmesg -T` print it.
+/// Parses `Thu Jan  7 18:13:11 2016`, as printed by ctime(3) and `dmesg -T`.
 pub fn ctime(text: &[u8]) -> Option<(Stamp, usize)> {
     if text.len() < 24 || text[3] != b' ' || !text[..3].iter().all(u8::is_ascii_alphabetic) {
         return None;
@@ -169,7 +171,7 @@ pub fn ctime(text: &[u8]) -> Option<(Stamp, usize)> {
     if rest.first() != Some(&b' ') {
         return None;
     }
-    // A zone word may stand between the time and the year.
+    // A zone abbreviation may appear between the time and the year.
     let mut skip = 1;
     let word = rest[1..].iter().take_while(|b| b.is_ascii_uppercase()).count();
     if word > 0 && rest.get(1 + word) == Some(&b' ') {
@@ -182,7 +184,7 @@ pub fn ctime(text: &[u8]) -> Option<(Stamp, usize)> {
     })
 }
 
-/// `1452161591.123456` (with a fraction) as an instant.
+/// Parses epoch seconds such as `1452161591.123456`. The fraction is required.
 pub fn epoch(text: &[u8]) -> Option<(Stamp, usize)> {
     let whole = text.iter().take_while(|b| b.is_ascii_digit()).count();
     if !(9..=10).contains(&whole) || text.get(whole) != Some(&b'.') {
@@ -197,7 +199,7 @@ pub fn epoch(text: &[u8]) -> Option<(Stamp, usize)> {
     Some((Stamp::from_epoch_micros(micros), whole + 1 + n))
 }
 
-/// `[  123.456789]`: microseconds since the kernel started, and the length with the bracket.
+/// Parses `[  123.456789]`. Returns the kernel uptime in microseconds and the length including the brackets.
 pub fn kernel_seconds(text: &[u8]) -> Option<(i64, usize)> {
     if text.first() != Some(&b'[') {
         return None;

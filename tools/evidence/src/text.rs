@@ -1,20 +1,21 @@
-//! Bytes of a log line as text a person can read.
+//! Converts the bytes of a log line to readable text.
 //!
-//! Promise: never fails; UTF-8 stays as it is, otherwise GBK (GB 18030) is tried, otherwise each bad byte is shown as
-//! U+FFFD. NUL and other control bytes are shown as symbols, so that a report can be printed safely on a terminal.
+//! Decoding never fails. UTF-8 is tried first, then GBK (GB 18030). If neither fits, invalid bytes become
+//! U+FFFD. NUL and other control characters are replaced by symbols, so a report is safe to print on a
+//! terminal.
 
 use std::borrow::Cow;
 
 use encoding_rs::{GB18030, UTF_16BE, UTF_16LE};
 
-/// How a line was read.
+/// The detected encoding of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
     /// Valid UTF-8 (ASCII included).
     Utf8,
     /// Valid GBK / GB 18030 but not UTF-8.
     Gbk,
-    /// Neither; bad bytes were replaced.
+    /// Neither UTF-8 nor GBK. Invalid bytes were replaced.
     Unknown,
 }
 
@@ -29,7 +30,7 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Encoding) {
     (String::from_utf8_lossy(bytes), Encoding::Unknown)
 }
 
-/// Text for a report: decoded, control characters made visible, cut to `max` characters.
+/// Decodes bytes for a report, makes control characters visible, and truncates to `max` characters.
 pub fn printable(bytes: &[u8], max: usize) -> String {
     let (text, _) = decode(bytes);
     let mut out = String::with_capacity(text.len().min(max + 3));
@@ -66,12 +67,13 @@ pub fn printable(bytes: &[u8], max: usize) -> String {
     out
 }
 
-/// Characters that reorder text on a screen: a log line must not be able to disguise itself.
+/// Returns true for characters that reorder displayed text. A log line could use them to disguise its
+/// content.
 fn is_bidi_control(c: char) -> bool {
     matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
 }
 
-/// The decoder for a file that begins with a UTF-16 byte order mark, if it does.
+/// Returns a decoder if `head` starts with a UTF-16 byte order mark.
 pub fn utf16_decoder(head: &[u8]) -> Option<encoding_rs::Decoder> {
     match head {
         [0xff, 0xfe, ..] => Some(UTF_16LE.new_decoder_with_bom_removal()),

@@ -1,38 +1,37 @@
-//! Login records (`wtmp`): boots, shutdowns and logins in the 384-byte layout of Linux on 64-bit machines.
+//! Parser for login records (`wtmp`): boots, shutdowns and logins in the 384-byte layout of 64-bit Linux.
 //!
-//! Promise: reads whole records only, ignores a torn last one, never trusts a length. It does not read the 32-bit-time
-//! variants of other systems. Source: utmp(5), bits/utmp.h of glibc.
+//! A torn last record is ignored, and no length in the input is trusted. The 32-bit-time variants of other
+//! systems are not supported. Source: utmp(5), bits/utmp.h of glibc.
 
-/// Length of one record.
+/// Length of a record in bytes.
 pub const RECORD_LEN: usize = 384;
 
-/// What a record says.
+/// The type of a `wtmp` record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WtmpKind {
-    /// The machine booted (`BOOT_TIME`).
+    /// The host booted (`BOOT_TIME`).
     Boot,
-    /// The machine was shut down in order (`RUN_LVL` with the user `shutdown`).
+    /// The host was shut down cleanly (`RUN_LVL` with the user `shutdown`).
     Shutdown,
-    /// Somebody logged in (`USER_PROCESS`).
+    /// A user logged in (`USER_PROCESS`).
     Login,
 }
 
-/// One record.
+/// A parsed `wtmp` record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WtmpRecord {
-    /// What happened.
     pub kind: WtmpKind,
-    /// Seconds since 1970 UTC, as the machine's clock had it.
+    /// Seconds since 1970 UTC, according to the host's clock.
     pub seconds: i64,
     /// User name.
     pub user: String,
-    /// Terminal.
+    /// Name of the terminal, such as `pts/0` (`ut_line`).
     pub line: String,
     /// Remote host, if the login came from one.
     pub host: String,
 }
 
-/// Parses one record; `None` for kinds that say nothing here or that are damaged.
+/// Parses a record. Returns `None` if it is damaged or of an irrelevant type.
 pub fn parse_record(bytes: &[u8]) -> Option<WtmpRecord> {
     if bytes.len() < RECORD_LEN {
         return None;

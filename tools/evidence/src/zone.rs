@@ -1,7 +1,7 @@
-//! Time zones: offsets inferred from a file that has both epoch and local time, and offsets of named zones.
+//! UTC offsets, taken from a zone name or inferred from a log line with both Unix time and local time.
 //!
-//! Promise: an inferred offset is a multiple of 15 minutes within -12 h and +14 h, or there is none. It does not guess from
-//! language or vendor. Names come from the IANA data that `jiff` carries.
+//! An inferred offset is always a multiple of 15 minutes between -12 h and +14 h. Offsets are never guessed
+//! from a log's language or vendor. Zone names are resolved with the IANA data in `jiff`.
 
 use crate::civil::MICROS;
 
@@ -10,23 +10,23 @@ use crate::civil::MICROS;
 pub struct Offset(pub i32);
 
 impl Offset {
-    /// UTC itself.
     pub const UTC: Offset = Offset(0);
 
-    /// `UTC+08:00`.
+    /// Formats the offset as `UTC+08:00`.
     pub fn display(self) -> String {
         let minutes = self.0.abs() / 60;
         let sign = if self.0 < 0 { '-' } else { '+' };
         format!("UTC{sign}{:02}:{:02}", minutes / 60, minutes % 60)
     }
 
-    /// Microseconds to add to UTC.
+    /// Returns the microseconds to add to UTC to get local time.
     pub fn micros(self) -> i64 {
         i64::from(self.0) * MICROS
     }
 }
 
-/// The offset that a local time and an epoch second in one line fix, when they fix one.
+/// Infers the offset from the local time and epoch seconds of one line. Returns `None` if the result is
+/// implausible.
 pub fn from_pair(local_micros: i64, epoch_seconds: i64) -> Option<Offset> {
     const STEP: i64 = 15 * 60;
     let difference = local_micros.div_euclid(MICROS) - epoch_seconds;
@@ -35,14 +35,14 @@ pub fn from_pair(local_micros: i64, epoch_seconds: i64) -> Option<Offset> {
     plausible.then_some(Offset(rounded as i32))
 }
 
-/// The offset of a named zone (`Asia/Shanghai`) at an instant; `None` for an unknown name.
+/// Returns the offset of a named zone (`Asia/Shanghai`) at an instant, or `None` for an unknown name.
 pub fn from_name(name: &str, epoch_seconds: i64) -> Option<Offset> {
     let zone = jiff::tz::TimeZone::get(name).ok()?;
     let instant = jiff::Timestamp::from_second(epoch_seconds).ok()?;
     Some(Offset(zone.to_offset(instant).seconds()))
 }
 
-/// The offset of `+08:00`, `+0800`, `-05` or `Z`.
+/// Parses `+08:00`, `+0800`, `-05` or `Z`. Returns the offset and the length consumed.
 pub fn from_suffix(text: &[u8]) -> Option<(Offset, usize)> {
     match text.first()? {
         b'Z' | b'z' => return Some((Offset::UTC, 1)),

@@ -1,26 +1,27 @@
-//! The command lines `diagnose` and `collect`, without what they do.
+//! The argument definitions of `diagnose` and `collect`, without their implementation.
 //!
-//! `holdfast-diagnose` carries them out. `holdfast` lists them in its help and in the completions, and starts that program: so it has
-//! their options and links none of the readers behind them.
+//! `holdfast-diagnose` implements these commands. `holdfast` only lists them in its help and completions and
+//! starts that program. This crate lets both programs share the definitions, so `holdfast` does not have to
+//! link the log readers.
 
 use std::path::PathBuf;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command, value_parser};
 
-/// The program that carries them out.
+/// Name of the program that implements `diagnose` and `collect`.
 pub const PROGRAM: &str = "holdfast-diagnose";
 
-const EXIT_CODES: &str = "Exit: 0 a cause was found, 1 nothing conclusive, 2 the input is unusable.\n\nOn a terminal: the first screen, unless --details is given. In a pipe or a file: all of it, unless --brief is given.\nTimes are those of each host's own zone and name it; a time given without a zone is taken in the zone of the report.\nWith --lang zh the lines themselves, how hosts, years and clocks were settled, the remarks on\nreading, and --json stay English.\n\nExamples:\n  holdfast diagnose cas-logs.tar.gz\n  holdfast diagnose host1/ host2/ -o report.html\n  holdfast diagnose bundle --since '2016-01-07T18:00:00+08:00' --json | jq .causes\n  holdfast diagnose rules explain iscsi.refused\n  holdfast diagnose synth incident -o /tmp/incident";
+const EXIT_CODES: &str = "Exit: 0 a cause was found, 1 nothing conclusive, 2 the input is unusable.\n\nA terminal shows only the summary, unless you pass --details. A pipe or file gets the full report, unless you pass --brief.\nTimes are shown in each host's own time zone. A time that you give without a zone uses the zone of the report.\nWith --lang zh, log lines, the notes on hosts, clocks and files, and --json stay English.\n\nExamples:\n  holdfast diagnose cas-logs.tar.gz\n  holdfast diagnose host1/ host2/ -o report.html\n  holdfast diagnose bundle --since '2016-01-07T18:00:00+08:00' --json | jq .causes\n  holdfast diagnose rules explain iscsi.refused\n  holdfast diagnose synth incident -o /tmp/incident";
 
-/// Options of the commands that ask a node, which `holdfast` gives to every command: here they would do nothing, so they are
-/// not shown and are refused.
+/// Global `holdfast` options that select a node, as (ID, long name). `diagnose` and `collect` do not connect
+/// to a node, so they hide and reject these options. `collect` has its own `--dir` instead.
 pub const NODE_OPTIONS: [(&str, &str); 3] = [("dir", "dir"), ("node", "node"), ("token_file", "token-file")];
 
-/// The command `diagnose`.
+/// Defines the `diagnose` command.
 pub fn diagnose_command() -> Command {
     Command::new("diagnose")
-        .about("From a bundle of logs to the cause, with the evidence")
+        .about("Find the cause of an incident in a bundle of logs, and show the evidence")
         .after_help(EXIT_CODES)
         .args_conflicts_with_subcommands(true)
         .arg(
@@ -28,9 +29,9 @@ pub fn diagnose_command() -> Command {
                 .value_name("BUNDLE")
                 .num_args(0..)
                 .value_parser(value_parser!(PathBuf))
-                .help("Folders, archives (tar, gz, xz, zst, bz2, zip, nested) or single logs"),
+                .help("Directories, archives (tar, gz, xz, zst, bz2, zip, nested) or single logs"),
         )
-        .arg(Arg::new("live").long("live").action(ArgAction::SetTrue).help("Read this host"))
+        .arg(Arg::new("live").long("live").action(ArgAction::SetTrue).help("Read the logs of this host"))
         .arg(
             Arg::new("since").long("since").value_name("TIME").help(
                 "Only facts from this time on, such as 2016-01-07T18:00:00+08:00",
@@ -45,14 +46,14 @@ pub fn diagnose_command() -> Command {
                 .default_value("en")
                 .help("Language of headline, titles and headings"),
         )
-        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("The whole report as JSON"))
-        .arg(Arg::new("brief").long("brief").action(ArgAction::SetTrue).help("The first screen only"))
+        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print the full report as JSON"))
+        .arg(Arg::new("brief").long("brief").action(ArgAction::SetTrue).help("Print only the summary"))
         .arg(
             Arg::new("details")
                 .long("details")
                 .action(ArgAction::SetTrue)
                 .conflicts_with("brief")
-                .help("The details after the first screen, on a terminal too"),
+                .help("Print the details after the summary, also on a terminal"),
         )
         .arg(
             Arg::new("output")
@@ -67,14 +68,14 @@ pub fn diagnose_command() -> Command {
         .subcommand(
             Command::new("synth")
                 .about("Write a generated incident with a known cause")
-                .arg(Arg::new("story").required(true).value_name("STORY").help("A story, or `ls`"))
+                .arg(Arg::new("story").required(true).value_name("STORY").help("The incident scenario to generate; `ls` lists them"))
                 .arg(Arg::new("seed").long("seed").value_parser(value_parser!(u64)).default_value("1"))
                 .arg(
                     Arg::new("hours")
                         .long("hours")
                         .value_parser(value_parser!(u32).range(1..=1000))
                         .default_value("8")
-                        .help("Hours of ordinary life before the incident"),
+                        .help("Hours of normal operation before the incident"),
                 )
                 .arg(
                     Arg::new("every")
@@ -90,13 +91,13 @@ pub fn diagnose_command() -> Command {
                         .long("output")
                         .value_name("DIR")
                         .value_parser(value_parser!(PathBuf))
-                        .help("Folder to write to"),
+                        .help("Directory to write to"),
                 ),
         )
         .subcommand(
             Command::new("score")
                 .about("Score the analysis over generated incidents")
-                .after_help("Exit: 0, or 1 when generated cases miss the target: a right first cause in 95 % of them, and none named where none is carried;\nor when the score over published logs is not the one that DIR/score.txt records.")
+                .after_help("Exit: 0, or 1 when generated cases miss the target: a right first cause in 95 % of them, and no cause where the logs contain none;\nor when the score over published logs is not the one that DIR/score.txt records.")
                 .arg(
                     Arg::new("cases")
                         .long("cases")
@@ -129,7 +130,7 @@ fn rules_command() -> Command {
         .subcommand(Command::new("ls").about("List all rules, computed facts and causes"))
         .subcommand(
             Command::new("explain")
-                .about("All about one rule, computed fact or cause")
+                .about("Explain a rule, computed fact or cause")
                 .arg(Arg::new("id").required(true)),
         )
         .subcommand(
@@ -139,12 +140,12 @@ fn rules_command() -> Command {
         )
 }
 
-/// The command `collect`; its `--dir` is one of its own.
+/// Defines the `collect` command, which has its own `--dir` option.
 pub fn collect_command() -> Command {
     Command::new("collect")
         .args(NODE_OPTIONS[1..].iter().map(|(id, long)| Arg::new(*id).long(*long).hide(true)))
-        .about("Make a bundle of this host: bounded, without secrets")
-        .after_help("Exit: 0 the bundle is made, 2 it is not.\n\nExamples:\n  holdfast collect -o /tmp/host.tar.gz\n  holdfast collect --dir ./one -o /tmp/one.tar.gz")
+        .about("Collect this host's logs into a bundle of limited size, without secrets")
+        .after_help("Exit: 0 the bundle was written, 2 it was not.\n\nExamples:\n  holdfast collect -o /tmp/host.tar.gz\n  holdfast collect --dir ./one -o /tmp/one.tar.gz")
         .arg(
             Arg::new("output")
                 .short('o')
@@ -167,11 +168,12 @@ pub fn collect_command() -> Command {
                 .long("dir")
                 .value_name("DIR")
                 .value_parser(value_parser!(PathBuf))
-                .help("The data folder of a node on this host, for its events [default: ROOT/var/lib/holdfast]"),
+                .help("The data directory of a node on this host, for its events [default: ROOT/var/lib/holdfast]"),
         )
 }
 
-/// The whole line as `holdfast` passes it on: options that it gives to every command may stand before the command.
+/// Defines the command line that `holdfast` passes on to `holdfast-diagnose`. Global options may precede the
+/// subcommand.
 pub fn forwarded_command() -> Command {
     let global = |(id, long)| Arg::new(id).long(long).global(true).hide(true);
     let [dir, node, token_file] = NODE_OPTIONS.map(global);

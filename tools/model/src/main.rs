@@ -1,8 +1,11 @@
-//! Explores models of the rules that keep data safe: `segment` has the replication of one segment, as `docs/replication.md` tells
-//! it, and `vm` the fence around a virtual machine's disk. It needs no other part of the project and no other part needs it.
+//! A model checker for the rules that keep data safe. `segment` models the replication of one segment as
+//! described in `docs/replication.md`. `vm` models the fencing of a VM's disk. This crate is independent of
+//! the rest of the project.
 //!
-//! It ends with 0 when everything is as it should be, with 1 when a rule lets something get lost, or leaving one out does not,
-//! and with 2 for a command line that it does not understand.
+//! Exit codes:
+//! - 0: all results are as expected.
+//! - 1: the rules allow data loss, or omitting a rule causes none.
+//! - 2: the command line is invalid.
 
 mod options;
 mod segment;
@@ -32,7 +35,7 @@ fn main() -> ExitCode {
     };
     match is_good {
         Ok(true) => ExitCode::SUCCESS,
-        // Whoever read the output has gone: nothing is left to say.
+        // `Err` means that writing to stdout failed because its reader has gone, so fail without a message.
         Ok(false) | Err(_) => ExitCode::FAILURE,
     }
 }
@@ -48,7 +51,7 @@ fn print_counterexample(
     writeln!(out, "    => {fault}")
 }
 
-/// Leaves out each rule of a segment's replication.
+/// Omits each replication rule in turn. Returns true if every omission has a counterexample.
 fn suite(out: &mut impl Write) -> io::Result<bool> {
     let mut is_good = true;
     for mutant in MUTANTS {
@@ -94,7 +97,7 @@ fn walks(options: &Options, out: &mut impl Write) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Explores the fence around a virtual machine's disk, with all rules and without each.
+/// Explores the model of VM disk fencing, first with all rules and then with each rule omitted.
 fn vm(out: &mut impl Write) -> io::Result<bool> {
     let all = vm::explore(None);
     writeln!(out, "all rules: {} states", all.states)?;

@@ -1,4 +1,4 @@
-//! The command line: what may be asked for, and within which limits.
+//! Command-line parsing: the commands, their options and the allowed ranges.
 
 use crate::segment::mutants::MUTANTS;
 use crate::segment::rules::{Bounds, Rules};
@@ -28,7 +28,7 @@ Bounds of dfs and walk:
 Exit: 0 as it should be, 1 something is lost that should not be, or nothing where it should, 2 bad input.
 ";
 
-/// What is to be done.
+/// The action that the command line requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     Help,
@@ -37,12 +37,14 @@ pub enum Command {
     Vm,
 }
 
+/// The search strategy: exhaustive, or random walks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exploration {
     EveryState,
     Walks,
 }
 
+/// The model to explore, and the limits of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     pub bounds: Bounds,
@@ -52,7 +54,7 @@ pub struct Options {
     pub seed: u64,
 }
 
-/// Reads a command line without the program's name. The error is a part of a sentence.
+/// Parses the arguments, excluding the program name. The error is a sentence fragment.
 pub fn parse(arguments: &[String]) -> Result<Command, String> {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     if words.iter().any(|word| ["--help", "-h"].contains(word)) {
@@ -84,7 +86,7 @@ fn options(bounds: Bounds, words: &[&str]) -> Result<Options, String> {
             "--single-copies" => options.bounds.single_copies = true,
             "--epochs" => options.bounds.epochs = number(name, value()?, 1, MAX_EPOCHS)?,
             "--writes" => options.bounds.writes = number(name, value()?, 0, MAX_WRITES)?,
-            // More would not fit into the fingerprint of a state.
+            // Limit these counts to 31, because `fingerprint` packs each into five bits.
             "--crashes" => options.bounds.crashes = number(name, value()?, 0, 31)?,
             "--wipes" => options.bounds.wipes = number(name, value()?, 0, 31)?,
             "--seconds" => options.seconds = number(name, value()?, 1, 1_000_000)?,

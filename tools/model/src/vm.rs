@@ -1,41 +1,46 @@
-//! Who may write to a virtual machine's disk: two segments, four processes of one guest, and hosts that are taken for dead,
-//! rightly or not.
+//! A model of write access to a VM's disk. It has two segments, four processes of one guest, and hosts that
+//! are declared dead, rightly or wrongly.
 //!
-//! A guest writes number 1 to segment 1, number 2 to segment 0, and so on, each after the one before was acknowledged, as a
-//! journal does. A segment keeps the highest number written and a fence; that it is one log in one order is what
-//! `docs/replication.md` gives. Control names one writer, with a generation. A process that control replaced may live on, a
-//! migration's source or target may go on by itself, and requests may arrive late.
+//! A guest writes number 1 to segment 1, number 2 to segment 0, and so on. Like a journal, it waits for each
+//! acknowledgement before the next write. A segment stores the highest number written and a fence.
+//! `docs/replication.md` guarantees that a segment behaves as one ordered log. The control plane designates
+//! one writer, with a generation. A replaced process may keep running, a migration's source or target may
+//! resume on its own, and requests may arrive late.
 //!
-//! What must hold: a running guest finds each segment as it left it, and a guest that boots finds the disk as one crash would have
-//! left it, with everything that was ever acknowledged. The rules are [`Rule`]; without any of them one of the two breaks. Not in
-//! the model: several disks, owners of segments that change (the other model has those), faults of control itself.
+//! Invariants:
+//! - A running guest finds each segment as it left it.
+//! - A booting guest finds a crash-consistent disk that contains every acknowledged write.
+//!
+//! Omitting any [`Rule`] violates one of them. Not modelled: multiple disks, changes of segment owner (see
+//! the segment model) and control plane faults.
 
 use std::collections::{HashSet, VecDeque};
 use std::fmt;
 
 const SEGMENTS: usize = 2;
 const PROCESSES: usize = 4;
-/// A guest writes no more than so many numbers.
+/// The highest number that a guest writes.
 const LAST_WRITE: u8 = 6;
 
-/// What keeps two processes from writing.
+/// A rule that prevents two processes from writing to the same disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A segment is fenced by the first read of a new generation, and not only by its first write.
+    /// The first read of a new writer generation already fences older generations out of a segment, not only
+    /// its first write.
     ReadsFence,
-    /// Before the target of a migration goes on, every segment is fenced, touched or not: it brings its memory, and believes to
-    /// know what is there.
+    /// Every segment, accessed or not, is fenced before a migration target resumes. This is needed because a
+    /// migrated guest keeps its memory and assumes that the disk is unchanged.
     MigrationFencesAll,
     /// A segment serves no generation below its fence.
     OldIsRefused,
     /// A generation is never used again.
     GenerationsAreNew,
-    /// The target of a migration goes on only once control has noted that it does; after that the source cannot have the
-    /// disk back.
+    /// A migration target resumes only after the control plane has recorded that step. From then on, the
+    /// source cannot get the disk back.
     TargetNeedsApproval,
 }
 
-/// The rules, and what is left when one of them is not kept.
+/// The rules, each with a description of the behaviour without it.
 pub const RULES: [(Rule, &str); 5] = [
     (Rule::ReadsFence, "only a write fences a segment"),
     (Rule::MigrationFencesAll, "a migration fences only what is touched"),
@@ -46,14 +51,14 @@ pub const RULES: [(Rule, &str); 5] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ProcessState {
-    /// It never ran.
+    /// The process has never run.
     Off,
-    /// It reads the segments one by one, as a boot does; this one is next.
+    /// The guest is booting and reads the segments in order. The value is the next segment.
     Boots(usize),
     Runs,
-    /// The target of a migration, until it has the whole memory.
+    /// A migration target that is still receiving the guest's memory.
     Loads,
-    /// The source of a migration. QEMU may start it again by itself.
+    /// A paused migration source. QEMU may resume it automatically.
     Stopped,
 }
 
@@ -61,78 +66,78 @@ enum ProcessState {
 struct Process {
     life: ProcessState,
     generation: u8,
-    /// The highest number that the guest believes to be on each segment.
+    /// The highest write number that the guest believes to be on each segment.
     knows: [u8; SEGMENTS],
-    /// The write under way.
+    /// The write in flight.
     sent: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Segment {
-    /// The highest number written.
+    /// The highest write number stored on this segment.
     newest: u8,
-    /// No generation below this one is served.
+    /// The lowest writer generation that this segment still serves.
     fence: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct State {
-    /// Control: which process may write.
+    /// The process that the control plane allows to write.
     writer: usize,
-    /// Control: the generation of that process.
+    /// The writer's generation, as recorded by the control plane.
     generation: u8,
-    /// Control: the source of a migration whose target has not asked yet whether it may go on.
+    /// The source process of a migration, as recorded by the control plane until the target asks to resume.
     migrates_from: Option<usize>,
     processes: [Process; PROCESSES],
     segments: [Segment; SEGMENTS],
-    /// The highest number that any guest knows to be written.
+    /// The highest write number that was acknowledged to any guest.
     acknowledged: u8,
 }
 
-/// One thing that happens. Processes and segments have numbers.
+/// An atomic event in the model. Processes and segments are identified by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// A guest sends a write.
     Sends { process: usize, number: u8 },
     /// A write arrives, however late.
     Writes { process: usize, number: u8 },
-    /// A guest that boots reads a segment.
+    /// A booting guest reads a segment.
     Reads { process: usize, segment: usize },
-    /// Control takes the writer for dead, and another process boots.
+    /// The control plane declares the writer dead, and another process boots.
     TakesOver { process: usize },
-    /// The guest's memory goes to another process.
+    /// The guest's memory is transferred to another process.
     Migrates { from: usize, to: usize },
-    /// The target of a migration runs.
+    /// The migration target resumes the guest.
     TargetResumes { process: usize },
-    /// The source of a migration runs again without being told to.
+    /// The migration source resumes without being instructed to.
     SourceResumes { process: usize },
-    /// The target does not seem to come up: control names the source again.
+    /// The target appears to have failed, so the control plane makes the source the writer again.
     ReturnedToSource { process: usize },
 }
 
-/// What a guest must never see.
+/// An invariant violation that a guest observes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Another one has written to its disk while it ran.
+    /// Another process wrote to the disk while the guest was running.
     ForeignWrite { process: usize, segment: usize, left: u8, found: u8 },
-    /// No crash of one guest leaves such a disk.
+    /// A guest booted from a disk state that no crash of a single guest could produce.
     InconsistentBoot { newest: [u8; SEGMENTS], acknowledged: u8 },
 }
 
-/// What an exploration saw.
+/// The result of an exploration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explored {
     pub states: usize,
-    /// The shortest history that breaks a promise.
+    /// The shortest history that violates an invariant.
     pub fault: Option<(Vec<Step>, Fault)>,
 }
 
-/// Visits every state, nearest first, with one of the rules left out or with all.
+/// Visits every state breadth first, optionally with one rule omitted.
 pub fn explore(left_out: Option<Rule>) -> Explored {
     let start = State::start();
     let mut seen = HashSet::from([start]);
     let mut open = VecDeque::from([(start, None)]);
-    // How each state was reached: the step, and the place here of the one before.
+    // For each state: the trail index of its predecessor and the step that led to the state.
     let mut trail: Vec<(Option<usize>, Step)> = Vec::new();
     while let Some((state, reached)) = open.pop_front() {
         for (step, result) in state.next(left_out) {
@@ -161,7 +166,7 @@ pub fn explore(left_out: Option<Rule>) -> Explored {
 type Next = Vec<(Step, Result<State, Fault>)>;
 
 impl State {
-    /// Process 0 runs on an empty disk.
+    /// Returns the initial state, in which process 0 runs on an empty disk.
     fn start() -> State {
         let off = Process { life: ProcessState::Off, generation: 0, knows: [0; SEGMENTS], sent: None };
         let mut processes = [off; PROCESSES];
@@ -176,7 +181,7 @@ impl State {
         }
     }
 
-    /// Everything that can happen now, with what comes of it.
+    /// Returns all possible steps, each with its resulting state or fault.
     fn next(&self, left_out: Option<Rule>) -> Next {
         let mut next = Vec::new();
         if let Some(source) = self.migrates_from {
@@ -215,7 +220,7 @@ impl State {
         next
     }
 
-    /// A guest reads one segment after the other, and with the last one it has seen a whole disk.
+    /// Adds the step in which a booting guest reads `segment`. After the last segment, checks the whole disk.
     fn boots(&self, process: usize, segment: usize, left_out: Option<Rule>, next: &mut Next) {
         let mut state = *self;
         if !state.admits(process, segment, false, left_out) {
@@ -226,14 +231,15 @@ impl State {
         guest.knows[segment] = self.segments[segment].newest;
         guest.life = if is_last { ProcessState::Runs } else { ProcessState::Boots(segment + 1) };
         let (newest, acknowledged) = (guest.knows, self.acknowledged);
-        // Numbers alternate between the segments: those of one crash are side by side.
+        // Check that the disk is crash-consistent and has the last acknowledged write. Writes alternate
+        // between the two segments, so their newest numbers may differ by at most one.
         let is_one_crash = newest[0].abs_diff(newest[1]) <= 1 && newest.iter().any(|n| *n >= acknowledged);
         let is_fine = !is_last || is_one_crash;
         let result = if is_fine { Ok(state) } else { Err(Fault::InconsistentBoot { newest, acknowledged }) };
         next.push((Step::Reads { process, segment }, result));
     }
 
-    /// A running guest writes, or is migrated while it has nothing under way.
+    /// Adds the steps of a running guest with no write in flight: sending a write or migrating.
     fn runs(&self, process: usize, left_out: Option<Rule>, next: &mut Next) {
         let guest = self.processes[process];
         if guest.sent.is_some() {
@@ -256,7 +262,7 @@ impl State {
         }
     }
 
-    /// What a process has sent arrives, be it stopped since.
+    /// Adds the arrival of a process's in-flight write, even if the process has since been stopped.
     fn writes(&self, process: usize, left_out: Option<Rule>, next: &mut Next) {
         let Some(number) = self.processes[process].sent else { return };
         let (mut state, segment) = (*self, usize::from(number) % SEGMENTS);
@@ -274,12 +280,14 @@ impl State {
         next.push((Step::Writes { process, number }, result));
     }
 
-    /// Whether a segment serves a process now. One of a newer generation fences it.
+    /// Returns true if the segment serves the process. A process of a newer generation raises the segment's
+    /// fence.
     fn admits(&mut self, process: usize, segment: usize, writes: bool, left_out: Option<Rule>) -> bool {
         let generation = self.processes[process].generation;
         let fence = &mut self.segments[segment].fence;
         if generation > *fence {
-            // Control has committed this generation, or there would be no request of it.
+            // Accept the newer generation and raise the fence to it. No further check is needed, because a
+            // request can only carry a generation that the control plane has committed.
             if writes || left_out != Some(Rule::ReadsFence) {
                 *fence = generation;
             }
@@ -288,7 +296,7 @@ impl State {
         generation == *fence || left_out == Some(Rule::OldIsRefused)
     }
 
-    /// Control names another writer.
+    /// Makes `process` the writer in the control plane.
     fn grant(&mut self, process: usize, left_out: Option<Rule>) {
         if left_out != Some(Rule::GenerationsAreNew) {
             self.generation += 1;
@@ -297,7 +305,8 @@ impl State {
         self.processes[process].generation = self.generation;
     }
 
-    /// Control names a writer that has a guest's memory.
+    /// Makes `process` the writer when it already has the guest's memory, which requires fencing all
+    /// segments.
     fn hand_over(&mut self, process: usize, left_out: Option<Rule>) {
         self.grant(process, left_out);
         if left_out != Some(Rule::MigrationFencesAll) {

@@ -7,51 +7,52 @@ use clap::{Args, Subcommand, ValueEnum};
 use holdfast_api::vm_devices::{AddVmDisk, ChangeVm};
 use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
 
-/// Something to boot from.
+/// A type of boot device.
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Boot {
-    /// Its disks
+    /// The attached disks
     Disk,
-    /// Its CD-ROMs
+    /// The attached CD-ROMs
     Cdrom,
-    /// Its networks
+    /// The network interfaces
     Network,
 }
 
-/// What is to change.
+/// The settings to change.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
 pub struct Changes {
-    /// Processors
+    /// Number of CPUs
     #[arg(long)]
     cpus: Option<u16>,
-    /// Memory
+    /// Memory size
     #[arg(long, value_parser = value::memory)]
     memory: Option<u64>,
-    /// The image of a CD-ROM; may be given twice
+    /// Image to attach as a CD-ROM, replacing the current CD-ROMs; give it twice for two CD-ROMs
     #[arg(long, value_name = "IMAGE", value_parser = value::name)]
     cdrom: Vec<String>,
-    /// No CD-ROM any more
+    /// Remove all CD-ROMs
     #[arg(long, conflicts_with = "cdrom")]
     no_cdrom: bool,
-    /// What it boots from, the first first, as in cdrom,disk
+    /// Boot order, such as cdrom,disk
     #[arg(long, value_delimiter = ',')]
     boot: Vec<Boot>,
-    /// Where not all machines can run, those with a higher number do; they are also started first
+    /// Start priority; if the cluster cannot run all virtual machines, those with higher values are started
+    /// first
     #[arg(long)]
     priority: Option<u8>,
-    /// Start it on another node when its own one fails
+    /// Restart the virtual machine on another node when its node fails
     #[arg(long)]
     ha: bool,
-    /// Do not
+    /// Do not restart the virtual machine on another node when its node fails
     #[arg(long, conflicts_with = "ha")]
     no_ha: bool,
 }
 
-/// `holdfast vm set`.
+/// Arguments of `holdfast vm set`.
 #[derive(Args)]
 pub struct Set {
-    /// Its name
+    /// Name of the virtual machine
     #[arg(value_parser = value::name)]
     name: String,
     #[command(flatten)]
@@ -79,49 +80,50 @@ impl Set {
     }
 }
 
-/// `holdfast vm disk`.
+/// Subcommands of `holdfast vm disk`.
 #[derive(Subcommand)]
 pub enum Disk {
-    /// Give it another disk
+    /// Attach a disk
     #[command(after_help = "Examples:
   holdfast vm disk add web --size 100G
   holdfast vm disk add web --volume archive
 
-A volume that does not exist yet is made in that --size.")]
+If the volume does not exist, it is created with the given --size.")]
     Add {
-        /// The name of the virtual machine
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// The volume [default: a new one, named after the machine]
+        /// Volume to attach [default: a new volume named after the virtual machine]
         #[arg(long, value_parser = value::name)]
         volume: Option<String>,
-        /// The size of a new one
+        /// Size of a new volume
         #[arg(long, value_parser = value::volume_size)]
         size: Option<u64>,
-        /// How many copies of a new one to keep, each on another node [default: 3, or as many as there are nodes]
+        /// Number of copies of a new volume, on separate nodes [default: 3, or the number of nodes if
+        /// smaller]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
-        /// The pool of a new one [default: default]
+        /// Pool for a new volume [default: default]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
     },
-    /// Take a disk away, once the guest lets it go
+    /// Detach a disk once the guest releases it
     #[command(after_help = "Examples:
   holdfast vm disk rm web archive
   holdfast vm disk rm web web-2 --delete --yes
 
-The volume stays, unless it is to be deleted, too. Unmount it in the guest first.")]
+Unmount the disk in the guest first. The volume is kept unless you pass --delete.")]
     Rm {
-        /// The name of the virtual machine
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// The volume that is its disk
+        /// Volume that backs the disk
         #[arg(value_parser = value::name)]
         volume: String,
-        /// Delete the volume, and what it holds
+        /// Also delete the volume and its data
         #[arg(long)]
         delete: bool,
-        /// Do not ask; needed where no terminal is
+        /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short, requires = "delete")]
         yes: bool,
     },
@@ -146,32 +148,32 @@ impl Disk {
     }
 }
 
-/// `holdfast vm interface`.
+/// Subcommands of `holdfast vm interface`.
 #[derive(Subcommand)]
 pub enum Interface {
-    /// Give it another interface
+    /// Attach a network interface
     #[command(after_help = "Examples:
   holdfast vm interface add web lan
   holdfast vm interface add web dmz --mac 52:54:00:12:34:56")]
     Add {
-        /// The name of the virtual machine
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// The network, one of `holdfast network ls`, or user
+        /// A network from `holdfast network ls`, or `user` for the built-in NAT network
         #[arg(value_parser = value::name)]
         network: String,
-        /// Its hardware address [default: a new one]
+        /// MAC address [default: generated]
         #[arg(long)]
         mac: Option<String>,
     },
-    /// Take an interface away, once the guest lets it go
+    /// Detach a network interface once the guest releases it
     #[command(after_help = "Examples:
   holdfast vm interface rm web 52:54:00:12:34:56")]
     Rm {
-        /// The name of the virtual machine
+        /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// Its hardware address, as `holdfast vm show` has it
+        /// MAC address of the interface, as shown by `holdfast vm show`
         mac: String,
     },
 }
@@ -191,7 +193,7 @@ impl Interface {
     }
 }
 
-/// The machine as it is by now.
+/// Prints the updated VM.
 fn show(context: &Context, vm: &Vm) -> Result<(), Failure> {
     if context.json() { output::json(vm) } else { output::line(&super::text(vm)) }
 }

@@ -1,9 +1,9 @@
-//! `holdfast vm import`: a machine of libvirt's, from what `virsh dumpxml` says of it.
+//! `holdfast vm import`: imports a libvirt VM from the output of `virsh dumpxml`.
 //!
-//! The guest is to find the hardware that it has drivers for: virtio where it had that, else devices that every system knows.
-//! What a machine had beyond that is named, not passed over.
+//! The guest must get hardware that it has drivers for. Virtio devices stay virtio; other disks and
+//! interfaces become SATA and e1000e. Hardware that cannot be imported is reported to the user.
 //!
-//! Source: https://libvirt.org/formatdomain.html
+//! Source: <https://libvirt.org/formatdomain.html>
 
 use super::print_state;
 use crate::failure::Failure;
@@ -18,21 +18,22 @@ use std::path::PathBuf;
 
 const MIB: u64 = 1 << 20;
 
-/// A machine of libvirt's.
+/// Arguments of `holdfast vm import`.
 #[derive(Args)]
 pub struct Import {
-    /// What `virsh dumpxml` said of it
+    /// File with the output of `virsh dumpxml`
     file: PathBuf,
-    /// Its name here [default: the one that it has]
+    /// Name of the imported virtual machine [default: its libvirt name]
     #[arg(long, value_parser = value::name)]
     name: Option<String>,
-    /// The networks of its interfaces, in their order [default: those with the same bridges]
+    /// Network to attach; repeat for each interface, in order [default: the network that uses the bridge
+    /// named in the XML file]
     #[arg(long, value_name = "NETWORK", value_parser = value::name)]
     network: Vec<String>,
-    /// How many copies of its disks to keep, each on another node [default: 3, or as many as there are nodes]
+    /// Number of copies of each disk, on separate nodes [default: 3, or the number of nodes if smaller]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
-    /// The pool of its disks [default: default]
+    /// Pool for the disks [default: default]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
 }
@@ -58,7 +59,8 @@ impl Import {
     }
 }
 
-/// The machine, and what of it is left out.
+/// Parses libvirt domain XML. Returns the creation request and descriptions of the parts that are not
+/// imported.
 fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm, Vec<String>), String> {
     let document = Document::parse(text).map_err(|e| e.to_string())?;
     let domain = document.root_element();
@@ -114,13 +116,13 @@ fn child<'a, 'd>(of: Node<'a, 'd>, name: &'a str) -> Option<Node<'a, 'd>> {
     children(of, name).next()
 }
 
-/// A name as machines have it here.
+/// Converts a libvirt name to the characters allowed in VM names.
 fn sanitise_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     name.trim().chars().map(plain).collect::<String>().trim_matches('-').to_owned()
 }
 
-/// Its memory in bytes, in whole MiB. libvirt counts in KiB where no unit is given.
+/// Returns the memory size in bytes, rounded up to whole MiB. libvirt's default unit is KiB.
 fn memory(domain: Node<'_, '_>) -> Option<u64> {
     let memory = child(domain, "memory")?;
     let unit = match memory.attribute("unit").unwrap_or("KiB") {
@@ -148,7 +150,7 @@ fn boot(os: Node<'_, '_>) -> Vec<BootDevice> {
     children(os, "boot").filter_map(device).collect()
 }
 
-/// Its disks, and what else is like one and is left out.
+/// Returns the disks to import, and descriptions of skipped drives such as CD-ROMs.
 fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Vec<String>), String> {
     let (mut disks, mut left_out) = (Vec::new(), Vec::new());
     for disk in children(devices, "disk") {
@@ -173,11 +175,12 @@ fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Vec<String>), String
     Ok((disks, left_out))
 }
 
-/// The network of an interface: the one with the same bridge.
+/// Returns the network that uses the same bridge as `interface`.
 fn network(interface: Node<'_, '_>, networks: &[Network]) -> Result<String, String> {
     let source = |name| child(interface, "source").and_then(|source| source.attribute(name));
     match (source("bridge"), source("network")) {
-        // What libvirt calls so is the one behind the host's address.
+        // Map libvirt's `default` network to Holdfast's built-in `user` network, because both are NAT behind
+        // the host's address.
         (None, None | Some("default")) => Ok("user".into()),
         (Some(bridge), _) => {
             let network = networks.iter().find(|network| network.bridge == bridge);
@@ -195,7 +198,7 @@ fn network(interface: Node<'_, '_>, networks: &[Network]) -> Result<String, Stri
 mod tests {
     use super::*;
 
-    /// As `virsh dumpxml` of libvirt 9.0 says it, shortened.
+    /// Shortened output of `virsh dumpxml` from libvirt 9.0.
     const WINDOWS: &str = "<domain type='kvm' id='3' xmlns:qemu='http://libvirt.org/schemas/domain/qemu/1.0'>
   <name>ERP Server</name>
   <uuid>4dea22b3-1d52-d8f3-2516-782e98ab3fa0</uuid>

@@ -1,4 +1,4 @@
-//! `holdfast vm screen`: a port of this computer at which a VNC viewer finds a virtual machine.
+//! `holdfast vm screen`: forwards a local port to the VNC screen of a VM.
 
 use crate::failure::Failure;
 use crate::output;
@@ -8,13 +8,13 @@ use std::net::Ipv4Addr;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpListener;
 
-/// Viewers call the port 5900 `:0`, and the next ones `:1`, `:2` ...
+/// Port of VNC display `:0`. The following ports are `:1`, `:2` and so on.
 const FIRST_PORT: u16 = 5900;
 const PORTS: u16 = 100;
 
-/// Carries the screen to whoever connects, until the command is ended. Only this computer can.
+/// Forwards VNC connections to the VM until the command is interrupted. Listens only on the loopback address.
 pub(super) async fn show(client: &Client, name: &str, port: Option<u16>) -> Result<(), Failure> {
-    // Whether there is a screen is said before anybody starts a viewer.
+    // Fail early if the screen is unavailable, before the user starts a viewer.
     drop(client.vm_screen(name).await?);
     let listener = listen(port).await.map_err(Failure::Port)?;
     let address = listener.local_addr().map_err(Failure::Port)?;
@@ -23,7 +23,7 @@ pub(super) async fn show(client: &Client, name: &str, port: Option<u16>) -> Resu
         let (mut viewer, _) = listener.accept().await.map_err(Failure::Port)?;
         let mut screen = client.vm_screen(name).await?;
         tokio::spawn(async move {
-            // Either end may leave.
+            // Ignore the result, because the viewer or the VM may disconnect at any time.
             let _ = copy_bidirectional(&mut viewer, &mut screen).await;
         });
     }

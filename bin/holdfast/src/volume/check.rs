@@ -6,10 +6,9 @@ use crate::{output, task};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::size::show;
 
-/// What is said of blocks that moved on each time that the copies were asked.
+/// Message for blocks that changed during every attempt to compare their copies.
 const TOO_BUSY: &str = "written too often to be compared: run it again when the volume is quieter.";
 
-/// Runs it.
 pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
     let task = context.block_on(async {

@@ -1,7 +1,8 @@
 use super::*;
 
-/// Each step is a sending (`w3`, `r`, `c3>4` for 4 if it is 3) or the answer to the n-th sending (`0`, or `1=3` for a
-/// read that read 3, `1=yes` and `1=no` for a comparison, `1!` for one whose session was superseded).
+/// Returns true if the history is linearizable. A step is a request (`w3`, `r`, or `c3>4` to write 4 if the
+/// cell is 3) or the outcome of the nth request. Outcomes are `0` (completed), `1=3` (read 3), `1=yes` or
+/// `1=no` (comparison), and `1!` (superseded).
 fn explained(steps: &[&str]) -> bool {
     let mut history = History::default();
     let mut tickets = Vec::new();
@@ -80,12 +81,13 @@ fn unobserved_writes_are_interchangeable() {
     let many: Vec<String> = (10..34).map(|n| format!("w{n}")).collect();
     let mut steps: Vec<&str> = vec!["w1", "0"];
     steps.extend(many.iter().map(String::as_str));
-    // Two dozen that were never answered explain a comparison that failed, in 2^24 ways; not that 1 was read before it, and is
-    // the only value there may be.
+    // Any of the 24 unanswered writes can explain this failed comparison. The checker must accept it without
+    // trying all 2^24 subsets. Without those writes the cell must contain 1, so the same failure is invalid.
     steps.extend(["c1>2", "25=no"]);
     assert!(explained(&steps));
     assert!(!explained(&["w1", "0", "c1>2", "1=no"]));
-    // Each happens once: that 1 is back after it takes another write.
+    // The failed comparison shows that `w2` has replaced the value 1. A later read may return 1 only if there
+    // is a second `w1`.
     assert!(!explained(&["w1", "0", "w2", "c1>3", "2=no", "r", "3=1"]));
     assert!(explained(&["w1", "0", "w2", "c1>3", "w1", "2=no", "r", "4=1"]));
 }
@@ -94,7 +96,8 @@ fn unobserved_writes_are_interchangeable() {
 fn the_checker_reports_when_it_gives_up() {
     let mut history = History::default();
     let write = |value| Action::Write(value);
-    // Each is read once, so that all are told apart: there are too many orders.
+    // Start 26 concurrent writes and read their values back. The checker cannot merge writes whose values
+    // were read, so it has too many orders to try and must give up.
     let writes: Vec<Ticket> = (1..=26).map(|value| history.sent(0, 0, write(value), false)).collect();
     history.answered(writes[0], None);
     for (n, ticket) in writes.into_iter().enumerate().skip(1) {
@@ -116,7 +119,7 @@ fn a_write_whose_session_was_superseded_has_happened_by_then_or_never_does() {
     assert!(explained(&["w1", "w2", "1", "0!", "r", "2=1"]));
     assert!(!explained(&["w1", "0!", "w2", "1", "r", "2=1"]));
     assert!(explained(&["w1", "r", "1=0", "0!", "r", "2=1"]));
-    // Of two that do the same, the one that is left may still happen.
+    // If one of two identical writes is superseded, the other may still take effect.
     assert!(explained(&["w1", "w1", "r", "2=0", "0!", "r", "3=1"]));
     assert!(explained(&["w1", "w1", "r", "2=0", "1!", "r", "3=1"]));
     assert!(!explained(&["w1", "w1", "1!", "0!", "r", "2=0", "r", "3=1"]));

@@ -1,29 +1,31 @@
-//! What the tests have in common.
+//! Helpers shared by the simulator tests.
 
 use holdfast_sim::run::Summary;
 use holdfast_sim::{Options, run_seed};
 use std::ops::Range;
 
-/// Set by `./x sim`, which searches: every seed of each test runs.
+/// Environment variable that `./x sim` sets to run every seed of each test.
 const SEARCH: &str = "HOLDFAST_SIM_SEARCH";
 
-/// Whether every seed of each test runs.
+/// Returns true if every seed of each test should run.
 pub fn runs_all_seeds() -> bool {
     std::env::var_os(SEARCH).is_some()
 }
 
-/// The seeds of a test under `./x sim`; otherwise one in fifteen, the first ones: what a run of every test of the tree has time for.
+/// Returns all seeds under `./x sim`. Otherwise returns the first fifteenth, to keep the normal test suite
+/// fast.
 pub fn seeds(all: Range<u64>) -> Range<u64> {
     let few = (all.end - all.start).div_ceil(15);
     if runs_all_seeds() { all } else { all.start..all.end.min(all.start + few) }
 }
 
-/// What a test is about happened at least so often in all of its runs. A few of them tell nothing about that.
+/// Asserts that the tested situation occurred at least `least` times. Applies only when all seeds run,
+/// because a few seeds are not representative.
 pub fn assert_happened(what: &str, count: u64, least: u64) {
     assert!(count >= least || !runs_all_seeds(), "{what}: {count} times, and not {least}");
 }
 
-/// Nothing may fail.
+/// Runs one seed. Panics with the trace on failure.
 pub fn run(options: &Options) -> Summary {
     match run_seed(options) {
         Ok(summary) => summary,

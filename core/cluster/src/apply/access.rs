@@ -1,4 +1,4 @@
-//! Tokens of the API with a name, requests that may be repeated, and the book of alarms.
+//! Command handlers for named API tokens, idempotent requests, and the alarm registry.
 
 use super::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
@@ -30,7 +30,7 @@ pub(super) fn delete_token(map: &mut ClusterMap, name: &str) -> Outcome {
 }
 
 pub(super) fn token_used(map: &mut ClusterMap, name: &str, at: UnixSeconds) -> Outcome {
-    // It may have been deleted since.
+    // Ignore an unknown token instead of failing, because the token may have been deleted since it was used.
     let token = map.api_tokens.get_mut(name).filter(|token| token.used < at);
     let changed = if token.is_some() { Changed::Yes } else { Changed::No };
     token.into_iter().for_each(|token| token.make_mut().used = at);
@@ -81,17 +81,17 @@ pub(super) fn forget_request(map: &mut ClusterMap, key: RequestKey, attempt: u64
     Ok((SingleResult::Done, if is_it { Changed::Yes } else { Changed::No }))
 }
 
-/// Refuses what was decided by an earlier map.
+/// Rejects commands that are based on an outdated map version.
 pub(super) fn check_version(map: &ClusterMap, version: u64) -> Result<(), CommandError> {
     if map.version == version { Ok(()) } else { Err(CommandError::MapChanged) }
 }
 
-/// The longest text that says who began something.
+/// Checks the length of the name of the user who started a task.
 pub(super) fn check_requester(who: &str) -> Result<(), CommandError> {
     check_text("name of who asks", who, crate::MAX_NAME_CHARS * 4)
 }
 
-/// What the book says itself is all that there is to check.
+/// Applies a change to the alarm registry, which does all the validation.
 pub(super) fn alarm(map: &mut ClusterMap, change: &AlarmChange) -> Outcome {
     let mut book = map.alarms.clone().unwrap_or_default();
     match book.make_mut().apply(change.clone()) {

@@ -1,7 +1,8 @@
-//! What a virtual machine has changes: its disks and interfaces while it runs, the rest with its next start.
+//! Command handlers that change a VM's hardware. Disks and interfaces are hot-plugged; other hardware changes
+//! take effect at the next start.
 //!
-//! A guest has a say in what is taken from it. So a device that is to go stays the machine's until its host says that the guest has
-//! let it go, or until the process has ended.
+//! Unplugging needs the guest's cooperation. A device marked for removal therefore stays attached until the
+//! host reports that the guest released it, or the process exits.
 
 use super::vms::{change as change_vm, check, create_volume, find, set_writer};
 use super::{Changed, Outcome, networks};
@@ -52,7 +53,7 @@ pub(super) fn check_board(map: &ClusterMap, board: &Board) -> Result<(), Command
     })
 }
 
-/// The machine, if its devices can change now.
+/// Returns the VM if its devices can change now. Fails while the VM is being created or migrated.
 fn find_reconfigurable(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, CommandError> {
     let vm = find(map, id)?;
     match (vm.creation_task, vm.migration) {
@@ -106,7 +107,7 @@ pub(super) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// The first place that none of them has, counted from 1. There is one, as there are fewer than `most`.
+/// Returns the first free slot, counted from 1. The caller ensures that fewer than `most` slots are taken.
 fn free_place(places: impl Iterator<Item = u8>, most: usize) -> u8 {
     let taken: Vec<u8> = places.enumerate().map(|(position, place)| slot(place, position)).collect();
     (0..most as u8).find(|slot| !taken.contains(slot)).unwrap_or_default() + 1
@@ -146,7 +147,7 @@ pub(super) fn unplugged(map: &mut ClusterMap, id: VmId, device: VmDevice, proces
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// A process has ended: what was to go with it goes, and what was to come comes.
+/// Applies pending device removals and hardware changes after the VM's process has exited.
 pub(super) fn apply_pending_changes(map: &mut ClusterMap, id: VmId) {
     detach_marked(map, id, |_| true);
     let has_next = map.vms.get(&id).is_some_and(|vm| vm.next.is_some());
@@ -172,7 +173,8 @@ fn mark_for_removal(vm: &mut Vm, device: VmDevice) {
     }
 }
 
-/// Takes away the devices that are to go, as far as they are meant. Their volumes stay, and whoever opens one may write to it.
+/// Detaches the devices that are marked for removal and match `is_meant`. Detached volumes are kept and
+/// become writable by any client.
 fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> bool) {
     let Some(vm) = map.vms.get(&id) else { return };
     let disk_goes = |disk: &VmDisk| disk.detaching && is_meant(VmDevice::Disk(disk.volume));
@@ -185,7 +187,8 @@ fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> 
     volumes.iter().for_each(|volume| set_writer(map, *volume, None));
     change_vm(map, id, |vm| {
         let Definition { disks, interfaces, .. } = vm.definition.make_mut();
-        // The others stay where they are plugged in.
+        // Store each device's current slot in `place` first. Otherwise a slot that derives from the list
+        // position would shift when an earlier device is removed.
         for (position, disk) in disks.iter_mut().enumerate() {
             disk.make_mut().place = slot(disk.place, position) + 1;
         }

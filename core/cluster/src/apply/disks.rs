@@ -1,5 +1,7 @@
-//! Disks: added, opened, failed, missing, empty again, removed. A disk in a new incarnation stays a member of its
-//! segments, as a copy to be resynced; it is in no S until a grant lists it (replication.md H5, H20, H21).
+//! Command handlers for the life cycle of disks.
+//!
+//! A disk in a new incarnation stays a member of its segments, and its copies must be resynced. These copies
+//! are not in the in-sync set S until a grant lists them (replication.md H5, H20, H21).
 
 use super::nodes::{count_segments_with_copy, forget_tombstones};
 use super::{Changed, Outcome, check_limit, check_path};
@@ -52,10 +54,12 @@ pub(super) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
 pub(super) fn opened(map: &mut ClusterMap, disk: DiskId, expect_nonce: u64, new_nonce: u64) -> Outcome {
     let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     if d.boot_nonce == new_nonce {
-        // A repeat. Whatever the first one decided is in the incarnation.
+        // The map already has the new nonce, so this command is a retry. Return the incarnation that the
+        // first attempt produced.
         return Ok((SingleResult::DiskIncarnation(d.incarnation), Changed::No));
     }
-    // A failed disk does not come back by being opened (H21); an older copy not under its old name (H20).
+    // Keep the disk's incarnation only if its nonce matches the map and it has not failed. A different nonce
+    // means that the disk's content is outdated (replication.md H20, H21).
     let as_it_was = d.boot_nonce == expect_nonce && d.state != DiskState::Failed;
     d.boot_nonce = new_nonce;
     if as_it_was {
@@ -130,8 +134,8 @@ pub(super) fn free(map: &mut ClusterMap, disk: DiskId, size: u64, free: u64) -> 
     Ok((SingleResult::Done, changed))
 }
 
-/// One that is lost, or whose node is away, and that carries nothing any more. What is on it is nobody's: should it
-/// be found again, it is a disk to be added.
+/// Removes a disk that holds no copies and is failed, missing, or on a node that is down. If the disk
+/// reappears, it must be added as a new disk.
 pub(super) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     let lost = matches!(d.state, DiskState::Failed | DiskState::Missing);
@@ -160,7 +164,7 @@ fn set_state(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, s
     if d.incarnation != incarnation {
         return Err(stale(d, incarnation));
     }
-    // Failed is final for an incarnation.
+    // Never change the state of a failed disk here. Only a new disk incarnation clears `Failed`.
     if d.state == state || d.state == DiskState::Failed {
         return Ok((SingleResult::Done, Changed::No));
     }
@@ -168,9 +172,10 @@ fn set_state(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, s
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// The disk is in its next incarnation, empty: its copies are members again, in no S.
+/// Starts the disk's next incarnation, in which it is empty. Its copies remain members of their segments, but
+/// are outside the in-sync set S until they are resynced.
 fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
-    // The caller found the disk.
+    // The caller has already looked up the disk.
     let d = map.disks.get_mut(&disk).expect("the disk is in the map");
     d.incarnation.0 += 1;
     d.free = d.size;
@@ -182,6 +187,6 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
             members.iter_mut().filter(|m| m.disk == disk).for_each(|m| m.incarnation = now);
         }
     }
-    // Nothing of a deleted segment is left on an empty disk.
+    // Remove the disk from all tombstones, because it is now empty and has no copies left to free.
     forget_tombstones(map, |copy| copy.disk == disk);
 }

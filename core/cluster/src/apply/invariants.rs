@@ -1,5 +1,5 @@
-//! What holds of every map, whatever was proposed. Checked after each command in debug builds and by the
-//! property tests; a release build trusts the checks of the handlers.
+//! Invariants that hold for every cluster map, regardless of the commands proposed. Debug builds and the
+//! property tests check them after each command. Release builds rely on the handlers' own checks.
 
 use crate::{ClusterMap, DiskState};
 use holdfast_types::{ReplicaRef, SegmentInfo};
@@ -37,7 +37,8 @@ fn check_segment(map: &ClusterMap, info: &SegmentInfo) {
     assert!(info.active.epoch <= info.granted.epoch, "{id}: active never overtakes granted");
     assert!(info.active.tail.epoch <= info.active.epoch, "{id}: the tail is of the active epoch or before");
     if info.active.epoch == info.granted.epoch {
-        // I11: S changes only with the epoch.
+        // Equal epochs must have equal sets, because the in-sync set S changes only with the epoch (invariant
+        // I11).
         assert_eq!(info.active.set, info.granted.set, "{id}: one epoch has one S");
     }
     let owner_in_set = info.granted.set.iter().any(|r| r.node == info.granted.owner);
@@ -60,8 +61,8 @@ fn check_set(info: &SegmentInfo, set: &[ReplicaRef]) {
     for copy in set {
         let twice = set.iter().filter(|o| o.node == copy.node || o.disk == copy.disk).count();
         assert_eq!(twice, 1, "{id}: no node and no disk is in S twice");
-        // I13: S is a part of the members; a copy in an older incarnation of its disk is lost and counts as
-        // absent wherever S is used.
+        // Every copy in the in-sync set S must be on the disk of a member (invariant I13). The member may
+        // have a newer disk incarnation. The copy in S is then lost, and counts as absent wherever S is used.
         let member = info.members.iter().find(|m| m.disk == copy.disk);
         assert!(
             member.is_some_and(|m| m.incarnation >= copy.incarnation),

@@ -1,4 +1,5 @@
-//! What an operator says is gone for good: a node with its disks, a disk, and what only lost copies may have had.
+//! Handlers for the operator commands that declare a node or disk permanently lost, and that salvage a volume
+//! afterwards.
 
 use super::{Changed, Outcome};
 use crate::loss::{NO_DISKS, Survivors, disown, shrink_to_survivors, survivors};
@@ -23,7 +24,7 @@ pub(super) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Out
     declare_lost(map, &BTreeSet::from([disk]), accept_loss)
 }
 
-/// These disks have failed from now on, if that leaves enough of each S or it is accepted that it does not.
+/// Marks the disks as failed. Requires `accept_loss` if this may lose acknowledged writes in any segment.
 fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept_loss: bool) -> Outcome {
     let left = |info: &SegmentInfo, lost| survivors(&map.disks, &info.active.set, lost);
     let loses = |info: &&Arc<SegmentInfo>| left(info, lost) != left(info, &NO_DISKS);

@@ -1,7 +1,10 @@
-//! A copy that is lost gives its place among the members to one on another disk. Neither S is touched: the old copy
-//! has to be in none, and the new one is a learner, which counts only once a grant adds it after its resync
-//! (replication.md §1). The old copy is listed in a tombstone: should its disk come back, it is freed there as that of
-//! a deleted segment is, and until then no copy of the segment is placed on that disk again.
+//! Replaces a lost copy in a segment's member list with a copy on another disk.
+//!
+//! The active and granted in-sync sets do not change. The old copy must be in neither set. The new copy is a
+//! learner until a grant adds it after its resync (replication.md §1).
+//!
+//! The old copy is listed in a tombstone, so it is freed if its disk returns. Until then, no copy of the
+//! segment is placed on that disk.
 
 use super::Changed;
 use crate::{ClusterMap, DiskState, NodeState, SingleResult, Tombstone};
@@ -24,13 +27,13 @@ pub(super) fn replace(
     }
     let replaced = info.members.contains(&to) && !info.members.iter().any(|m| m.disk == from.disk);
     if replaced {
-        // A repeat of the replacement that stands.
+        // This is a retry of a replacement that was already applied.
         return answer(SegmentCommandResult::Done, Changed::No);
     }
     if !may_leave(info, &from) || !may_enter(map, info, &from, &to) {
         return answer(SegmentCommandResult::Refused, Changed::No);
     }
-    // Found above.
+    // The segment was looked up above.
     let info = map.segments.get_mut(&segment.segment).expect("the segment exists");
     let members = &mut Arc::make_mut(info).members;
     members.iter_mut().filter(|m| **m == from).for_each(|m| *m = to);
@@ -39,14 +42,16 @@ pub(super) fn replace(
     answer(SegmentCommandResult::Done, Changed::Yes)
 }
 
-/// A member in no S: neither in the one that decides nor in the one granted, in whatever incarnation of its disk.
+/// Returns true if `from` is a member and no incarnation of its disk is in the active or granted in-sync set.
 fn may_leave(info: &SegmentInfo, from: &ReplicaRef) -> bool {
     let in_set = info.active.set.iter().chain(&info.granted.set).any(|r| r.disk == from.disk);
     info.members.contains(from) && !in_set
 }
 
-/// A disk of the volume's pool that serves and has room, on a node that is up and has no other copy, and that holds
-/// nothing of this segment that is yet to be freed.
+/// Returns true if the copy `to` may replace `from` as a member of the segment.
+///
+/// The disk of `to` must be healthy, in the volume's pool and not full. It must hold no unfreed copy of this
+/// segment. Its node must be up and have no other copy of the segment.
 fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &ReplicaRef) -> bool {
     let Some(volume) = map.volumes.get(&info.key.segment.volume) else { return false };
     let disk = map.disks.get(&to.disk);

@@ -1,13 +1,14 @@
-//! Moves of running machines. Two processes have to do with a machine that moves, and the row says which one has its disks:
+//! Command handlers for live migration. A migrating VM has two processes, and the phase determines which of
+//! them owns the disks:
 //!
 //! ```text
-//! begin    the source runs and has the disks; the target gets the memory, and may read
-//! switch   the source stands still; the target has the disks, and loads the last of the memory
-//! loaded   the target goes on; the source never does
+//! begin    the source runs and owns the disks; the target receives the memory and may read the disks
+//! switch   the source is paused; the target owns the disks and loads the remaining memory
+//! loaded   the target resumes; the source never does
 //! ```
 //!
-//! If the target ends before `loaded`, the source has the disks back and goes on: nobody lost anything. After it, the end of the target
-//! is that of the machine (docs/replication.md, W2 and W5).
+//! If the target exits before `loaded`, the source gets the disks back and resumes without data loss. After
+//! `loaded`, an exit of the target is an exit of the VM (docs/replication.md, W2 and W5).
 
 use super::vms::{assign_disks, change, find};
 use super::{Changed, Outcome, tasks};
@@ -72,13 +73,17 @@ pub(super) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: Un
         (vm.migration, vm.migration_failed) = (None, UnixSeconds(0));
     });
     if let Some(moving) = moving {
-        // It may have ended before, with its node.
+        // Ignore the error: the task may already have ended because its node went down.
         let _ = tasks::end(map, moving.task, String::new(), now);
     }
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// The process that has the machine's disks has ended. True: it had not the whole memory yet, and the one that it came from goes on.
+/// Rolls a migration back after the process that owns the VM's disks has exited. Returns true if the source
+/// got the disks back.
+///
+/// A rollback requires that the exited process was a target still loading memory, and that the source still
+/// exists.
 pub(super) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> bool {
     let Some(vm) = map.vms.get(&id).filter(|vm| vm.wanted == DesiredState::Running) else { return false };
     let source = vm.migration.filter(|source| source.process != ProcessId::NOBODY);
@@ -93,13 +98,15 @@ pub(super) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> b
     true
 }
 
-/// A process has ended that has no disks.
+/// Updates the VM's migration after the exit of the process that does not own the disks. Ignores a process
+/// that is not part of the migration.
 pub(super) fn other_ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Changed {
     let Some(vm) = map.vms.get(&id).filter(|vm| vm.migration.is_some_and(|m| m.process == process)) else {
         return Changed::No;
     };
     match vm.run.is_some_and(|run| run.loading_memory) {
-        // All of its memory may be sent already. There is no way back any more.
+        // The source exited but may have sent all its memory. The migration continues and can no longer be
+        // rolled back.
         true => change(map, id, |vm| vm.migration.iter_mut().for_each(|m| m.process = ProcessId::NOBODY)),
         false => {
             abort(map, id, &format!("its process on node {} ended: {}", ended.node, ended.why), ended.at)
@@ -108,7 +115,8 @@ pub(super) fn other_ended(map: &mut ClusterMap, id: VmId, process: ProcessId, en
     Changed::Yes
 }
 
-/// The task of a move failed. Before the disks have changed hands that ends the move; later it is for the process that has them.
+/// Aborts the migration whose task failed, unless the target process already owns the VM's disks. From then
+/// on, the outcome depends on the target process and not on the task.
 pub(super) fn task_failed(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
     let is_its = |vm: &crate::Vm| {
         vm.migration.is_some_and(|m| m.task == task) && vm.run.is_some_and(|run| !run.loading_memory)
@@ -117,11 +125,11 @@ pub(super) fn task_failed(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) 
     vm.into_iter().for_each(|id| mark_failed(map, id, now));
 }
 
-/// Ends the move of a machine, if it has one.
+/// Aborts the VM's migration, if there is one.
 pub(super) fn abort(map: &mut ClusterMap, id: VmId, why: &str, now: UnixSeconds) {
     let Some(moving) = map.vms.get(&id).and_then(|vm| vm.migration) else { return };
     mark_failed(map, id, now);
-    // It may have ended before, with its node.
+    // Ignore the error: the task may already have ended because its node went down.
     let _ = tasks::end(map, moving.task, why.to_string(), now);
 }
 
@@ -130,7 +138,8 @@ fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {
     allow_reads(map, id, None);
 }
 
-/// The disks go from the process that has them to the other one of a move.
+/// Passes ownership of the VM's disks from `run` to the migration's other process, `to`. `loads` is true if
+/// that process must still load memory.
 fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: bool) {
     let generation = assign_disks(map, id, Some(to.process));
     change(map, id, |vm| {
@@ -145,7 +154,7 @@ fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: b
     });
 }
 
-/// A process may read the machine's disks before it has them.
+/// Lets a migration target read the VM's disks before it owns them. `None` revokes the access.
 fn allow_reads(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) {
     let vm = map.vms.get(&id);
     let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.definition.volumes()).collect();

@@ -1,8 +1,8 @@
-//! `apply`: the pure function that changes the map. This file routes; each family of commands has its own.
+//! `apply`, the pure function that changes the cluster map. This file dispatches to one module per command
+//! family.
 //!
-//! A command either has its whole effect or none: each handler checks all that it needs before it changes
-//! anything. Invariants, asserted after every command in debug builds and by the property tests: see
-//! `invariants.rs`.
+//! Commands are atomic: each handler does all its checks before it changes anything. Debug builds and the
+//! property tests assert the invariants in `invariants.rs` after every command.
 
 mod access;
 mod devices;
@@ -28,7 +28,7 @@ use crate::{
 use alloc::{string::ToString, vec::Vec};
 use holdfast_types::ClusterId;
 
-/// What a handler answers, and whether it changed the map.
+/// A handler's result, and whether the handler changed the map.
 type Outcome = Result<(SingleResult, Changed), CommandError>;
 
 /// Whether a handler changed the map.
@@ -170,7 +170,8 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
     }
 }
 
-/// Names are 1 to 63 of a-z, 0-9 and '-': they appear in iSCSI names (RFC 3722) and in URLs.
+/// Checks that a name has 1 to 63 characters from a-z, 0-9 and '-'. Names appear in iSCSI names (RFC 3722)
+/// and in URLs.
 fn check_name(what: &str, name: &str) -> Result<(), CommandError> {
     let chars = name.chars().count();
     let bad = name.chars().find(|c| !matches!(c, 'a'..='z' | '0'..='9' | '-'));
@@ -180,7 +181,7 @@ fn check_name(what: &str, name: &str) -> Result<(), CommandError> {
         (_, Some(bad)) => NameFault::BadCharacter { bad },
         _ => return Ok(()),
     };
-    // What is far too long is not repeated at full length.
+    // Truncate an overlong name for the error message.
     let shown = name.chars().take(MAX_NAME_CHARS + 1).collect();
     Err(CommandError::BadName { what: what.to_string(), name: shown, fault })
 }

@@ -1,4 +1,4 @@
-//! Networks of virtual machines.
+//! Command handlers for VM networks.
 
 use super::{Changed, Outcome, check_limit, check_name};
 use crate::network::{bridge_name, is_device_name};
@@ -53,7 +53,7 @@ pub(super) fn delete(map: &mut ClusterMap, name: &str) -> Outcome {
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Refuses the name of a network that there is not.
+/// Fails if no network has this name.
 pub(super) fn check_exists(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
     match map.networks.contains_key(name) {
         true => Ok(()),

@@ -1,4 +1,4 @@
-//! Nodes: admitted, started, down, up, stopping, removed.
+//! Command handlers for the life cycle of nodes, from admission to removal.
 
 use super::{Changed, Outcome, check_limit, check_name, check_path};
 use crate::{
@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use holdfast_types::{ClusterId, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
 
-/// The pool that `init` makes.
+/// Name of the pool that `holdfast init` creates.
 const DEFAULT_POOL: &str = "default";
 
 pub(super) fn bootstrap(map: &mut ClusterMap, cluster: ClusterId, name: String, first: NewNode) -> Outcome {
@@ -52,11 +52,11 @@ pub(super) fn add(map: &mut ClusterMap, new: NewNode) -> Outcome {
     Ok((SingleResult::Node(id), Changed::Yes))
 }
 
-/// Whether that node may be admitted.
+/// Checks that the node may be admitted.
 pub(super) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandError> {
     check_name("node", &new.name)?;
     check_path("address", &new.address)?;
-    // Numbers are never reused, so the numbers given out are what is limited.
+    // Node IDs are never reused, so the limit also counts removed nodes.
     check_limit("nodes", usize::from(map.next_node) - 1, MAX_NODES)?;
     match map.node_named(&new.name) {
         Some(_) => Err(CommandError::NameTaken { what: "node".into(), name: new.name.clone() }),
@@ -64,7 +64,7 @@ pub(super) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandEr
     }
 }
 
-/// Admits a node that was checked.
+/// Admits a node that the caller has already validated.
 pub(super) fn admit(map: &mut ClusterMap, NewNode { name, address, key }: NewNode) -> NodeId {
     let id = NodeId(map.next_node);
     map.next_node += 1;
@@ -108,11 +108,11 @@ pub(super) fn gateway_renewed(
     Ok((SingleResult::Incarnation(given), Changed::Yes))
 }
 
-/// Its initiators may go on elsewhere from now on: the number of its gateway ends here. A daemon that only was
-/// frozen asks for another one (replication.md R9).
+/// Marks the node as down and invalidates its gateway incarnation, because its initiators may fail over to
+/// other nodes. A daemon that was only frozen requests a new gateway incarnation (replication.md R9).
 pub(super) fn down(map: &mut ClusterMap, node: NodeId, incarnation: ProcessIncarnation) -> Outcome {
     let n = current(map, node, incarnation)?;
-    // One that was asked to stop, or that says itself that it has: nothing is wrong with it.
+    // Record a node that announced its shutdown as `Stopped` instead of `Down`, because it has not failed.
     let planned = matches!(n.state, NodeState::Stopping | NodeState::Stopped);
     if n.state.is_responsive() {
         n.highest_incarnation += 1;
@@ -122,7 +122,8 @@ pub(super) fn down(map: &mut ClusterMap, node: NodeId, incarnation: ProcessIncar
 
 pub(super) fn up(map: &mut ClusterMap, node: NodeId, incarnation: ProcessIncarnation) -> Outcome {
     let n = current(map, node, incarnation)?;
-    // It answers; that does not take back its wish to stop.
+    // Ignore the report for a node that announced its shutdown. The node may still respond for a while, but
+    // must not count as up again.
     if matches!(n.state, NodeState::Stopping | NodeState::Stopped) {
         return Ok((SingleResult::Done, Changed::No));
     }
@@ -133,7 +134,8 @@ pub(super) fn stopping(map: &mut ClusterMap, node: NodeId, incarnation: ProcessI
     set_state(map, node, incarnation, NodeState::Stopping)
 }
 
-/// One that answers may own segments and take part in decisions: it is stopped first.
+/// Removes a node. A responsive node must be stopped first, because it may own segments and take part in
+/// decisions.
 pub(super) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
     if map.was_removed(node) {
         return Ok((SingleResult::Done, Changed::No));
@@ -168,14 +170,15 @@ pub(super) fn maintain(map: &mut ClusterMap, node: NodeId, on: bool, now: UnixSe
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// How many segments have such a copy, be it a member or only in one of the two S.
+/// Counts the segments that have a matching copy among their members or in their active or granted in-sync
+/// set.
 pub(super) fn count_segments_with_copy(map: &ClusterMap, is_such: impl Fn(&ReplicaRef) -> bool) -> usize {
     let has_one =
         |s: &&Arc<SegmentInfo>| s.members.iter().chain(&s.active.set).chain(&s.granted.set).any(&is_such);
     map.segments.values().filter(has_one).count()
 }
 
-/// What was left to free on a disk that is gone goes with it.
+/// Removes the matching copies from all tombstones. A removed or emptied disk has nothing left to free.
 pub(super) fn forget_tombstones(map: &mut ClusterMap, is_gone: impl Fn(&ReplicaRef) -> bool) {
     for tombstone in map.tombstones.values_mut() {
         tombstone.copies.retain(|c| !is_gone(c));
@@ -183,7 +186,8 @@ pub(super) fn forget_tombstones(map: &mut ClusterMap, is_gone: impl Fn(&ReplicaR
     map.tombstones.retain(|_, t| !t.copies.is_empty());
 }
 
-/// The node, if it is in that run: what is said of an earlier run is void.
+/// Returns the node if `incarnation` is its current daemon incarnation. Reports about any other incarnation
+/// are rejected.
 fn current(
     map: &mut ClusterMap,
     node: NodeId,

@@ -1,5 +1,6 @@
-//! Grants and activations: compare-and-set on the epoch, and the rules of replication.md §1 that do not trust
-//! the proposer. What is refused here is never a matter of timing (that is `Stale`) but of a rule.
+//! Command handlers for grants and activations. Each is a compare-and-set on the epoch, and is checked
+//! against the rules of replication.md §1 without trusting the proposer. A lost race yields `Stale`;
+//! `Refused` always means a rule violation.
 
 use super::Changed;
 use crate::{ClusterMap, SingleResult};
@@ -46,8 +47,8 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
                 set: set.clone(),
             };
             if info.granted == next {
-                // A repeat of the grant that stands. Two different proposers never make the same one by
-                // chance and mean two epochs: both asked for exactly this.
+                // Treat a grant identical to the current one as a retry. This is also correct for two
+                // different proposers, because both requested exactly this grant.
                 return Decision::Already;
             }
             if info.granted.epoch != *expect {
@@ -66,15 +67,18 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
             if info.active.epoch == *epoch {
                 return if info.active.tail == *tail { Decision::Already } else { Decision::Refuse };
             }
-            // The START record is of the epoch that it starts, and its LSN follows the one before.
+            // Accept the activation only if `tail`, the position of the START record that opens the epoch, is
+            // in the new epoch. Its LSN must also exceed that of the previous START record.
             let follows = tail.epoch == *epoch && tail.lsn > info.active.tail.lsn;
             if follows { Decision::Accept } else { Decision::Refuse }
         }
     }
 }
 
-/// Whether S' may follow active.S: it never adds, except by the active owner, a member that was resynced and whose
-/// disk nobody takes for lost; it holds a copy of the owner's; it names nobody twice.
+/// Returns true if `set` may succeed the active in-sync set S.
+///
+/// The set must contain a copy on the owner's node and must not list a node or disk twice. Only the active
+/// owner may add copies, and only resynced members on intact disks.
 fn set_allowed(
     map: &ClusterMap,
     info: &SegmentInfo,
@@ -89,7 +93,8 @@ fn set_allowed(
     let added: Vec<&ReplicaRef> = set.iter().filter(|r| !info.active.set.contains(r)).collect();
     match reason {
         GrantReason::Add => {
-            // Only the active owner can have resynced a copy, and it stays the owner.
+            // Accept an addition only if the owner has activated its epoch and stays the owner. No other node
+            // can have resynced the added copies.
             info.granted.epoch == info.active.epoch
                 && owner == info.granted.owner
                 && !added.is_empty()
@@ -100,7 +105,8 @@ fn set_allowed(
             info.granted.epoch == info.active.epoch && added.is_empty() && set.len() == info.active.set.len()
         }
         GrantReason::Takeover | GrantReason::Drop => added.is_empty(),
-        // The first grant is made with the segment.
+        // Refuse a proposed `Create` grant, because a segment gets its first grant when the segment is
+        // created.
         GrantReason::Create => false,
     }
 }

@@ -1,5 +1,5 @@
-//! Initiator sessions, so that a write sent late through an earlier gateway can be fenced (replication.md H13),
-//! and the CHAP account.
+//! Command handlers for initiator sessions and the CHAP account. Sessions are registered so that a delayed
+//! write through an earlier gateway can be fenced (replication.md H13).
 
 use super::{Changed, Outcome, check_limit, check_text};
 use crate::{
@@ -9,9 +9,11 @@ use crate::{
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{GatewayId, SessionId, VolumeId};
 
-/// A login takes its nexus' place only if its gateway knew of every earlier registration when the initiator logged
-/// in. One that did not know the latest is the older of the two, however late it asks: the gateway was paused, and
-/// what it holds must not be written any more. An initiator for which that is wrong logs in again.
+/// Registers a login as the current session of its nexus, and returns the earlier sessions to fence.
+///
+/// `seen` is the map version that the gateway knew at login. The login is rejected if another session of the
+/// nexus may have registered after that version. The gateway may have been paused while the initiator failed
+/// over, so its queued writes must not be executed. An initiator that is rejected wrongly just logs in again.
 pub(super) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, seen: u64) -> Outcome {
     check_text("nexus name", &key.nexus, MAX_NEXUS_BYTES)?;
     if !map.volumes.contains_key(&key.volume) {
@@ -19,7 +21,7 @@ pub(super) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
     }
     let superseded = CommandError::NoSuchSession { node: me.gateway.node, session: me.session.0 };
     let FenceTarget { gateway, session } = me;
-    // What this command makes is the next version.
+    // Record the session under the version that the map will have after this command.
     let registered = map.version + 1;
     let Some(have) = map.sessions.get_mut(&key) else {
         if seen < map.sessions_forgotten {
@@ -32,13 +34,14 @@ pub(super) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
     };
     let before = FenceTarget { gateway: have.gateway, session: have.session };
     if before == me && !have.ended {
-        // A repeat: what it was told to fence, it is told again until it says that it did.
+        // This is a retry. Return the same fence targets until the gateway confirms that it has fenced them.
         return Ok((SingleResult::Fence(have.unfenced.clone()), Changed::No));
     }
     if seen < have.registered {
         return Err(superseded);
     }
-    // One that still had to fence others has written nothing.
+    // Add the previous session to the fence targets only if it may have writes in flight. It has none if it
+    // ended, or if it was still waiting to fence its own predecessors.
     if !have.ended && have.unfenced.is_empty() {
         have.unfenced.push(before);
     }
@@ -46,9 +49,11 @@ pub(super) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
     Ok((SingleResult::Fence(have.unfenced.clone()), Changed::Yes))
 }
 
-/// A session goes on under its gateway's next number if its initiator cannot have gone on elsewhere meanwhile: no
-/// later login took its nexus' place, and no session of the same initiator is, or was, on the volume over another
-/// node. With several paths the initiator may have changed to another one without a word to anybody.
+/// Moves a session to its gateway's new incarnation, unless the initiator may have failed over in the
+/// meantime.
+///
+/// Fails if a later login replaced the session. Also fails if the initiator has or had a session to the
+/// volume through another node, because multipath initiators switch paths without notice.
 pub(super) fn renew(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, was: GatewayId) -> Outcome {
     let superseded = CommandError::NoSuchSession { node: me.gateway.node, session: me.session.0 };
     let is_elsewhere = map.sessions.iter().any(|(k, s)| is_other_path((k, s), &key, me.gateway));
@@ -66,12 +71,14 @@ pub(super) fn renew(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, was:
     Ok((SingleResult::Fence(have.unfenced.clone()), Changed::Yes))
 }
 
-/// Whether a session is of the initiator of `key`, to the same volume, over another node than the gateway's.
+/// Returns true if a session has the same initiator and volume as `key` but uses a different node than
+/// `gateway`.
 fn is_other_path((other, session): (&SessionKey, &Session), key: &SessionKey, gateway: GatewayId) -> bool {
     other.volume == key.volume && session.gateway.node != gateway.node && other.initiator() == key.initiator()
 }
 
-/// Of the sessions that ended, the oldest beyond the limit are forgotten, and with each who came before it.
+/// Evicts the oldest ended session once there are more than `MAX_ENDED_SESSIONS`. Raises
+/// `sessions_forgotten`, so that logins older than the evicted session are still rejected.
 fn forget_old_ended(map: &mut ClusterMap) {
     let ended = map.sessions.iter().filter(|(_, s)| s.ended);
     if ended.clone().count() <= MAX_ENDED_SESSIONS {
@@ -81,7 +88,9 @@ fn forget_old_ended(map: &mut ClusterMap) {
     if let Some((key, registered)) = oldest
         && let Some(gone) = map.sessions.remove(&key)
     {
-        // The initiator's other sessions are not renewed any more: that one may have written later than they did.
+        // If the initiator has a session through another node, raise `sessions_forgotten` above every
+        // existing registration. `renew` then rejects that session, whose queued writes may be older than
+        // those of the evicted session.
         let is_path = |(k, s): (&SessionKey, &Session)| is_other_path((k, s), &key, gone.gateway);
         let until = if map.sessions.iter().any(is_path) { map.version + 1 } else { registered };
         map.sessions_forgotten = map.sessions_forgotten.max(until);
@@ -110,7 +119,8 @@ pub(super) fn end(
     session: SessionId,
     volume: VolumeId,
 ) -> Outcome {
-    // What it did not fence, the next session of this nexus must.
+    // Do not end a session that has unfenced predecessors, so that the next session of this nexus still
+    // fences them.
     let own =
         |s: &&mut Session| s.gateway == gateway && s.session == session && s.unfenced.is_empty() && !s.ended;
     let Some(have) = map.sessions.get_mut(&SessionKey { nexus, volume }).filter(own) else {

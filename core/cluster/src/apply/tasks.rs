@@ -1,4 +1,5 @@
-//! Tasks, and the images that they make. A task that fails takes with it what it was to make, in the same step: nothing half made stays.
+//! Command handlers for tasks and for the images that tasks create. When a task fails, the same command
+//! deletes the VM or image that it was creating.
 
 use super::{Changed, Outcome, access, check_limit, check_name, check_text, migration, vms, volumes};
 use crate::{
@@ -23,7 +24,7 @@ pub(super) fn begin(map: &mut ClusterMap, new: &NewTask, now: UnixSeconds) -> Re
     Ok(id)
 }
 
-/// A task that makes nothing has ended well.
+/// Records the success and the result of a task that creates no VM or image.
 pub(super) fn done(map: &mut ClusterMap, id: TaskId, result: String, now: UnixSeconds) -> Outcome {
     check_text("result", &result, MAX_ANSWER_BYTES)?;
     let task = map.tasks.get_mut(&id).ok_or(CommandError::NoSuchTask(id))?;
@@ -67,7 +68,8 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Its disks are there, the one with its seed among them.
+/// Marks the VM as fully created. Drops its first-boot configuration (`seed`) from the map, because the
+/// creation task has written it to a disk.
 fn finish_creation(vm: &mut Vm) {
     vm.creation_task = None;
     vm.seed = String::new();
@@ -113,7 +115,7 @@ pub(super) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
 
 fn remove_image(map: &mut ClusterMap, name: &str) -> Outcome {
     if let Some(image) = map.images.remove(name) {
-        // Its volume may be gone already.
+        // Ignore the error: the image's volume may already be deleted.
         let _ = volumes::delete_unused(map, image.volume);
     }
     Ok((SingleResult::Done, Changed::Yes))

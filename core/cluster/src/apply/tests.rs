@@ -1,4 +1,4 @@
-//! The table of commands: what each does, what it refuses, and that a repeat gets the same answer.
+//! Tests each command's effect, its error cases, and that a retry returns the same result.
 
 use crate::*;
 use alloc::{format, string::String, vec, vec::Vec};
@@ -61,7 +61,7 @@ fn create(name: &str, size: u64, copies: u8) -> Command {
     Command::CreateVolume { name: name.into(), size, copies, pool: "default".into(), created: UnixSeconds(5) }
 }
 
-/// `nodes` nodes that run, with a 10 GiB disk each.
+/// Returns a map with `nodes` running nodes, each with one 10 GiB disk.
 fn cluster(nodes: u16) -> ClusterMap {
     let mut map = ClusterMap::default();
     ok(&mut map, bootstrap(7));
@@ -165,7 +165,8 @@ fn a_disk_that_does_not_know_its_last_opening_is_a_new_incarnation_and_in_no_set
     let opened = |expect_nonce, new_nonce| Command::DiskOpened { disk, expect_nonce, new_nonce };
     let incarnation = |n| CommandResult::DiskIncarnation(DiskIncarnation(n));
     assert_eq!(ok(&mut map, opened(1, 50)), incarnation(1));
-    // A copy of the disk from before that opening.
+    // Open an outdated image of the disk, which still has the previous nonce. The disk must get a new
+    // incarnation.
     assert_eq!(ok(&mut map, opened(1, 60)), incarnation(2));
     let info = info(&map, 0);
     let now = ReplicaRef { node: NodeId(2), disk, incarnation: DiskIncarnation(2) };
@@ -201,7 +202,7 @@ fn copies_on_a_silent_disk_are_intact_but_unreachable() {
     let copy = ReplicaRef { node: NodeId(1), disk, incarnation };
     assert!(map.intact(&copy) && !map.reachable(&copy));
     assert!(refused(&mut map, create("other", 1 << 30, 3)).contains("in pool 'default': 2 (2 up)"));
-    // How much room it has does not make it answer.
+    // A free-space report does not clear the `Silent` state.
     ok(&mut map, Command::DiskFree { disk, size: 10 << 30, free: 0 });
     assert_eq!(map.disks[&disk].state, DiskState::Silent);
     ok(&mut map, says(false));
@@ -437,7 +438,7 @@ fn a_token_admits_one_node_once() {
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Node(NodeId(2)));
     assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: NodeId(2) }));
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Node(NodeId(2)), "the answer was lost");
-    // A join that is tried again has a key of its own. A node that has run is not taken over that way.
+    // A retried join presents a new key. The key can be replaced only until the node first starts.
     let again = |n| Command::UseToken {
         hash,
         now: UnixSeconds(99),
@@ -446,7 +447,8 @@ fn a_token_admits_one_node_once() {
     assert_eq!(ok(&mut map, again(10)), CommandResult::Node(NodeId(2)));
     assert_eq!(map.nodes[&NodeId(2)].key, KeyHash([10; 32]));
     ok(&mut map, started(2, 1));
-    // A node's key is no secret: whoever finds the token later could name it.
+    // Once the node has started, a retried join must fail even with the node's own key. Node keys are public,
+    // so anyone who finds the spent token could supply that key.
     for key in [10, 11] {
         assert_eq!(run(&mut map, again(key)), Err(CommandError::TokenUsed { by: NodeId(2) }));
     }
@@ -505,7 +507,7 @@ fn only_a_down_node_without_copies_can_be_removed() {
     assert!(!map.was_removed(idle));
     ok(&mut map, Command::RemoveNode { node: idle });
     assert!(map.was_removed(idle) && map.disks_of(idle).next().is_none());
-    // Neither its daemon nor its disk comes back by itself, and its number is given to nobody.
+    // The removed node's daemon and disk cannot rejoin, and its ID is not reused.
     assert_eq!(run(&mut map, started(idle.0, 9)), Err(CommandError::NoSuchNode(idle)));
     let disk = DiskId(u128::from(idle.0));
     let opened = Command::DiskOpened { disk, expect_nonce: 1, new_nonce: 2 };
@@ -530,12 +532,12 @@ fn only_a_lost_disk_without_copies_can_be_removed() {
     ok(&mut map, Command::DiskMissing { disk: idle, incarnation });
     ok(&mut map, remove(idle));
     assert_eq!(run(&mut map, remove(idle)), Err(CommandError::NoSuchDisk(idle)));
-    // What a deleted volume left on a disk that is gone is not waited for.
+    // Removing a disk also removes its copies from the tombstones of a deleted volume.
     ok(&mut map, Command::DeleteVolume { volume: VolumeId(1) });
     assert!(map.tombstones.values().any(|t| t.copies.iter().any(|c| c.disk == busy)));
     ok(&mut map, remove(busy));
     assert!(!map.tombstones.values().any(|t| t.copies.iter().any(|c| c.disk == busy)));
-    // The disk of a node that is away goes as well: it may be gone with its host.
+    // The disk of a down node can be removed too, because it may have been lost with its host.
     let last = DiskId(u128::from(members[0].node.0));
     down(&mut map, members[0].node);
     ok(&mut map, remove(last));
@@ -568,7 +570,7 @@ fn a_node_that_was_asked_to_stop_is_stopped_and_not_missing_until_it_starts_agai
     ok(&mut map, Command::NodeStopping { node, incarnation });
     ok(&mut map, Command::NodeDown { node, incarnation });
     assert_eq!(map.nodes[&node].state, NodeState::Stopped);
-    // It still answers for a moment; the failure detector notices later that it does not.
+    // The node must stay `Stopped`, even if it responds for a moment longer and is then reported down again.
     ok(&mut map, Command::NodeUp { node, incarnation });
     ok(&mut map, Command::NodeDown { node, incarnation });
     assert_eq!(map.nodes[&node].state, NodeState::Stopped);

@@ -1,4 +1,5 @@
-//! Join tokens: known by the hash of their secret, spent once. The admin token: known by its hash once it was replaced.
+//! Command handlers for single-use join tokens and for rotating the admin token. The map stores only hashes
+//! of the secrets.
 
 use super::{Changed, Outcome, check_limit, nodes};
 use crate::{
@@ -11,7 +12,8 @@ pub(super) fn create(map: &mut ClusterMap, hash: TokenHash, expires: UnixSeconds
         return Ok((SingleResult::Done, Changed::No));
     }
     if map.tokens.len() >= MAX_TOKENS {
-        // A spent token is kept only to answer a repeat; the ones that end first make room.
+        // Make room by evicting the spent token that expires first. Spent tokens are kept only to answer
+        // retried joins.
         let spent = map.tokens.iter().filter(|(_, t)| t.used.is_some());
         if let Some(oldest) = spent.min_by_key(|(_, t)| t.expires).map(|(h, _)| *h) {
             map.tokens.remove(&oldest);
@@ -25,8 +27,9 @@ pub(super) fn create(map: &mut ClusterMap, hash: TokenHash, expires: UnixSeconds
 pub(super) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new: NewNode) -> Outcome {
     let token = map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
     if let Some(by) = token.used {
-        // Tried again before the node ever ran. Once it has, the answer, which lets its reader into the cluster, is nobody's any more:
-        // everything else that is asked here can be known to anybody, and spent tokens lie about.
+        // Accept a spent token again only for the same node, and only until that node first starts. Otherwise
+        // anyone who finds the token could gain access to the cluster, because the other fields of the
+        // request are public.
         let is_repeat = |n: &&mut Node| {
             (&n.name, &n.address, n.incarnation) == (&new.name, &new.address, ProcessIncarnation(0))
         };
@@ -44,7 +47,7 @@ pub(super) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new
     }
     nodes::check_new(map, &new)?;
     let node = nodes::admit(map, new);
-    // Expired tokens are of no use to anyone.
+    // Prune expired tokens.
     map.tokens.retain(|h, t| *h == hash || t.expires > now);
     if let Some(token) = map.tokens.get_mut(&hash) {
         token.used = Some(node);
@@ -52,7 +55,8 @@ pub(super) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new
     Ok((SingleResult::Node(node), Changed::Yes))
 }
 
-/// Whoever knew the token before may have made join tokens with it.
+/// Replaces the admin token. Also revokes unused join tokens, because any holder of the old admin token may
+/// have created them.
 pub(super) fn rotate_admin(map: &mut ClusterMap, hash: TokenHash) -> Outcome {
     if map.admin_token == Some(hash) {
         return Ok((SingleResult::Done, Changed::No));

@@ -1,5 +1,7 @@
-//! Virtual machines: made, started, ended, deleted. Whoever gets a machine's disks gets all of them at once, under a generation that is
-//! never used again: the version of the map that says so.
+//! Command handlers for the life cycle of VMs.
+//!
+//! A process receives all of a VM's disks at once, under a new generation. The generation is the map version
+//! that records the change, so it is never reused.
 
 use super::volumes::{self, NewVolume};
 use super::{Changed, Outcome, check_limit, check_name, check_text, devices, migration, networks, tasks};
@@ -85,7 +87,7 @@ pub(super) fn check(what: &str, given: u64, min: u64, max: u64) -> Result<(), Co
     }
 }
 
-/// Makes a volume that belongs to a virtual machine or an image.
+/// Creates a volume that belongs to a VM or an image.
 pub(super) fn create_volume(
     map: &mut ClusterMap,
     disk: &NewDisk,
@@ -107,11 +109,11 @@ pub(super) fn delete(map: &mut ClusterMap, id: VmId) -> Outcome {
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Deletes a virtual machine, and the volumes that are its disks.
+/// Deletes a VM and the volumes that back its disks.
 pub(super) fn delete_with_disks(map: &mut ClusterMap, id: VmId) {
     let Some(vm) = map.vms.remove(&id) else { return };
     for volume in vm.definition.volumes() {
-        // One that is gone already is what was wanted.
+        // Ignore the error: the volume may already be deleted.
         let _ = volumes::delete_unused(map, volume);
     }
 }
@@ -123,7 +125,8 @@ pub(super) fn set_desired_state(
     now: UnixSeconds,
 ) -> Outcome {
     let vm = find(map, id)?;
-    // Whoever does not run has nothing to shut down.
+    // Turn a shutdown request into `Stopped` if the VM is not running, because there is no guest to shut
+    // down.
     let wanted =
         if wanted == DesiredState::ShutDown && vm.run.is_none() { DesiredState::Stopped } else { wanted };
     if vm.wanted == wanted {
@@ -134,7 +137,7 @@ pub(super) fn set_desired_state(
             vm.restart = now;
         }
         vm.wanted = wanted;
-        // Who starts it by hand does not wait for what came of earlier attempts.
+        // Reset the crash count, so that a manual start is not delayed by the backoff from earlier crashes.
         vm.ended.iter_mut().for_each(|ended| ended.crashes = 0);
     });
     Ok((SingleResult::Done, Changed::Yes))
@@ -166,7 +169,8 @@ pub(super) fn start(
     devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
-    // An earlier build, which does not know the field, has to come to the same map.
+    // Leave `vm.hardware` empty until the cluster has agreed on `Format::MIGRATION`. Older builds lack the
+    // field, and all nodes must compute the same map.
     let host = map.hosts.get(&node).filter(|_| map.format >= Format::MIGRATION);
     let hardware = host.map(|host| hardware(&host.qemu)).unwrap_or_default();
     change(map, id, |vm| {
@@ -176,7 +180,8 @@ pub(super) fn start(
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// What a QEMU's guests see of its version: `7.2` of `7.2.22`.
+/// Returns the part of a QEMU version that determines the guest's virtual hardware, such as `7.2` for
+/// `7.2.22`.
 fn hardware(qemu: &str) -> String {
     qemu.split('.').take(2).collect::<Vec<_>>().join(".")
 }
@@ -184,7 +189,8 @@ fn hardware(qemu: &str) -> String {
 pub(super) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Outcome {
     let Some(vm) = map.vms.get(&id) else { return Ok((SingleResult::Done, Changed::No)) };
     let Some(run) = vm.run.filter(|run| run.process == process) else {
-        // The other end of a move; or it was superseded, or this was said before.
+        // The exited process is not the VM's current one. Its exit matters only if it is the other side of a
+        // migration. Otherwise it was superseded or already reported.
         return Ok((SingleResult::Done, migration::other_ended(map, id, process, ended)));
     };
     if migration::try_roll_back(map, id, ended) {
@@ -212,18 +218,18 @@ pub(super) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Nobody may write to the volume from now on.
+/// Makes the volume read-only for all clients.
 pub(super) fn make_read_only(map: &mut ClusterMap, volume: VolumeId) {
     set_writer(map, volume, Some(ProcessId::NOBODY));
 }
 
-/// Somebody else may write to a volume from now on, under a new generation.
+/// Assigns write access to the volume under a new generation. `None` lets any client write.
 pub(super) fn set_writer(map: &mut ClusterMap, volume: VolumeId, process: Option<ProcessId>) {
     let generation = Generation(map.version + 1);
     map.writers.insert(volume, VolumeWriter { generation, process, next: None }.into());
 }
 
-/// Somebody else may write to all disks of a machine from now on, under a new generation.
+/// Assigns write access to all of the VM's disks under a new generation, and returns that generation.
 pub(super) fn assign_disks(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) -> Generation {
     let generation = Generation(map.version + 1);
     let vm = map.vms.get(&id);

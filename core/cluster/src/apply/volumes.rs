@@ -1,5 +1,5 @@
-//! Pools and volumes: created, grown, deleted. Copies are placed here, by the map as it is when the command is
-//! applied, so that every node places them alike.
+//! Command handlers for pools and volumes. Copies are placed when the command is applied, using only the map,
+//! so every node computes the same placement.
 
 use super::{Changed, Outcome, check_limit, check_name};
 use crate::mix::mix;
@@ -83,7 +83,7 @@ pub(super) fn delete(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     delete_unused(map, volume)
 }
 
-/// Deletes a volume that was somebody's who does not exist any more.
+/// Deletes a volume without checking whether a VM or image uses it.
 pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     if map.volumes.remove(&volume).is_none() {
         return Err(CommandError::NoSuchVolume(volume));
@@ -91,11 +91,12 @@ pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     let segments: Vec<Arc<SegmentInfo>> = map.segments_of(volume).cloned().collect();
     for info in segments {
         map.segments.remove(&info.key.segment);
-        // Every disk that may hold something of it, by its current name: a copy that is in S only, in an
-        // earlier incarnation of its disk, went with that.
+        // List only the segment's members in the tombstone, because no other live copy exists. A copy that
+        // appears only in the in-sync set S was lost with an earlier incarnation of its disk.
         let copies = &info.members;
         if !copies.is_empty() {
-            // Copies that were replaced may wait to be freed already.
+            // Extend the segment's tombstone instead of overwriting it, because it may already list replaced
+            // copies.
             let tombstone =
                 map.tombstones.entry(info.key).or_insert_with(|| Tombstone { copies: Vec::new() });
             tombstone.copies.extend(copies);
@@ -108,8 +109,8 @@ pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
 
 pub(super) fn segment_freed(map: &mut ClusterMap, segment: SegmentKey, disk: DiskId) -> Outcome {
     let Some(tombstone) = map.tombstones.get_mut(&segment) else {
-        // Segment ids are never reused: what has no tombstone and no segment was freed everywhere, and so was a copy
-        // that is not a member any more.
+        // No tombstone exists. If the segment is deleted or the disk is no longer a member, the copy was
+        // already freed, so accept the report as a retry. This is safe because segment IDs are never reused.
         let member = |s: &Arc<SegmentInfo>| s.key != segment || s.members.iter().any(|m| m.disk == disk);
         return match map.segments.get(&segment.segment).is_some_and(member) {
             true => Err(CommandError::NoSuchTombstone(segment)),
@@ -137,17 +138,21 @@ fn bad_size(size: u64) -> CommandError {
 }
 
 fn segment_count(size: u64) -> u32 {
-    // MAX_VOLUME_BYTES keeps this far below u32::MAX.
+    // The cast cannot truncate: `MAX_VOLUME_BYTES` keeps the count far below `u32::MAX`.
     size.div_ceil(SEGMENT_BYTES) as u32
 }
 
-/// With fewer copies in S than this, writes wait: 2 of 3, 1 of 2, 1 of 1 (replication.md H22).
+/// Returns the minimum size of the in-sync set S: 2 of 3 copies, 1 of 2, 1 of 1. Below this size, writes wait
+/// (replication.md H22).
 const fn min_copies(copies: u8) -> u8 {
     copies.div_ceil(2)
 }
 
-/// Volumes are thin, so a pool may promise more than it has, but not without a bound. Of what is too large for any pool
-/// the pool's bound is told all the same: who only heard the other one would be refused twice.
+/// Checks a volume size against the pool's overcommit limit and against `MAX_VOLUME_BYTES`. Volumes are
+/// thin-provisioned, so a pool may be overcommitted.
+///
+/// If both limits are exceeded, the error reports the pool's limit. Otherwise a user could reduce the size to
+/// `MAX_VOLUME_BYTES` and be rejected again.
 fn check_capacity(
     map: &ClusterMap,
     pool: &str,
@@ -157,11 +162,12 @@ fn check_capacity(
 ) -> Result<(), CommandError> {
     let raw: u64 = map.disks.values().filter(|d| d.pool == pool).map(|d| d.size).fold(0, u64::saturating_add);
     let others = map.volumes.values().filter(|v| v.pool == pool && Some(v.id) != instead_of);
-    // In bytes of disk, copies counted: volumes of one pool may differ in copies.
+    // Compute in raw bytes over all copies, because volumes in a pool may have different numbers of copies.
     let used_raw: u128 = others.map(|v| u128::from(v.size) * u128::from(v.copies)).sum();
     let asked_raw = u128::from(size) * u128::from(copies);
     let limit_raw = u128::from(raw) * u128::from(OVERCOMMIT);
-    // Of a pool without disks it is told that it has none.
+    // Skip the overcommit check for a pool without disks (`raw == 0`). Placement then fails with a clearer
+    // error about the missing disks.
     if used_raw + asked_raw <= limit_raw || raw == 0 {
         return if size <= MAX_VOLUME_BYTES { Ok(()) } else { Err(bad_size(size)) };
     }
@@ -201,7 +207,7 @@ fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, 
     for (index, members) in (first..).zip(plan) {
         let segment = SegmentId { volume, index };
         let owner = members[0].node;
-        // Copies are placed on nodes of the map only.
+        // The lookup cannot panic, because copies are placed only on nodes that are in the map.
         let owner_incarnation = map.nodes[&owner].incarnation;
         let info = SegmentInfo {
             key: SegmentKey { segment, incarnation: SegmentIncarnation(1) },
@@ -214,7 +220,8 @@ fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, 
     }
 }
 
-/// Of cluster and volume: initiators tell volumes of two clusters apart by it.
+/// Derives an ID from the cluster and the volume, so that initiators can distinguish volumes of different
+/// clusters.
 fn unique_id(cluster: ClusterId, volume: VolumeId) -> u64 {
     mix((cluster.0 >> 64) as u64 ^ cluster.0 as u64, volume.0)
 }

@@ -1,4 +1,5 @@
-//! A cluster of nodes with a disk each and one volume, and what stands in for its owners.
+//! Test fixtures: a cluster map with one disk per node and one volume, and helpers that act as segment
+//! owners.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use holdfast_cluster::*;
@@ -23,12 +24,11 @@ pub fn add_disk(map: &mut ClusterMap, node: u16, nth: u16) {
     apply(map, command).expect("a disk");
 }
 
-/// What is said of a node when it is admitted.
 pub fn new_node(n: u16) -> NewNode {
     NewNode { name: format!("n{n}"), address: format!("n{n}"), key: KeyHash([n as u8; 32]) }
 }
 
-/// `nodes` nodes with one disk each and a volume of `segments` segments, all active.
+/// Returns a map with `nodes` nodes, one disk per node, and a volume of `segments` activated segments.
 pub fn cluster(nodes: u16, copies: u8, segments: u64) -> ClusterMap {
     let mut map = ClusterMap::default();
     let name = |n: u16| format!("n{n}");
@@ -56,7 +56,7 @@ pub fn cluster(nodes: u16, copies: u8, segments: u64) -> ClusterMap {
     map
 }
 
-/// Stands in for the owners.
+/// Activates all pending grants, as the owners would.
 pub fn activate(map: &mut ClusterMap) {
     let segments: Vec<_> = map.segments.values().cloned().collect();
     for info in segments.iter().filter(|i| i.active.epoch != i.granted.epoch) {

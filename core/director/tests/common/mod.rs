@@ -1,4 +1,4 @@
-//! A cluster whose nodes all answer, and what carries out what its leader decides.
+//! Test fixtures: a healthy cluster map, and helpers that apply the leader's decisions.
 #![allow(dead_code, unused_imports, reason = "each test file uses its part")]
 
 #[path = "../../../cluster/tests/common/mod.rs"]
@@ -19,7 +19,7 @@ pub fn at(seconds: u64) -> Time {
     Time(seconds * 1_000_000_000)
 }
 
-/// Every node answers, and knows that format.
+/// Returns observations in which every node is alive and supports the format `knows`.
 pub fn all_alive(map: &ClusterMap, knows: Format) -> BTreeMap<NodeId, NodeObservation> {
     let alive = |run| NodeObservation { liveness: Liveness::Alive, run, max_format: knows };
     map.nodes.values().map(|n| (n.id, alive(n.incarnation))).collect()
@@ -30,7 +30,7 @@ pub fn apply_decision(map: &mut ClusterMap, decision: &Decision) -> DecisionOutc
     decision.outcome(&result)
 }
 
-/// Makes machines that are to run, on hosts of 1000 MiB.
+/// Gives every host 1000 MiB of memory, and creates VMs whose desired state is `Running`.
 pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
     let facts =
         HostCapabilities { cpus: 4, memory_mib: 1000, qemu: "7.2".into(), ..HostCapabilities::default() };

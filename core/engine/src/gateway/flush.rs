@@ -1,9 +1,9 @@
-//! Flushes of one session. Every completed write is on stable storage (WCE=0), so a flush has only to wait for
-//! the writes of its session that came before it and are not complete.
+//! Flush tracking for a session. Every completed write is already on stable storage (WCE=0), so a flush only
+//! waits for the session's earlier writes to complete.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
-/// The writes and flushes of one session that are not complete, by their place in the order of requests.
+/// A session's pending writes and flushes, identified by their request numbers in arrival order.
 #[derive(Debug, Default)]
 pub struct Flushes {
     writes: BTreeSet<u64>,
@@ -11,22 +11,20 @@ pub struct Flushes {
 }
 
 impl Flushes {
-    /// A write with this number came.
     pub fn write_began(&mut self, number: u64) {
         self.writes.insert(number);
     }
 
-    /// It is complete.
     pub fn write_ended(&mut self, number: u64) {
         self.writes.remove(&number);
     }
 
-    /// A flush with this number and tag came.
+    /// Queues a flush, which waits for all writes with a lower number.
     pub fn flush(&mut self, number: u64, tag: u64) {
         self.flushes.push_back((number, tag));
     }
 
-    /// The tag of the oldest flush, if every write before it is complete.
+    /// Removes the oldest flush and returns its tag, if all earlier writes are complete.
     pub fn take_complete(&mut self) -> Option<u64> {
         let &(number, tag) = self.flushes.front()?;
         if self.writes.first().is_some_and(|&first| first < number) {

@@ -1,16 +1,20 @@
-//! The gateway: carries initiators' requests to the owners of the segments, and waits.
+//! The gateway forwards initiators' requests to the segment owners and waits for the replies.
 //!
-//! A request to a volume is cut into parts, one to a segment ([`split`]). Each part has a [`RequestId`] that it
-//! keeps through every repeat, so that it takes effect at most once (replication.md H12). A part is sent to the
-//! segment's owner, and again whenever that owner may have lost it: another grant, a lost link, an answer
-//! "not the owner". Nothing here gives up: with no owner to send to, parts wait for one, so that an outage is a pause for
-//! initiators and no error. What is bounded is how much may wait: the sessions stop reading from their initiators at their limit.
+//! A volume request is split into parts that each address one segment ([`split`]). Each part keeps its
+//! [`RequestId`] across retries, so it takes effect at most once (replication.md H12). A part is resent
+//! whenever the owner may have lost it: after a new grant, a lost link or a `NotOwner` reply.
 //!
-//! A process of a virtual machine is served while control names it as the machine's: until then, and from then on when it names
-//! another one, its requests wait ([`Gateway::admit`]). What it has under way by then is refused by the segments' fences.
+//! The gateway never times out. Parts wait until an owner is available, so initiators see an outage as a
+//! pause instead of an error. The backlog is bounded, because sessions stop reading from their initiators
+//! when they reach their limit.
 //!
-//! Parts for one segment are sent in the order in which they came. The numbers of writes are bounded to a span,
-//! because owners remember them; reads are numbered apart, so that no write that waits holds them up.
+//! A VM process is served only while the control plane lists it as the VM's current process. Before and after
+//! that, its requests wait ([`Gateway::admit`]). The segments' fences reject any requests that a replaced
+//! process still has in flight.
+//!
+//! Parts for the same segment are sent in arrival order. The sequence numbers of writes stay within a window,
+//! because owners must remember them. Reads are numbered separately, so that blocked writes do not delay
+//! them.
 
 pub mod flush;
 pub mod split;
@@ -26,52 +30,51 @@ use holdfast_types::{
 };
 use traffic::{Io, VolumeTraffic};
 
-/// How long a part waits after "not the owner" or "busy" before it is sent again, unless the map changes first.
+/// Delay before a segment request is resent after a `NotOwner` or `Busy` reply. A new grant triggers the
+/// resend sooner.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
-/// How long a part may be unanswered before it is sent again although its owner did not change. A repeat of a
-/// part that still waits at its owner does no harm.
+/// Time after which an unanswered segment request is resent to the same owner. If the original is still
+/// pending there, the duplicate is harmless.
 const RESEND_AFTER: Duration = Duration::from_secs(5);
-/// The widest span between the lowest unanswered number and the highest one sent, per segment. Owners keep no
-/// more of a gateway's repeats than their window, which is wider.
+/// Maximum distance, per segment, between the lowest unanswered and the highest sent sequence number. Must
+/// not exceed the owners' deduplication window.
 const WRITE_SEQ_WINDOW: u64 = 512;
-/// Reads have numbers from here on. No owner remembers them.
+/// First sequence number for reads. Reads are numbered separately, so that they do not use up
+/// `WRITE_SEQ_WINDOW`. They need no such window, because owners deduplicate only writes.
 const READ_SEQ_BASE: u64 = 1 << 63;
 
-/// Where a segment's requests go.
+/// The destination of a segment's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The node that owns the segment, or is about to.
     pub owner: NodeId,
-    /// In which epoch.
     pub epoch: Epoch,
 }
 
-/// What the gateway wants done.
+/// An action that the gateway requests from the engine.
 #[derive(Debug)]
 pub enum GatewayOutput {
-    /// Send to the owner.
+    /// Sends a request to the segment's owner.
     Send {
         /// The owner's node.
         to: NodeId,
-        /// What.
         request: SegmentRequest,
     },
-    /// Ask control for a new number: this one is fenced.
+    /// Requests a new incarnation from the control plane, because the current one is fenced.
     Renew,
-    /// The session's initiator goes on elsewhere, and what it still has here is fenced.
+    /// The session's initiator has failed over to another gateway, and its remaining requests here are
+    /// fenced.
     Moved(SessionId),
-    /// Answer the session.
+    /// Delivers a result to the session.
     Complete {
-        /// Which.
         session: SessionId,
-        /// The tag that the session gave.
+        /// The session's tag for the request.
         tag: u64,
-        /// The answer.
         result: BlockResult,
     },
 }
 
-/// See the module's text.
+/// The state machine that splits volume requests, sends them to the segment owners and retries them.
 #[derive(Debug)]
 pub struct Gateway {
     id: GatewayId,
@@ -81,24 +84,23 @@ pub struct Gateway {
     next_request: u64,
     queues: BTreeMap<SegmentKey, Queue>,
     flushes: BTreeMap<SessionId, Flushes>,
-    /// Sessions whose requests get no number yet: their earlier nexus is still being fenced, or they are a process that its virtual
-    /// machine's disks do not belong to.
+    /// Sessions whose new requests are held back. Either an earlier session of the same initiator is still
+    /// being fenced, or the session is a VM process that is not the volume's current writer.
     held: BTreeSet<SessionId>,
-    /// Sessions of virtual machines' processes, and the generation under which each has been served last.
+    /// Sessions of VM processes, with the generation under which each was last served.
     processes: BTreeMap<SessionId, Generation>,
     traffic: BTreeMap<VolumeId, VolumeTraffic>,
-    /// When to look again at what was sent or refused; never later than needed.
+    /// Time of the next check for parts to resend. May be earlier than needed, but never later.
     wake: Option<Time>,
 }
 
-/// Who asks something of a volume.
+/// The origin of a request: its session, and the tag to reply with.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// The session.
     pub session: SessionId,
-    /// Its name for the request.
+    /// The session's ID for the request.
     pub tag: u64,
-    /// The generation of the volume's writers that a session has which is no virtual machine's process.
+    /// The writer generation to use if the session is not a VM process.
     pub generation: Generation,
 }
 
@@ -110,7 +112,7 @@ struct Request {
     session: SessionId,
     tag: u64,
     write: bool,
-    /// By part; None: not answered.
+    /// Result of each part, or `None` while the part is pending.
     results: Vec<Option<BlockResult>>,
     left: usize,
 }
@@ -119,13 +121,13 @@ struct Request {
 struct Queue {
     route: Option<Route>,
     next_seq: u64,
-    /// How many reads had a number of this run.
+    /// Number of read sequence numbers assigned in this incarnation.
     reads: u64,
-    /// Parts that have a number, sent or to be sent, in the order of their numbers.
+    /// Requests to this segment that have a sequence number, whether sent or not.
     parts: BTreeMap<RequestId, Part>,
-    /// Parts that wait for a number.
+    /// Requests to this segment that wait for a sequence number.
     waiting: VecDeque<Part>,
-    /// Of `parts`, those that are to be sent (again).
+    /// IDs of the entries in `parts` that must be sent or resent.
     unsent: BTreeSet<RequestId>,
 }
 
@@ -136,15 +138,17 @@ struct Part {
     session: SessionId,
     generation: Generation,
     op: SegmentOp,
-    /// To whom and when it was sent last.
+    /// Route and time of the last transmission.
     sent: Option<(Route, Time)>,
     not_before: Time,
-    /// A write that its initiator gave up: if no owner can have it, none gets it.
+    /// True for a write that its initiator abandoned. The write is sent again only if an owner may already
+    /// have it.
     abandoned: bool,
 }
 
 impl Part {
-    /// Leaves of a write a read in the same place, whose answer tells that the segment is served.
+    /// Replaces an abandoned write with a one-sector read at the same offset. The request then changes
+    /// nothing, but still completes only when the segment is available (docs/decisions/0033).
     fn replace_with_read(&mut self) {
         let (offset, _) = self.op.span();
         (self.op, self.abandoned) = (SegmentOp::Read { offset, len: SECTOR_BYTES as u32 }, false);
@@ -153,14 +157,15 @@ impl Part {
 }
 
 impl Queue {
-    /// The next number for a part.
+    /// Allocates the next sequence number for a read or a write.
     fn number(&mut self, read: bool) -> u64 {
         let (base, count) = if read { (READ_SEQ_BASE, &mut self.reads) } else { (0, &mut self.next_seq) };
         *count += 1;
         base + *count
     }
 
-    /// Takes a part's number back: nothing is in the log under it, nor ever will be. The part goes on under another one.
+    /// Requeues a part so that it gets a new sequence number. The caller must know that the old `id` is not
+    /// in the segment's log and can never enter it. Otherwise a write could be applied twice.
     fn requeue(&mut self, id: RequestId) {
         let Some(mut part) = self.parts.remove(&id) else { return };
         self.unsent.remove(&id);
@@ -173,7 +178,7 @@ impl Queue {
 }
 
 impl Gateway {
-    /// A gateway that sends nothing until control has numbered its run.
+    /// Creates a gateway that sends nothing until the control plane has assigned it an incarnation.
     pub fn new(node: NodeId) -> Self {
         Self {
             id: GatewayId { node, incarnation: ProcessIncarnation(0) },
@@ -190,40 +195,44 @@ impl Gateway {
         }
     }
 
-    /// Control numbered this run, or gave a fenced gateway a new number. Parts that were sent keep their ids: only
-    /// the owner knows whether they took effect. Call `send_all` next.
+    /// Sets the incarnation that the control plane assigned at startup or after a fence. Call `send_all`
+    /// next.
+    ///
+    /// Parts that were already sent keep their IDs, because only the owner knows whether they took effect.
     pub fn renew(&mut self, incarnation: ProcessIncarnation) {
         self.id.incarnation = incarnation;
         self.started = true;
         self.queues.values_mut().for_each(|q| (q.next_seq, q.reads) = (0, 0));
     }
 
-    /// This run, and whether control has numbered it.
+    /// Returns the gateway's ID, and whether its incarnation is currently valid.
     pub fn id(&self) -> (GatewayId, bool) {
         (self.id, self.started)
     }
 
-    /// This run's number is void: nothing more is sent under it.
+    /// Stops sending under the current incarnation and requests a new one.
     pub fn end_incarnation(&mut self, out: &mut Vec<GatewayOutput>) {
         if core::mem::take(&mut self.started) {
             out.push(GatewayOutput::Renew);
         }
     }
 
-    /// Requests of this session that were not sent yet wait for `release`.
+    /// Holds back the session's unsent requests until `release` is called.
     pub fn hold(&mut self, session: SessionId) {
         self.held.insert(session);
     }
 
-    /// They go on.
+    /// Resumes a session that was held.
     pub fn release(&mut self, now: Time, session: SessionId, out: &mut Vec<GatewayOutput>) {
         if self.held.remove(&session) {
             self.send_all(now, out);
         }
     }
 
-    /// The session is a process of a virtual machine. Its requests go out under this generation; None: another process has the
-    /// machine's disks, or none has yet. [`Generation::NONE`]: the machine moves to it, so that it may read what another one writes.
+    /// Marks the session as a VM process and sets the generation of its requests.
+    ///
+    /// `None` holds the requests, because another process or no process holds the VM's disks.
+    /// [`Generation::NONE`] marks a migration target, which may only read while the source still writes.
     pub fn admit(
         &mut self,
         now: Time,
@@ -252,13 +261,13 @@ impl Gateway {
         self.send_all(now, out);
     }
 
-    /// Whether the session has a request that is not answered.
+    /// Returns true if the session has an unanswered request.
     pub fn has_requests(&self, session: SessionId) -> bool {
         self.requests.values().any(|r| r.session == session)
     }
 
-    /// Takes a request of a session. `size` is the volume's, None when it does not exist; `key` names its
-    /// segments' incarnations.
+    /// Accepts a request from a session. `volume` is the ID and the size, which is `None` if the volume does
+    /// not exist. `key` maps a segment to its current incarnation.
     pub fn submit(
         &mut self,
         now: Time,
@@ -315,9 +324,12 @@ impl Gateway {
         }
     }
 
-    /// The initiator gave a request up, and goes on, over another node even, when that is answered: a write must have
-    /// ended by then, or never land (replication.md H13). One that was sent may be on its way for as long as packets get lost;
-    /// what became of it only an owner knows, and is asked as for any other. One that was not sent never is.
+    /// Handles a request that the initiator has abandoned.
+    ///
+    /// Once the request completes, the initiator may continue through another node. A write must therefore
+    /// have finished by then, or never take effect (replication.md H13). A write that was already sent is
+    /// retried until an owner reports its outcome, because it could otherwise arrive at any later time. An
+    /// unsent write is never sent.
     pub fn abandon(&mut self, now: Time, session: SessionId, tag: u64, out: &mut Vec<GatewayOutput>) {
         let mut requests = self.requests.iter_mut();
         let Some((&number, request)) = requests.find(|(_, r)| (r.session, r.tag) == (session, tag)) else {
@@ -337,7 +349,7 @@ impl Gateway {
         self.send_all(now, out);
     }
 
-    /// Takes an owner's answer.
+    /// Handles a reply from an owner.
     pub fn reply(&mut self, now: Time, reply: SegmentReply, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&reply.segment) else { return };
         let again = match reply.result {
@@ -347,7 +359,8 @@ impl Gateway {
                 return out.extend(moved.map(GatewayOutput::Moved));
             }
             SegmentResult::Failed(error) => {
-                // The part has gone to a later owner since, which may carry it out: its answer counts.
+                // Ignore the failure if the part has since been sent to a later owner, which may still
+                // execute it.
                 let sent = queue.parts.get(&reply.id).and_then(|p| p.sent);
                 if sent.is_some_and(|(route, _)| route.epoch > reply.epoch) {
                     return;
@@ -355,12 +368,14 @@ impl Gateway {
                 Ok(Err(error))
             }
             SegmentResult::Superseded { by } => {
-                // One that was sent again under a later generation since is answered again.
+                // Ignore the rejection if the part has since been resent under generation `by` or later. The
+                // resend gets its own reply.
                 let part = queue.parts.get(&reply.id).filter(|part| part.generation < by);
                 match part.map(|part| part.session) {
                     None => return,
                     Some(session) if self.processes.contains_key(&session) => {
-                        // What it asks waits until its disks are its own again, or it ends.
+                        // Hold the requests of a VM process instead of failing them. They wait until the
+                        // process is the volume's writer again or exits.
                         self.held.insert(session);
                         queue.requeue(reply.id);
                         return self.send(now, reply.segment, out);
@@ -370,8 +385,9 @@ impl Gateway {
             }
             SegmentResult::NotOwner | SegmentResult::Busy => Err(now + RETRY_AFTER),
             SegmentResult::Fenced => {
-                // It is not in the log and never will be under this id. It goes on under the new run's id once
-                // control gave one, if its session is still there then.
+                // Requeue the part, because the gateway is fenced and the part can never enter the log under
+                // its old ID. It is resent once the control plane has assigned a new incarnation, if its
+                // session still exists.
                 queue.requeue(reply.id);
                 if reply.id.gateway == self.id {
                     self.end_incarnation(out);
@@ -396,7 +412,7 @@ impl Gateway {
         }
     }
 
-    /// The segment's requests go another way from now on.
+    /// Sets the destination of a segment's requests, and resends pending parts if it changed.
     pub fn route(&mut self, now: Time, segment: SegmentKey, route: Route, out: &mut Vec<GatewayOutput>) {
         let queue = self.queues.entry(segment).or_default();
         if queue.route != Some(route) {
@@ -407,9 +423,10 @@ impl Gateway {
         }
     }
 
-    /// The segment does not exist any more in that incarnation.
+    /// Fails all requests to a segment that no longer exists in this incarnation.
     pub fn segment_removed(&mut self, now: Time, segment: SegmentKey, out: &mut Vec<GatewayOutput>) {
-        // One that only became smaller counts anew.
+        // Drop the traffic counters of the segment's volume. If the volume still has other segments, its
+        // counters restart from zero.
         self.traffic.remove(&segment.segment.volume);
         let Some(queue) = self.queues.remove(&segment) else { return };
         for part in queue.parts.into_values().chain(queue.waiting) {
@@ -417,7 +434,7 @@ impl Gateway {
         }
     }
 
-    /// The link to a node came up or went down. What was sent over a link that is lost is sent again.
+    /// Handles a link that came up or went down. Parts that were sent over a lost link are resent.
     pub fn link(&mut self, now: Time, node: NodeId, up: bool, out: &mut Vec<GatewayOutput>) {
         if up {
             self.links.insert(node);
@@ -427,8 +444,8 @@ impl Gateway {
         self.peer_up(now, node, out);
     }
 
-    /// A node's answers come over another connection than before: what was sent to it may have been answered over that
-    /// and be lost. It counts as not sent, and is sent again once it can be.
+    /// Handles a new incoming connection from `node`. Replies on the old connection may be lost, so all parts
+    /// sent to that node are resent when possible.
     pub fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Vec<GatewayOutput>) {
         for queue in self.queues.values_mut() {
             let lost = |p: &Part| p.sent.is_some_and(|(route, _)| route.owner == node);
@@ -439,8 +456,10 @@ impl Gateway {
         }
     }
 
-    /// A session ended: its requests are not repeated and not answered any more. A write of it that an owner has
-    /// already may still take effect, but never after a later request of this gateway to the same segment.
+    /// Drops the requests of a closed session, without further retries or replies.
+    ///
+    /// A write that an owner already has may still take effect, but never after a later request from this
+    /// gateway to the same segment.
     pub fn session_closed(&mut self, now: Time, session: SessionId, out: &mut Vec<GatewayOutput>) {
         self.flushes.remove(&session);
         self.held.remove(&session);
@@ -456,7 +475,7 @@ impl Gateway {
         }
     }
 
-    /// Sends again what waited long enough.
+    /// Resends the parts whose retry time has passed.
     pub fn timer(&mut self, now: Time, out: &mut Vec<GatewayOutput>) {
         self.wake = None;
         let mut next: Option<Time> = None;
@@ -479,22 +498,22 @@ impl Gateway {
         self.send_all(now, out);
     }
 
-    /// When `timer` is next to be called.
+    /// Returns the time when `timer` must next be called.
     pub fn next_timer(&self) -> Option<Time> {
         self.wake
     }
 
-    /// How many requests wait for an answer.
+    /// Returns the number of unanswered requests.
     pub fn in_flight(&self) -> usize {
         self.requests.len()
     }
 
-    /// What volumes had to do here, since they were first asked for something.
+    /// Returns each volume's I/O counters, accumulated since its first request through this gateway.
     pub fn traffic(&self) -> impl Iterator<Item = (VolumeId, VolumeTraffic)> {
         self.traffic.iter().map(|(volume, traffic)| (*volume, *traffic))
     }
 
-    /// Sends everything that is to be sent.
+    /// Sends the ready parts of all segments.
     pub fn send_all(&mut self, now: Time, out: &mut Vec<GatewayOutput>) {
         let keys: Vec<SegmentKey> = self.queues.keys().copied().collect();
         for key in keys {
@@ -502,7 +521,8 @@ impl Gateway {
         }
     }
 
-    /// Numbers what waits, as far as the span allows, and sends every part that is to be sent.
+    /// Assigns sequence numbers to a segment's waiting parts, as far as the window allows, and sends all
+    /// ready parts.
     fn send(&mut self, now: Time, key: SegmentKey, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&key) else { return };
         if !self.started {
@@ -519,11 +539,14 @@ impl Gateway {
                 .filter(|(r, _)| r.gateway == id && r.seq < READ_SEQ_BASE)
                 .map_or(queue.next_seq + 1, |(r, _)| r.seq)
         };
-        // A write under this run's number says that none from before is repeated (holdfast_replication::repeats).
+        // Hold back new writes while a write of an earlier gateway incarnation is unanswered. A new write
+        // makes the owner forget the earlier incarnation and ignore its retries (see
+        // `holdfast_replication::dedup`).
         let earlier = queue.parts.keys().take_while(|r| r.gateway != id).any(|r| r.seq < READ_SEQ_BASE);
         while !queue.waiting.is_empty() {
             let in_span = queue.next_seq + 1 - lowest(queue).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
-            // Parts of held sessions stay where they are; the others keep their order.
+            // Pick the oldest waiting part that may be sent. Parts of held sessions are skipped and stay in
+            // the queue.
             let free = |p: &Part| self.held.is_empty() || !self.held.contains(&p.session);
             let only_reads =
                 |p: &Part| p.generation == Generation::NONE && self.processes.contains_key(&p.session);
@@ -545,7 +568,8 @@ impl Gateway {
                 return true;
             }
             part.sent = Some((route, now));
-            // Parts of an earlier run stand apart from this run's numbers: nothing below them is claimed.
+            // Send `low` as 0 for a part of an earlier gateway incarnation, because `low` refers to the
+            // current incarnation's sequence numbers.
             let low = if request_id.gateway == id { low } else { 0 };
             let request = SegmentRequest {
                 id: *request_id,

@@ -1,7 +1,7 @@
-//! A volume's request cut into requests to its segments, and their results put together again.
+//! Splits a volume request into segment requests, and joins their results.
 //!
-//! A part never crosses a segment and never carries more than one record's data. The parts are independent:
-//! SBC-4 promises no atomicity over several blocks, so the request is good when all of them are
+//! A part never crosses a segment boundary and never carries more data than one record. The parts are
+//! independent, because SBC-4 promises no atomicity across blocks. The request succeeds if all parts succeed
 //! (replication.md H18).
 
 use alloc::vec::Vec;
@@ -12,16 +12,16 @@ use holdfast_types::{
     SEGMENT_BYTES, StatusRange,
 };
 
-/// A piece of a request: for which segment of the volume, and what to do there.
+/// The part of a request that addresses a single segment.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Piece {
     /// The segment's index in the volume.
     pub segment: u32,
-    /// Offsets in it are relative to its start.
+    /// The operation, with offsets relative to the start of the segment.
     pub op: SegmentOp,
 }
 
-/// Checks `request` against the volume's size and cuts it. A flush has no pieces.
+/// Validates `request` against the volume size and splits it. A flush has no pieces.
 pub fn split(request: BlockRequest, volume_size: u64) -> Result<Vec<Piece>, BlockError> {
     let (offset, len) = extent_of(&request);
     let sector = SECTOR_BYTES as u64;
@@ -72,7 +72,8 @@ fn extent_of(request: &BlockRequest) -> (u64, u64) {
     }
 }
 
-/// The range cut at segment borders and at multiples of `most` bytes: (segment, offset in it, length).
+/// Splits a range at segment boundaries and at multiples of `most` bytes. Yields
+/// `(segment, offset in segment, length)`.
 fn spans(offset: u64, len: u64, most: u64) -> impl Iterator<Item = (u32, u64, u64)> {
     let (mut at, end) = (offset, offset + len);
     core::iter::from_fn(move || {
@@ -87,7 +88,7 @@ fn spans(offset: u64, len: u64, most: u64) -> impl Iterator<Item = (u32, u64, u6
     })
 }
 
-/// Hands out pieces of a list of buffers without copying.
+/// A cursor that takes slices from a list of buffers without copying.
 struct Cursor {
     pieces: Vec<Bytes>,
     piece: usize,
@@ -111,7 +112,8 @@ impl Cursor {
     }
 }
 
-/// Puts the results of a request's parts together: the first failure in the order of the range, or all data.
+/// Joins the results of a request's parts. Returns the first failure in offset order, or else the combined
+/// data.
 pub fn join(results: Vec<BlockResult>) -> BlockResult {
     let mut data = Vec::new();
     let mut status: Vec<StatusRange> = Vec::new();

@@ -1,4 +1,4 @@
-//! The gateway against a scripted owner.
+//! Tests the gateway against a scripted owner.
 
 use super::*;
 use alloc::vec;
@@ -102,7 +102,7 @@ fn requests_are_resent_when_the_owner_reconnects() {
     assert!(out.is_empty());
     gateway.peer_up(Time(1), NodeId(2), &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
-    // While nothing reaches it, that waits for the link.
+    // While the owner is unreachable, the resend waits for the link.
     gateway.link(Time(2), NodeId(2), false, &mut Vec::new());
     out.clear();
     gateway.peer_up(Time(3), NodeId(2), &mut out);
@@ -136,7 +136,8 @@ fn a_fenced_run_goes_on_under_its_new_id() {
     assert_eq!(request.id.gateway.incarnation, ProcessIncarnation(8));
 }
 
-/// The owner forgets the earlier run by the first write of the new one.
+/// A new incarnation must not write until the previous incarnation's writes are answered. Its first write
+/// makes the owner forget the previous incarnation and ignore its retries.
 #[test]
 fn writes_of_a_new_incarnation_wait_for_those_of_the_previous_one() {
     let mut gateway = started();
@@ -275,7 +276,7 @@ fn a_failure_counts_only_when_no_later_owner_was_asked_since() {
     gateway.route(Time(1), key(0), route(3, 2), &mut Vec::new());
     assert!(answer(&mut gateway, 1, no_space()).is_empty());
     assert_eq!(answer(&mut gateway, 1, SegmentResult::Ok(BlockReply::Done)).len(), 1);
-    // The next request has the next number: the one that failed is not repeated.
+    // A failed request is not retried, and the next request gets the next sequence number.
     gateway.route(Time(2), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 2);
     let out = answer(&mut gateway, 2, no_space());
@@ -373,11 +374,13 @@ fn a_process_is_served_only_while_its_machines_disks_are_its_own() {
     assert_eq!(generations(&write(&mut gateway, 2)), [5]);
     admit(&mut gateway, None);
     assert!(write(&mut gateway, 3).is_empty(), "another process has them");
-    // What it had under way is refused, and waits as well.
+    // The owner rejects the VM process's two writes in flight. The gateway must keep them pending instead of
+    // failing them.
     assert!(answer(&mut gateway, 1, SegmentResult::Superseded { by: Generation(8) }).is_empty());
     assert!(answer(&mut gateway, 2, SegmentResult::Superseded { by: Generation(8) }).is_empty());
     assert_eq!(gateway.in_flight(), 3, "no request has failed");
-    // The other one, the target of a migration, did not come up.
+    // The process gets its disks back under a new generation, as after a failed migration. All three pending
+    // writes must be sent with that generation.
     assert_eq!(generations(&admit(&mut gateway, Some(9))), [9, 9, 9]);
     assert!(admit(&mut gateway, Some(9)).is_empty(), "that is no news");
 }

@@ -1,29 +1,28 @@
-//! What initiators had done by this node, volume by volume, in numbers that only count up. What failed is not among it.
+//! Monotonic per-volume counters of the initiator I/O through this node. Failed requests are not counted.
 
 use alloc::collections::BTreeMap;
 use holdfast_types::{BlockRequest, Duration, VolumeId};
 
-/// Requests of one kind.
+/// Counters for one kind of request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// How many were answered.
+    /// Number of successful requests.
     pub requests: u64,
-    /// What they read or wrote.
+    /// Total bytes read or written.
     pub bytes: u64,
-    /// How long they took together.
+    /// Sum of the request latencies.
     pub time: Duration,
 }
 
-/// Everything that a volume was asked for. Flushes and questions about its layout are neither.
+/// Read and write counters of a volume. Flushes and allocation status queries are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VolumeTraffic {
-    /// Reads.
     pub reads: Traffic,
-    /// Writes, and what else changes it.
+    /// All requests that modify the volume.
     pub writes: Traffic,
 }
 
-/// What a request adds once it is answered.
+/// The amount that a request adds to the counters when it succeeds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Io {
     pub(super) is_read: bool,
@@ -36,7 +35,7 @@ impl Io {
             BlockRequest::Read { len, .. } => (true, u64::from(*len)),
             BlockRequest::Write { data, .. } => (false, data.iter().map(|piece| piece.len() as u64).sum()),
             BlockRequest::CompareAndWrite { data, .. } => (false, data.len() as u64),
-            // What is only marked as empty takes no bandwidth.
+            // Zeroing a range transfers no data.
             BlockRequest::Zero { .. } => (false, 0),
             BlockRequest::Flush | BlockRequest::Status { .. } => return None,
         };

@@ -1,6 +1,8 @@
-//! What is new in a map. A cluster has tens of thousands of segments, and when a host fails or comes back control changes them a few
-//! hundred at a time: with each map only what changed is acted upon, and everything only where that depends on more than the
-//! segments themselves.
+//! Computes the difference between two cluster maps.
+//!
+//! A cluster has tens of thousands of segments. When a host fails or returns, the control plane changes a few
+//! hundred of them at a time. The engine therefore reconciles only the changed segments, unless a node or a
+//! local disk has changed too.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,15 +10,15 @@ use core::iter;
 use holdfast_cluster::{ClusterMap, Disk};
 use holdfast_types::{NodeId, ReplicaRef, SegmentInfo, SegmentKey};
 
-/// What of a map is to be acted upon.
+/// The parts of a cluster map that the engine must reconcile.
 #[derive(Debug, Default)]
 pub(crate) struct MapDiff {
-    /// All there is: copies that are not listed in it are ended.
+    /// True if `infos` lists all segments. Replicas that are not listed are then stopped.
     pub(crate) is_everything: bool,
     pub(crate) infos: Vec<Arc<SegmentInfo>>,
-    /// Segments that do not exist any more in that incarnation.
+    /// Segment incarnations that no longer exist.
     pub(crate) gone: Vec<SegmentKey>,
-    /// Segments of which copies on this node are to be freed.
+    /// Segments whose local copies must be freed.
     pub(crate) freed: Vec<SegmentKey>,
 }
 
@@ -26,7 +28,7 @@ impl MapDiff {
         Self { is_everything: true, infos, gone, freed: map.tombstones.keys().copied().collect() }
     }
 
-    /// What is in `map` and was not in `before`.
+    /// Returns the changes from `before` to `map`.
     pub(crate) fn since(before: &ClusterMap, map: &ClusterMap, node: NodeId) -> Self {
         let mut changed = MapDiff::default();
         let mut old = before.segments.iter().peekable();
@@ -49,7 +51,8 @@ impl MapDiff {
                 changed.freed.push(*key);
             }
         }
-        // Whether a copy of this node's counts, and where requests may go, is told by these.
+        // Reconcile all segments if any node or local disk has changed. These determine which local copies
+        // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);
         let disks = |map: &ClusterMap| map.disks_of(node).map(of_disk).collect::<Vec<_>>();
         match before.nodes == map.nodes && disks(before) == disks(map) {
@@ -131,7 +134,7 @@ mod tests {
         after.tombstones.insert(key(4, 1), of(&[NodeId(2)]));
         let gone = vec![key(0, 1), key(3, 1), key(4, 1)];
         assert_eq!(changed(&before, &after), (vec![1, 3, 7], gone, vec![key(0, 1)]));
-        // What was to be freed already is not said again, also when others have freed theirs.
+        // A known tombstone is not listed again, even when other nodes free their copies.
         let mut later = after.clone();
         later.tombstones.insert(key(0, 1), of(&[ME]));
         assert_eq!(changed(&after, &later), (vec![], vec![], vec![]));

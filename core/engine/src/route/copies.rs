@@ -1,4 +1,4 @@
-//! The owners and replicas of segments on this node: calling them, and carrying out what they order.
+//! Calls the owners and replicas on this node, and executes their outputs.
 
 use crate::Engine;
 use crate::Work;
@@ -15,36 +15,37 @@ use holdfast_types::{
     SegmentKey, SessionId, StoreOrder, StoreOutcome, Time,
 };
 
-/// The machines of this node's copies.
+/// The owners and replicas that run on this node.
 #[derive(Default)]
 pub struct Copies {
     pub(crate) owners: BTreeMap<SegmentKey, OwnedSegment>,
     pub(crate) replicas: BTreeMap<(SegmentKey, DiskId), Replica>,
-    /// Owners that were called since the last pump.
+    /// Segments whose owner was called since the last `Engine::pump`, and may have records to send.
     pub(crate) touched: BTreeSet<SegmentKey>,
-    /// What all owners keep for copies that are behind.
+    /// Total bytes that all owners retain for lagging copies.
     retained_bytes: usize,
-    /// What all of them have under way for their resyncs.
+    /// Total number of resync operations (extent transfers and comparisons) that all owners have in flight.
     resync_ops_in_flight: usize,
-    /// When something came last that a client waits for, of whatever segment.
+    /// Arrival time of the last client I/O for any segment.
     pub(crate) last_client_activity: Option<Time>,
-    /// What those that are gone counted: counters never fall.
+    /// Counters of stopped owners and replicas, kept so that the totals never decrease.
     past: CopyTimes,
-    /// Replicas that are gone numbered their orders below this.
+    /// A store operation number above all those that stopped replicas have used. New replicas start here, so
+    /// that they do not mistake a late outcome for their own.
     pub(crate) first_unused_number: u64,
 }
 
-/// What the copies of this node counted since the process began.
+/// Latency counters of this node's owners and replicas since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct CopyTimes {
-    /// Where the time of the writes went that this node ordered.
+    /// Latency breakdown of the writes that this node sequenced as owner.
     pub writes: WriteTimes,
-    /// How long records took to become durable on this node, whoever ordered them.
+    /// Time that records from any owner took to become durable on this node.
     pub records: RecordTimes,
 }
 
 impl Copies {
-    /// Ends the machines of copies; which these were.
+    /// Stops the replicas in the range `among` for which `which` is true, and returns their keys.
     pub(crate) fn end_replicas(
         &mut self,
         among: impl RangeBounds<(SegmentKey, DiskId)>,
@@ -59,7 +60,7 @@ impl Copies {
         ended.map(note).collect()
     }
 
-    /// Ends the machine of an owner.
+    /// Removes and returns a segment's owner, and updates the node-wide totals.
     pub(crate) fn end_owner(&mut self, segment: SegmentKey) -> Option<OwnedSegment> {
         let owned = self.owners.remove(&segment)?;
         self.retained_bytes -= owned.owner.retained_bytes();
@@ -68,7 +69,7 @@ impl Copies {
         Some(owned)
     }
 
-    /// See [`CopyTimes`].
+    /// Returns the combined counters of all running and stopped owners and replicas.
     pub(crate) fn times(&self) -> CopyTimes {
         let mut times = self.past;
         self.owners.values().for_each(|o| times.writes.add(&o.owner.times()));
@@ -81,18 +82,18 @@ impl Copies {
 pub(crate) struct OwnedSegment {
     pub(crate) owner: Owner,
     pub(crate) epoch: Epoch,
-    /// The disk with this node's own copy.
+    /// The disk that holds the local copy.
     pub(crate) disk: DiskId,
-    /// Checks that were asked for.
+    /// Numbers of the pending check requests.
     pub(crate) checks: Vec<u64>,
-    /// Fences against sessions that were asked for and are not committed.
+    /// Numbers of the requested session fences that are not committed yet.
     pub(crate) fences: BTreeSet<u64>,
-    /// Gateways whose fence was asked for.
+    /// Gateways against which a fence has already been requested.
     pub(crate) fenced: BTreeSet<GatewayId>,
 }
 
 impl Engine {
-    /// Calls a segment's owner, if it is on this node, and carries out what it orders.
+    /// Calls a segment's owner, if it is on this node, and executes its outputs.
     pub(crate) fn with_owner(
         &mut self,
         now: Time,
@@ -119,7 +120,8 @@ impl Engine {
 
     pub(crate) fn pump_owner(&mut self, now: Time, segment: SegmentKey, out: &mut Outputs) {
         self.with_owner(now, segment, out, |owner, o| owner.pump(now, o));
-        // Pumping is not being touched; what its orders bring about is.
+        // Clear the mark that `with_owner` has just set; otherwise `Engine::pump` would loop forever. Any
+        // work that results from the owner's outputs sets the mark again.
         self.copies.touched.remove(&segment);
     }
 
@@ -151,7 +153,8 @@ impl Engine {
             }
             OwnerOutput::CheckProgress { .. } => {}
             OwnerOutput::Fenced { number } => {
-                // Those against dead gateways have no number and nobody who waits.
+                // Report only session fences, which are listed in `fences`. No caller waits for a fence
+                // against a dead gateway.
                 if self.copies.owners.get_mut(&segment).is_some_and(|o| o.fences.remove(&number)) {
                     out.push(Output::SessionFenced { number, done: true });
                 }
@@ -168,7 +171,7 @@ impl Engine {
         }
     }
 
-    /// Calls a copy on this node, if it is here, and carries out what it orders.
+    /// Calls a replica, if it is on this node, and executes its outputs.
     pub(crate) fn with_replica(
         &mut self,
         now: Time,
@@ -205,7 +208,7 @@ impl Engine {
         self.with_store(now, copy.1, out, |store, o| store.order(now, copy.0, token, order, o));
     }
 
-    /// What came of an order goes back to whoever gave it.
+    /// Passes a store outcome to the replica or owner that issued the operation.
     pub(crate) fn stored(
         &mut self,
         now: Time,
@@ -226,7 +229,7 @@ impl Engine {
         }
     }
 
-    /// Control's answer to a proposal goes back to the owner that made it, if it is still there.
+    /// Passes the control plane's response to the owner that made the proposal, if that owner still exists.
     pub(crate) fn proposed(
         &mut self,
         now: Time,
@@ -240,12 +243,12 @@ impl Engine {
         }
     }
 
-    /// Whether this node has told control that it ends.
+    /// Returns true if this node has notified the control plane that it is stopping.
     fn is_stopping(&self) -> bool {
         self.map.nodes.get(&self.config.node).is_some_and(|n| n.state == NodeState::Stopped)
     }
 
-    /// Calls the gateway and carries out what it wants.
+    /// Calls the gateway and executes its outputs.
     pub(crate) fn with_gateway(
         &mut self,
         out: &mut Outputs,
@@ -255,7 +258,8 @@ impl Engine {
         call(&mut self.gateway, &mut actions);
         for action in actions {
             match action {
-                // A node that is about to end is fenced for good: what it has still goes on at another one.
+                // Do not renew the fenced gateway of a node that is stopping. Its remaining I/O continues
+                // through another node.
                 GatewayOutput::Renew if self.is_stopping() => {}
                 GatewayOutput::Renew => out.push(Output::RenewGateway),
                 GatewayOutput::Moved(session) => self.work.push_back(Work::Moved(session)),
@@ -267,7 +271,7 @@ impl Engine {
         }
     }
 
-    /// Puts a fence into a segment's log, if this node owns it.
+    /// Appends a session fence to a segment's log, if this node owns the segment.
     pub(crate) fn fence_session(
         &mut self,
         now: Time,
@@ -299,8 +303,8 @@ impl Engine {
         self.with_owner(now, segment, out, |owner, o| owner.start_check(now, pace, o));
     }
 
-    /// Proposes another owner for everything that this node owns: of the live nodes that hold a copy of S, the one
-    /// that owns least, if there is one whose disk is not slow.
+    /// Proposes a new owner for every segment that this node owns. The candidates are live nodes with an
+    /// in-sync copy. Prefers nodes whose disk is not slow, and then the node that owns the fewest segments.
     pub(crate) fn hand_over(&mut self, now: Time, out: &mut Outputs) {
         let owned: Vec<SegmentKey> = self.copies.owners.keys().copied().collect();
         let mut load = self.map.owned_by_node();

@@ -1,5 +1,6 @@
-//! This node's disks: a store for each, opened when the disk is attached and used once control accepted the
-//! opening (replication.md H20).
+//! The stores of this node's disks. A store is opened when its disk is attached. Its copies are used only
+//! after the control plane has accepted the nonce of that opening. This detects a disk that was rolled back
+//! to an older state (replication.md H20).
 
 use crate::Engine;
 use crate::io::{DiskOpen, EngineEvent, Output, Outputs};
@@ -14,34 +15,34 @@ use holdfast_types::{DiskDone, DiskId, DiskIncarnation, SegmentKey, Time};
 #[derive(Default)]
 pub struct Disks {
     pub(crate) slots: BTreeMap<DiskId, Slot>,
-    /// Stores that were called since the last pump.
+    /// Disks whose store was called since the last `Engine::pump`, and may have a batch to write.
     touched: BTreeSet<DiskId>,
 }
 
-/// A disk.
+/// An attached disk and its store.
 pub(crate) struct Slot {
     pub(crate) store: Store,
     pub(crate) phase: DiskPhase,
 }
 
-/// How far a disk is.
+/// The progress of opening a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskPhase {
-    /// Its store reads or writes its own metadata.
+    /// The store is reading or writing its metadata.
     Opening,
-    /// Open; control has to accept this opening before its copies count.
+    /// The store is open. Its copies are used only once the cluster map lists the disk with this incarnation
+    /// and nonce.
     Opened {
-        /// The content's generation.
         incarnation: DiskIncarnation,
-        /// The nonce of this opening.
+        /// A random value that is generated each time the disk is opened.
         boot_nonce: u64,
     },
-    /// Refused when it was opened.
+    /// The store refused to open the disk.
     Refused,
 }
 
 impl Engine {
-    /// A disk is there: open it or format it.
+    /// Opens or formats a newly attached disk.
     pub(crate) fn disk_attached(
         &mut self,
         now: Time,
@@ -65,12 +66,12 @@ impl Engine {
         self.store_outputs(now, disk, orders, out);
     }
 
-    /// A disk did what was ordered.
+    /// Passes a completed disk operation to the disk's store.
     pub(crate) fn disk_done(&mut self, now: Time, disk: DiskId, done: DiskDone, out: &mut Outputs) {
         self.with_store(now, disk, out, |store, o| store.disk_done(now, done, o));
     }
 
-    /// Calls a disk's store and carries out what it orders.
+    /// Calls a disk's store and executes its outputs.
     pub(crate) fn with_store(
         &mut self,
         now: Time,
@@ -126,7 +127,8 @@ impl Engine {
         }
     }
 
-    /// Others are to own what this node owns with a copy on that disk.
+    /// Notifies the owners whose local copy is on `disk` that the disk hangs (`silent`) or has recovered.
+    /// Owners on a hung disk request a takeover.
     fn disk_silent(&mut self, now: Time, disk: DiskId, silent: bool, out: &mut Outputs) {
         let owned = self.copies.owners.iter().filter(|(_, owned)| owned.disk == disk);
         for segment in owned.map(|(segment, _)| *segment).collect::<Vec<_>>() {
@@ -142,7 +144,7 @@ impl Engine {
         }
     }
 
-    /// Writes back what is committed now, for a clean stop.
+    /// Starts to write back all committed data, for a clean shutdown.
     pub(crate) fn checkpoint(&mut self, now: Time, out: &mut Outputs) {
         let disks: Vec<DiskId> = self.disks.slots.keys().copied().collect();
         for disk in disks {
@@ -150,29 +152,31 @@ impl Engine {
         }
     }
 
-    /// Whether every store has written back what was committed when [`crate::Input::Checkpoint`] came.
+    /// Returns true if every store has written back the data that was committed when
+    /// [`crate::Input::Checkpoint`] arrived.
     pub fn is_checkpointed(&self) -> bool {
         self.disks.slots.values().all(|s| s.phase == DiskPhase::Refused || s.store.is_checkpointed())
     }
 
-    /// Whether the copies on this disk count: it is open, and control has accepted this opening of it and does not take it for
-    /// lost.
+    /// Returns the disk's incarnation if its copies may be used. The disk must be open, and the cluster map
+    /// must list it with the same incarnation and boot nonce, and not as failed.
     pub(crate) fn disk_in_use(&self, disk: DiskId) -> Option<DiskIncarnation> {
         let DiskPhase::Opened { incarnation, boot_nonce } = self.disks.slots.get(&disk)?.phase else {
             return None;
         };
         let entry = self.map.disks.get(&disk)?;
         let is_it = entry.boot_nonce == boot_nonce && entry.incarnation == incarnation;
-        // An operator may have said that it is lost while it serves: nobody counts on what it has any more.
+        // Check the state in the map too, because an operator can declare a disk lost while it is still
+        // working.
         (is_it && entry.state != DiskState::Failed).then_some(incarnation)
     }
 
-    /// Each disk with how far it is and what it holds.
+    /// Returns the phase and space usage of each disk.
     pub fn disk_usage(&self) -> Vec<(DiskId, DiskPhase, Usage)> {
         self.disks.slots.iter().map(|(disk, s)| (*disk, s.phase, s.store.usage())).collect()
     }
 
-    /// How many extents of the disk the segment's copy has.
+    /// Returns the number of extents that the segment's copy uses on `disk`.
     pub fn extents_of(&self, segment: SegmentKey, disk: DiskId) -> u64 {
         self.disks.slots.get(&disk).map_or(0, |s| s.store.extents_of(segment))
     }

@@ -1,9 +1,12 @@
-//! Initiators that connect before this node knows what there is to serve. The socket may be older than the daemon
-//! (systemd keeps it), and a daemon that restarts has a map of before at best: to say "no such volume" by that would
-//! be a lie that initiators believe. So such a connection waits, silent, until control has numbered this run, which
-//! brings a map with everything in it that was answered before; then it is opened as if it had come that moment.
+//! Handles initiators that connect before this node knows its exports.
 //!
-//! A node that was never let into its cluster has no such moment in sight: there a login is answered that way.
+//! Initiators can connect while the daemon is starting, because systemd keeps the listening socket open. The
+//! daemon then has at best a stale cluster map, and could wrongly reply "no such volume". An early connection
+//! therefore waits without a response until the control plane has registered this daemon incarnation. The map
+//! then includes all earlier acknowledged changes, and the session opens as if it had just connected.
+//!
+//! A node that has never been admitted to its cluster cannot expect a registration, so it rejects logins with
+//! that reason.
 
 use crate::Engine;
 use crate::io::{ConnectionInfo, Output, Outputs};
@@ -12,11 +15,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{CloseReason, ConnectionId, Time};
 
-/// So many may wait. With more, the one that has waited longest is turned away: it is the likeliest to be gone,
-/// which cannot be seen while nothing is read from it.
+/// Maximum number of connections that wait for the node to become ready. Beyond it, the oldest is closed,
+/// because its client is the most likely to have given up. Waiting sockets are not read, so an actual
+/// disconnect goes unnoticed.
 const MAX_EARLY_CONNECTIONS: usize = 256;
 
-/// Connections that wait, in the order in which they came.
+/// Connections that wait for the node to become ready, in arrival order.
 #[derive(Default)]
 pub struct EarlyConnections {
     waiting: BTreeMap<ConnectionId, Waiting>,
@@ -24,30 +28,30 @@ pub struct EarlyConnections {
 
 struct Waiting {
     opening: ConnectionInfo,
-    /// What came before the shell stopped reading.
+    /// Data received before the shell stopped reading.
     bytes: Vec<Bytes>,
 }
 
 impl EarlyConnections {
-    /// Keeps what an initiator sent. False: it is not one of these.
+    /// Buffers data from a waiting connection. Returns false if the connection is not waiting.
     pub(crate) fn buffer(&mut self, connection: ConnectionId, bytes: &Bytes) -> bool {
         let waiting = self.waiting.get_mut(&connection);
         waiting.map(|w| w.bytes.push(bytes.clone())).is_some()
     }
 
-    /// It is gone.
+    /// Removes a connection that was closed.
     pub(crate) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.remove(&connection);
     }
 }
 
 impl Engine {
-    /// Whether a login can be answered by what there is.
+    /// Returns true if the node knows enough to respond to a login.
     fn can_answer(&self) -> bool {
         self.incarnation.is_some() || self.exports.not_joined
     }
 
-    /// An initiator connected.
+    /// Opens a session for a new connection, or queues the connection if the node is not ready.
     pub(crate) fn session_opened(
         &mut self,
         now: Time,
@@ -67,7 +71,8 @@ impl Engine {
         }
     }
 
-    /// This node was never let into its cluster, and who asks is to be told.
+    /// Records that this node has never been admitted to its cluster, so that logins are rejected with that
+    /// reason.
     pub(crate) fn not_joined(&mut self, now: Time, out: &mut Outputs) {
         if self.map.version == 0 && self.incarnation.is_none() {
             self.exports.not_joined = true;
@@ -75,7 +80,7 @@ impl Engine {
         }
     }
 
-    /// What waited is served.
+    /// Opens sessions for all waiting connections and replays their buffered data.
     pub(crate) fn open_early(&mut self, now: Time, out: &mut Outputs) {
         for (connection, waiting) in core::mem::take(&mut self.early.waiting) {
             self.open_session(now, connection, waiting.opening, out);
@@ -100,7 +105,7 @@ pub(crate) mod tests {
     use holdfast_types::{NodeId, ProcessIncarnation, VolumeId};
 
     pub(crate) const CLIENT: ConnectionId = ConnectionId(1);
-    /// NBD_OPT_GO for the export "demo" after the client's flags.
+    /// The client's side of an NBD handshake: its flags, then NBD_OPT_GO for the export "demo".
     const GO: &[u8] = b"\0\0\0\x03IHAVEOPT\0\0\0\x07\0\0\0\x0a\0\0\0\x04demo\0\0";
     const GREETING: &[u8] = b"NBDMAGICIHAVEOPT\0\x03";
 
@@ -132,7 +137,8 @@ pub(crate) mod tests {
         Input::Map(Arc::new(map))
     }
 
-    /// What the engine says to one connection, and whether it ends it.
+    /// Feeds `inputs` to the engine. Returns the bytes sent to the connection `to`, and whether it was
+    /// closed.
     pub(crate) fn feed(engine: &mut Engine, inputs: Vec<Input>, to: ConnectionId) -> (Vec<u8>, bool) {
         let mut out = Outputs::new();
         inputs.into_iter().for_each(|input| engine.handle(Time(1), input, &mut out));
@@ -165,7 +171,7 @@ pub(crate) mod tests {
         login_on(CLIENT)
     }
 
-    /// The type of the first reply to the option.
+    /// Returns the type of the first option reply.
     pub(crate) fn reply_type(bytes: &[u8]) -> u32 {
         let reply = bytes.strip_prefix(GREETING).unwrap_or(bytes);
         u32::from_be_bytes(reply[12..16].try_into().expect("four bytes"))
@@ -176,7 +182,8 @@ pub(crate) mod tests {
         let mut engine = engine();
         assert_eq!(feed(&mut engine, login(), CLIENT), (vec![], false));
         assert!(!engine.wants_input(CLIENT), "no more is read from it");
-        // What a restarted node remembers may lack a volume that was made meanwhile.
+        // The client must keep waiting when the node loads its stored map, which may lack a volume that was
+        // created while the node was down.
         assert_eq!(feed(&mut engine, vec![map(&[])], CLIENT), (vec![], false));
         let inputs = vec![map(&["demo"]), Input::Started(ProcessIncarnation(2))];
         let (bytes, closed) = feed(&mut engine, inputs, CLIENT);

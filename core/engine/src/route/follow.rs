@@ -1,9 +1,10 @@
-//! Ownership follows the I/O: a segment whose requests come nearly all through another node, which holds a
-//! copy of it, is given to that node, so that its reads are local and its writes save a round trip.
+//! Moves ownership to the source of the I/O.
 //!
-//! A pure measure: requests are counted by node in windows of a second; a move is proposed after two windows in
-//! a row with the same answer, and not again for a while, so that machines that share a volume do not make it
-//! wander.
+//! If nearly all requests for a segment come from another node that holds a copy, that node becomes the
+//! owner. Its reads are then local, and its writes save a round trip.
+//!
+//! Requests are counted per node in one-second windows. A move is proposed when the same node dominates two
+//! consecutive windows. A cooldown follows, so that clients that share a volume do not make ownership bounce.
 
 use crate::Engine;
 use crate::io::Outputs;
@@ -12,16 +13,18 @@ use alloc::vec::Vec;
 use holdfast_types::{Duration, GrantReason, NodeId, SegmentKey, Time};
 
 const WINDOW: Duration = Duration::from_secs(1);
-/// Fewer requests than this in a window say nothing.
+/// Minimum number of requests that a segment must receive in a `WINDOW` for that window to count towards an
+/// ownership move.
 const MIN_REQUESTS: u64 = 16;
-/// The share of requests, in percent, that must come from one node.
+/// The share of a segment's requests, in percent, that must come from one node for ownership to move there.
 const SHARE_PERCENT: u64 = 90;
-/// Windows in a row that must agree.
+/// Number of consecutive windows in which the same node must reach `SHARE_PERCENT` before ownership moves
+/// there.
 const WINDOWS_TO_MOVE: u32 = 2;
-/// How long a segment stays after a proposed move.
+/// Minimum time between two proposals to move a segment's ownership.
 const COOLDOWN: Duration = Duration::from_secs(10);
 
-/// Where the requests of each owned segment come from.
+/// Request counts by source node for each segment that this node owns.
 #[derive(Debug, Default)]
 pub struct IoSourceTracker {
     segments: BTreeMap<SegmentKey, Counts>,
@@ -36,23 +39,23 @@ struct Counts {
 }
 
 impl IoSourceTracker {
-    /// A request for a segment came from a node.
+    /// Counts a request for `segment` from the node `from`.
     pub fn note(&mut self, now: Time, segment: SegmentKey, from: NodeId) {
         *self.segments.entry(segment).or_default().by_node.entry(from).or_insert(0) += 1;
         self.window_ends.get_or_insert(now + WINDOW);
     }
 
-    /// The segment is not owned here any more.
+    /// Drops the counts of a segment that this node no longer owns.
     pub fn forget(&mut self, segment: SegmentKey) {
         self.segments.remove(&segment);
     }
 
-    /// When the window ends.
+    /// Returns the end of the current window, or `None` while idle.
     pub fn next_timer(&self) -> Option<Time> {
         self.window_ends
     }
 
-    /// Ends the window: which segments should move to which node.
+    /// Ends the current window and returns the segments that should move, with their target nodes.
     pub fn end_window(&mut self, now: Time) -> Vec<(SegmentKey, NodeId)> {
         let mut moves = Vec::new();
         let mut busy = false;

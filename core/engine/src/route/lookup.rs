@@ -1,27 +1,29 @@
-//! Initiators that ask for what this node's map does not have. It may be some milliseconds older than the answer to whoever
-//! made the volume, and there are initiators that never repeat a login after "no such target". So control is asked for
-//! the newest map first: a volume is refused only when a map as new as the question has none. Without a majority of
-//! control such a question waits.
+//! Handles initiators that request a volume that the local cluster map lacks.
 //!
-//! One look is under way at a time, for all who asked before it began, so that whoever asks for names that do not exist
-//! costs control no more than that.
+//! A new volume may reach the local map a few milliseconds after its creation was confirmed. Some initiators
+//! never retry a login after "no such target". The engine therefore first fetches the newest map from the
+//! control plane. A volume is refused only if a map at least as recent as the query lacks it. The query waits
+//! while the control plane has no majority.
+//!
+//! At most one refresh is in flight, and it serves all queries that arrived before it started. This bounds
+//! the control plane load from clients that request nonexistent names.
 
 use crate::Engine;
 use crate::io::{Output, Outputs};
 use alloc::collections::BTreeSet;
 use holdfast_types::{ConnectionId, Time};
 
-/// Sessions with a question.
+/// Sessions that wait for a refresh of the cluster map.
 #[derive(Default)]
 pub struct VolumeLookups {
-    /// They asked before the look that is under way began.
+    /// Sessions served by the refresh in flight, or `None` if there is no refresh.
     in_flight: Option<BTreeSet<ConnectionId>>,
-    /// The next look is for these.
+    /// Sessions that wait for the next refresh.
     next: BTreeSet<ConnectionId>,
 }
 
 impl Engine {
-    /// A session asks.
+    /// Queues a session for the next map refresh, and starts it if none is in flight.
     pub(crate) fn request_map_refresh(&mut self, connection: ConnectionId, out: &mut Outputs) {
         self.lookups.next.insert(connection);
         self.start_map_refresh(out);
@@ -34,7 +36,8 @@ impl Engine {
         }
     }
 
-    /// The look has ended. Whom it did not help asks again.
+    /// Resumes the sessions that waited for the finished refresh. Sessions that are still unresolved request
+    /// another.
     pub(crate) fn map_refresh_done(&mut self, now: Time, found: bool, out: &mut Outputs) {
         for connection in self.lookups.in_flight.replace(BTreeSet::new()).unwrap_or_default() {
             self.session_map_refresh_done(now, connection, found, out);

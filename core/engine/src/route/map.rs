@@ -1,4 +1,5 @@
-//! What control says: which copies this node holds, what it owns, where requests go, which gateways are dead.
+//! Applies updates from the control plane: this node's copies and owned segments, request routes, and dead
+//! gateways.
 
 use crate::Engine;
 use crate::gateway::Route;
@@ -16,7 +17,8 @@ use holdfast_types::{
 };
 
 impl Engine {
-    /// Control numbered this run. Its first gateway has the same number.
+    /// Starts to serve once the control plane has registered this daemon incarnation. The gateway uses the
+    /// same number as its first incarnation.
     pub(crate) fn started(&mut self, now: Time, incarnation: ProcessIncarnation, out: &mut Outputs) {
         self.incarnation = Some(incarnation);
         self.gateway_renewed(now, incarnation, out);
@@ -24,15 +26,17 @@ impl Engine {
         self.open_early(now, out);
     }
 
-    /// Control gave this node's gateway a new number.
+    /// Switches the gateway to a new incarnation from the control plane.
     pub(crate) fn gateway_renewed(&mut self, now: Time, run: ProcessIncarnation, out: &mut Outputs) {
-        // Sessions that have to be registered first are held before the gateway sends anything.
+        // Call `register_all` before `send_all`. It holds back the sessions that must not send anything until
+        // they are registered under the new incarnation.
         self.gateway.renew(run);
         self.register_all(now, out);
         self.with_gateway(out, |gateway, o| gateway.send_all(now, o));
     }
 
-    /// A newer map. An older one, which a follower may offer after a restart of its leader, is passed over.
+    /// Applies a new cluster map. Ignores an older map, which a follower may deliver after its leader has
+    /// restarted.
     pub(crate) fn map_changed(&mut self, now: Time, map: Arc<ClusterMap>, out: &mut Outputs) {
         if map.version <= self.map.version {
             return;
@@ -50,7 +54,7 @@ impl Engine {
         self.reconcile(now, &changed, out);
     }
 
-    /// Brings copies, owners and routes in line with the map. Idempotent.
+    /// Reconciles all replicas, owners and routes with the map. Idempotent.
     pub(crate) fn refresh(&mut self, now: Time, out: &mut Outputs) {
         let everything = MapDiff::everything(&self.map, Vec::new());
         self.reconcile(now, &everything, out);
@@ -113,8 +117,11 @@ impl Engine {
         }
     }
 
-    /// Only a tombstone frees a copy; that a segment is absent from a map never does (replication.md H19). Control hears
-    /// of it when the copy is gone durably: after a crash before that it is found on the disk and given up again.
+    /// Frees the local copies that have a tombstone. Absence from the map never frees a copy (replication.md
+    /// H19).
+    ///
+    /// The control plane is notified once the removal is durable. If the node crashes before that, the
+    /// tombstone remains and the copy is freed after the restart.
     fn free_deleted(&mut self, now: Time, map: &ClusterMap, changed: &MapDiff, out: &mut Outputs) {
         let node = self.config.node;
         for (key, tombstone) in changed.freed.iter().filter_map(|key| Some((key, map.tombstones.get(key)?))) {
@@ -143,7 +150,8 @@ impl Engine {
         }
         let own = grant.set.iter().find(|r| r.node == self.config.node);
         let Some(own) = own.filter(|r| self.copies.replicas.contains_key(&(info.key, r.disk))) else {
-            // Its disk is not open yet; `refresh` comes back when it is.
+            // Do not start the owner yet, because the local copy's disk is not open. `refresh` runs again
+            // when it is.
             return;
         };
         let mut orders = Vec::new();
@@ -172,7 +180,8 @@ impl Engine {
         self.follow.forget(segment);
     }
 
-    /// What a dead gateway sent and is not in the log never will be (replication.md R9).
+    /// Fences dead gateways in all owned segments, so that their unlogged writes never enter the log
+    /// (replication.md R9).
     fn fence_dead_gateways(&mut self, now: Time, map: &ClusterMap, out: &mut Outputs) {
         let dead = |gateway| gateway_is_dead(map, gateway);
         let owned = self.copies.owners.iter().flat_map(|(segment, owned)| {
@@ -183,7 +192,7 @@ impl Engine {
         }
     }
 
-    /// Puts a fence against a gateway into the log of a segment that this node owns, once.
+    /// Appends a gateway fence to the log of an owned segment, unless that fence was already requested.
     pub(crate) fn fence_gateway(
         &mut self,
         now: Time,
@@ -198,7 +207,8 @@ impl Engine {
         }
     }
 
-    /// The nodes that may be given the segment: others, up, with a link to them and a copy of S that can be reached.
+    /// Returns the other nodes that could own the segment. They must be up and connected, and hold a
+    /// reachable in-sync copy.
     pub(crate) fn owner_candidates<'a>(&'a self, info: &'a SegmentInfo) -> impl Iterator<Item = NodeId> + 'a {
         let up = |n: &NodeId| self.map.nodes.get(n).is_some_and(|n| n.state == NodeState::Up);
         let is_other = move |n: &NodeId| *n != self.config.node && up(n) && self.links.contains(n);
@@ -206,7 +216,8 @@ impl Engine {
     }
 }
 
-/// Whether a gateway's number is void: its node was declared down under it, or has a later one.
+/// Returns true if a gateway incarnation is no longer valid, because its node was declared down or has a
+/// later incarnation.
 pub(crate) fn gateway_is_dead(map: &ClusterMap, gateway: GatewayId) -> bool {
     map.nodes.get(&gateway.node).is_none_or(|node| gateway.incarnation.0 < node.highest_incarnation)
 }

@@ -1,4 +1,4 @@
-//! Peers: frames in and out, links, and which part of this node a message is for.
+//! Exchanges frames with peers, tracks links, and dispatches messages to local components.
 
 use crate::io::{EngineEvent, Lane, Output, Outputs};
 use crate::route::map::gateway_is_dead;
@@ -9,7 +9,7 @@ use holdfast_replication::{Body, Envelope, Message, SegmentReply, SegmentRequest
 use holdfast_types::{Epoch, NodeId, Time};
 
 impl Engine {
-    /// A frame of a peer whose identity was verified.
+    /// Decodes and delivers a frame from an authenticated peer.
     pub(crate) fn frame(
         &mut self,
         now: Time,
@@ -26,20 +26,20 @@ impl Engine {
         }
     }
 
-    /// Sends a message to a node; to this one without the wire.
+    /// Sends a message to a node. Messages to the local node bypass encoding and the network.
     pub(crate) fn send(&mut self, to: NodeId, message: Message, out: &mut Outputs) {
         if to == self.config.node {
             return self.work.push_back(Work::Message(message));
         }
         if !self.links.contains(&to) {
-            // Whoever sent it hears of the link when it is back, and sends again.
+            // Drop the message. The sender is notified when the link is back, and resends it.
             return;
         }
         let lane = if message.is_bulk() { Lane::Bulk } else { Lane::Io };
         out.push(Output::Send { to, lane, frame: wire::encode(&message) });
     }
 
-    /// Gives a message to the part that it is for.
+    /// Dispatches a message to the owner, replica or gateway that it addresses.
     pub(crate) fn deliver(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
         if is_client_io(&message) {
             self.copies.last_client_activity = Some(now);
@@ -51,7 +51,7 @@ impl Engine {
                 self.with_owner(now, envelope.segment, out, |owner, o| owner.receive(now, from, envelope, o));
             }
             Message::Replication(envelope) => {
-                // A copy that this node does not have (yet): the owner asks again.
+                // If this node does not have the copy yet, the message is dropped and the owner retries.
                 let copy = (envelope.segment, envelope.replica.disk);
                 self.with_replica(now, copy, out, |replica, o| replica.receive(now, from, envelope, o));
             }
@@ -64,7 +64,8 @@ impl Engine {
             let reply = SegmentReply { id, segment, epoch: Epoch(0), result: SegmentResult::NotOwner };
             return self.send(from, Message::Reply(reply), out);
         }
-        // Its node was declared down since: whatever comes under that number comes late.
+        // If a write comes from a dead gateway incarnation, fence that incarnation first, so that the owner
+        // rejects the stale write.
         if !request.op.is_read() && gateway_is_dead(&self.map, request.id.gateway) {
             self.fence_gateway(now, request.segment, request.id.gateway, out);
         }
@@ -72,7 +73,7 @@ impl Engine {
         self.with_owner(now, request.segment, out, |owner, o| owner.request(now, from, request, o));
     }
 
-    /// The link to a peer came up or went down.
+    /// Notifies the owners and the gateway that the link to a peer came up or went down.
     pub(crate) fn link_changed(&mut self, now: Time, node: NodeId, up: bool, out: &mut Outputs) {
         if up {
             self.links.insert(node);
@@ -87,7 +88,7 @@ impl Engine {
     }
 }
 
-/// Whether a client waits for what the message brings about: this node has better things to do than to compare copies.
+/// Returns true if the message is part of client I/O, which has priority over checks and resyncs.
 fn is_client_io(message: &Message) -> bool {
     match message {
         Message::Request(_) => true,

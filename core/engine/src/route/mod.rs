@@ -1,4 +1,4 @@
-//! The engine's routes: a file for each kind of neighbour.
+//! The engine's routing logic, with one module per kind of component or input.
 
 mod changed;
 pub mod copies;

@@ -1,5 +1,7 @@
-//! Initiators' sessions: their bytes go to the protocol's machine, its requests to the gateway, the answers back.
-//! A session outlives every loss of peers and of quorum: its requests wait at the gateway.
+//! Initiator sessions. Passes received bytes to the protocol state machine, its requests to the gateway, and
+//! the results back.
+//!
+//! A session survives any loss of peers or quorum; its requests wait at the gateway.
 
 use crate::io::{ConnectionInfo, EngineEvent, FrontEndKind, Output, Outputs, Registration};
 use crate::timers::TimerKey;
@@ -14,42 +16,45 @@ use holdfast_types::{
     SegmentKey, SessionId, SessionLogin, SessionOutput, Time, VolumeId,
 };
 
-/// The sessions of this node, by connection. A session's id is its connection's number.
+/// The sessions of this node, by connection. A session's ID equals its connection's ID.
 #[derive(Default)]
 pub struct Sessions {
     open: BTreeMap<ConnectionId, Session>,
-    /// Sessions that hung up while requests were under way. An initiator has limits of its own: a
-    /// kernel fails a command after some sessions that did not bring it further, but a login it repeats for as long as it
-    /// takes. So its next login is answered when the volume serves again (docs/decisions/0033).
+    /// Sessions that disconnected with requests in flight. Their next login is answered only when the volume
+    /// is available again (docs/decisions/0033).
+    ///
+    /// Delaying the login avoids I/O errors. The Linux initiator retries a login indefinitely, but fails a
+    /// command after several sessions without progress.
     unanswered: BTreeSet<SessionKey>,
 }
 
-/// So many of `unanswered` are kept, without those that control has ended. Beyond them a login is answered at once.
+/// Maximum number of entries in `Sessions::unanswered`. If a disconnected session does not fit, its next
+/// login is answered immediately instead of being delayed.
 const MAX_UNANSWERED: usize = 1024;
 
 struct Session {
     front: FrontEnd,
     kind: FrontEndKind,
     login: Option<SessionLogin>,
-    /// What tells the initiator that it is logged in, while that is held back.
+    /// The login response, while it is being held back.
     held_output: Option<Vec<Bytes>>,
-    /// The version of the map that was known at the login.
+    /// The local map version at the time of the login.
     seen: u64,
-    /// As control knows it, or is about to.
+    /// The session's completed or pending registration with the control plane.
     registration: Option<Registration>,
-    /// The gateway's number under which control said that it is registered.
+    /// The gateway incarnation under which the control plane confirmed the registration.
     registered: Option<GatewayId>,
     requests: u64,
 }
 
-/// A protocol's machine. Both speak alike to the engine.
+/// The state machine of a protocol. Both protocols have the same interface to the engine.
 enum FrontEnd {
     Iscsi(alloc::boxed::Box<holdfast_iscsi::Session>),
     Nbd(alloc::boxed::Box<holdfast_nbd::Session>),
 }
 
 impl FrontEnd {
-    /// In NBD the server speaks first.
+    /// Sends the server greeting, which only NBD has.
     fn start(&mut self, out: &mut Vec<SessionOutput>) {
         match self {
             FrontEnd::Iscsi(_) => {}
@@ -105,7 +110,7 @@ impl FrontEnd {
             FrontEnd::Nbd(s) => s.set_peer_reading(takes, exports, out),
         }
     }
-    /// NBD's server says nothing unasked.
+    /// Pings the initiator. Does nothing for NBD, whose server sends no unsolicited messages.
     fn ping(&mut self, out: &mut Vec<SessionOutput>) {
         match self {
             FrontEnd::Iscsi(s) => s.ping(out),
@@ -123,15 +128,14 @@ impl FrontEnd {
 /// A session as an operator sees it.
 #[derive(Clone, Debug)]
 pub struct SessionStatus {
-    /// Its number on this node.
+    /// The session's ID on this node.
     pub session: SessionId,
-    /// What it speaks.
     pub kind: FrontEndKind,
     /// The initiator's name, if it has one.
     pub initiator: String,
-    /// The volume; None before the login and for discovery.
+    /// The session's volume. `None` before the login and for discovery sessions.
     pub volume: Option<VolumeId>,
-    /// Requests so far.
+    /// Number of requests received so far.
     pub requests: u64,
 }
 
@@ -239,7 +243,7 @@ impl Engine {
         }
     }
 
-    /// The connection is gone, or is about to be.
+    /// Removes the session of a connection that is closed or about to be closed.
     pub(crate) fn session_closed(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         self.early.forget(connection);
         if let Some(closed) = self.sessions.open.remove(&connection) {
@@ -250,7 +254,9 @@ impl Engine {
                 if under_way {
                     self.remember_unanswered(&registration);
                 }
-                // Before it was registered nothing of it was sent.
+                // Let the control plane forget the session if none of its requests can still take effect.
+                // Either none is pending, or the registration never completed, so that none was sent to an
+                // owner.
                 if !under_way || closed.registered.is_none() {
                     out.push(Output::EndSession(registration));
                 }
@@ -259,7 +265,8 @@ impl Engine {
         }
     }
 
-    /// Most initiators never log in again under the same name: their sessions are ended meanwhile.
+    /// Adds a session to `unanswered`. If the set is full, first removes the sessions that the control plane
+    /// has ended. These accumulate because most initiators never log in again under the same name.
     fn remember_unanswered(&mut self, of: &Registration) {
         let unanswered = &mut self.sessions.unanswered;
         if unanswered.len() == MAX_UNANSWERED {
@@ -343,7 +350,7 @@ impl Engine {
         });
     }
 
-    /// A login by a nexus that has a session here already takes that one's place (RFC 7143 6.3.5).
+    /// Handles a login, which replaces any local session of the same nexus and volume (RFC 7143 6.3.5).
     fn logged_in(&mut self, now: Time, connection: ConnectionId, login: SessionLogin, out: &mut Outputs) {
         let same = |s: &Session| {
             s.login.as_ref().is_some_and(|l| l.nexus == login.nexus && l.volume == login.volume)
@@ -370,14 +377,15 @@ impl Engine {
         self.register(connection, out);
     }
 
-    /// Somebody else may write to disks of virtual machines.
+    /// Re-evaluates all sessions after the writer of a VM disk has changed.
     pub(crate) fn writers_changed(&mut self, now: Time, out: &mut Outputs) {
         for connection in self.sessions.open.keys().copied().collect::<Vec<_>>() {
             self.admit_process(now, connection, out);
         }
     }
 
-    /// Serves a virtual machine's process while control names it as the one that has the volume, and lets it wait otherwise.
+    /// Serves a VM process while the control plane lists it as the volume's writer. A migration target may
+    /// only read, and any other process waits.
     fn admit_process(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         let login = self.sessions.open.get(&connection).and_then(|s| s.login.as_ref());
         let Some((volume, process)) = login.and_then(|l| Some((l.volume?, l.process?))) else { return };
@@ -404,8 +412,9 @@ impl Engine {
         out.extend(unsaid.into_iter().map(|bytes| Output::SessionSend { connection, bytes }));
     }
 
-    /// Has control know of a session of a nexus that can be told from others, before it writes. NBD knows no
-    /// nexus: its clients are fenced with their node only.
+    /// Registers a session with the control plane, and holds its requests until that completes. NBD clients
+    /// have no identity (nexus), so they are not registered. They are fenced only when their node's whole
+    /// gateway is fenced.
     fn register(&mut self, connection: ConnectionId, out: &mut Outputs) {
         let (gateway, started) = self.gateway.id();
         let Some(open) = self.sessions.open.get_mut(&connection) else { return };
@@ -422,10 +431,14 @@ impl Engine {
         }
     }
 
-    /// The gateway has a number. Sessions that waited for one are registered under it. Those that are registered
-    /// under an earlier one are renewed: this node was taken for dead, and control knows whether their initiators may
-    /// have gone on elsewhere. One whose registration was still under way ends; its initiator logs in again. These end
-    /// last: the gateway sends what it has when a session ends, and by then all others must be held.
+    /// Registers all sessions under the gateway's new incarnation.
+    ///
+    /// Sessions registered under an earlier incarnation must renew their registration. Their initiators may
+    /// have failed over while this node was considered down, which only the control plane can tell.
+    ///
+    /// Sessions whose registration was still in flight are closed, and their initiators log in again. They
+    /// are closed last, because closing a session makes the gateway send the other sessions' queued requests.
+    /// These sessions must already be held by then.
     pub(crate) fn register_all(&mut self, now: Time, out: &mut Outputs) {
         let is_under_way = |s: &Session| s.registration.is_some() && s.registered.is_none();
         let open = self.sessions.open.iter();
@@ -434,8 +447,8 @@ impl Engine {
         end.into_iter().for_each(|(connection, _)| self.session_moved(now, connection, out));
     }
 
-    /// The session may write, unless the gateway has yet another number by now. One that closed meanwhile sent
-    /// nothing under this registration.
+    /// Lets a registered session write, unless the gateway's incarnation has changed again. If the session
+    /// has closed in the meantime, its registration is unused and is ended.
     pub(crate) fn session_registered(
         &mut self,
         now: Time,
@@ -457,7 +470,8 @@ impl Engine {
         }
     }
 
-    /// The initiator goes on elsewhere, or may: what this session still has under way must not take effect any more.
+    /// Closes a session whose initiator has or may have failed over. Its pending requests must no longer take
+    /// effect.
     pub(crate) fn session_moved(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         if let Some(session) = self.sessions.open.get_mut(&connection) {
             session.registration = None;
@@ -466,23 +480,23 @@ impl Engine {
         }
     }
 
-    /// Sends an initiator something to acknowledge.
+    /// Sends a ping that the initiator must acknowledge.
     pub(crate) fn ping_initiator(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         self.with_session(now, connection, out, |front, _, o| front.ping(o));
     }
 
-    /// Whether an initiator may have sent commands already; None: it has no such session. One whose login is not answered
-    /// has not, and is not to be asked.
+    /// Returns whether the initiator may already have sent commands, or `None` if the session does not exist.
+    /// An initiator whose login response is held back has sent none, and must not be pinged.
     pub fn is_in_use(&self, connection: ConnectionId) -> Option<bool> {
         self.sessions.open.get(&connection).map(|s| s.held_output.is_none())
     }
 
-    /// Whether the shell should read on from an initiator.
+    /// Returns true if the shell should keep reading from the initiator.
     pub fn wants_input(&self, connection: ConnectionId) -> bool {
         self.sessions.open.get(&connection).is_some_and(|s| s.front.wants_input())
     }
 
-    /// Every open session.
+    /// Returns the status of every open session.
     pub fn session_status(&self) -> Vec<SessionStatus> {
         let status = |(connection, s): (&ConnectionId, &Session)| SessionStatus {
             session: SessionId(connection.0),

@@ -1,4 +1,4 @@
-//! Initiators that hang up while the volume waits, and log in again.
+//! Tests initiators that disconnect while the volume is stalled, and then log in again.
 
 use super::*;
 use crate::EngineConfig;
@@ -14,7 +14,7 @@ use holdfast_types::{
 
 const NODE: NodeId = NodeId(1);
 
-/// A node with a volume of one segment, whose owner it does not reach.
+/// Returns an engine with a single-segment volume whose owner is unreachable.
 fn engine() -> Engine {
     let mut map = ClusterMap { version: 1, ..ClusterMap::default() };
     let volume = Volume {
@@ -26,7 +26,7 @@ fn engine() -> Engine {
         unique_id: 1,
         created: UnixSeconds(0),
     };
-    // A node serves nobody before it knows itself.
+    // List this node in the map; otherwise it serves no client.
     let node = Node {
         id: NODE,
         name: String::new(),
@@ -71,14 +71,14 @@ fn pdu(begin: [u8; 2], cdb: [u8; 16], data: &[u8]) -> Bytes {
     pdu.into()
 }
 
-/// An initiator logs in over a new connection: its registration, and whether it was told that it is logged in.
+/// Logs in over a new connection. Returns the registration, and whether the login response was sent.
 fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bool) {
     let connection = ConnectionId(connection);
     let opening =
         ConnectionInfo { kind: FrontEndKind::Iscsi, for_vms: false, portal: String::new(), entropy: [0; 32] };
     handle(engine, Input::SessionOpened { connection, opening });
     let text = format!("InitiatorName={name}\0TargetName=iqn.2026-11.io.holdfast:demo\0");
-    // Immediate; from the operational stage to full feature phase.
+    // An immediate login request that moves from the operational stage to the full feature phase.
     let bytes = pdu([0x43, 0x87], [0; 16], text.as_bytes());
     let out = handle(engine, Input::SessionBytes { connection, bytes });
     let registers = |o: &Output| match o {
@@ -97,11 +97,12 @@ fn registered(engine: &mut Engine, connection: u64, registration: Registration) 
     handle(engine, Input::SessionRegistered { connection: ConnectionId(connection), registration })
 }
 
-/// Writes a sector, which waits for the owner, and hangs up.
+/// Writes a sector, and disconnects while the write waits for the owner.
 fn write_and_hang_up(engine: &mut Engine, connection: u64) {
     let connection = ConnectionId(connection);
     let write = [0x2a, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
-    // Immediate commands, the first of which hears of the power-on.
+    // Send TEST UNIT READY and then the write, both as immediate commands. The first consumes the power-on
+    // unit attention, which would otherwise fail the write.
     let commands = [pdu([0x41, 0x80], [0; 16], &[]), pdu([0x41, 0xa0], write, &[b'x'; 512])];
     for bytes in commands {
         handle(engine, Input::SessionBytes { connection, bytes });
@@ -130,7 +131,8 @@ fn a_login_after_a_disconnect_with_a_pending_write_waits_for_the_fence() {
     assert!(log_in(&mut engine, 5, "a").1, "it hung up with nothing under way");
 }
 
-/// Most initiators that die have another name when they are back.
+/// The `unanswered` set must stay bounded and still accept new entries. Most initiators that crash come back
+/// under a different name, so no login ever removes their entries.
 #[test]
 fn initiators_that_never_return_do_not_fill_the_unanswered_set() {
     let mut engine = engine();

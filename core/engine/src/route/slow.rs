@@ -1,6 +1,8 @@
-//! Ownership leaves a slow disk: whoever owns reads from its own copy and writes to it, so that each request would take as
-//! long as the disk. A node whose copy has everything and whose disk keeps up serves as well; the slow copy stays in S, and
-//! what is acknowledged is on as many disks as before.
+//! Moves ownership away from slow disks.
+//!
+//! An owner reads from and writes to its local copy, so a slow local disk delays every request. Any node with
+//! an up-to-date copy on a faster disk can serve instead. The slow copy stays in the in-sync set S, so
+//! acknowledged data is on as many disks as before.
 
 use crate::Engine;
 use crate::io::Outputs;
@@ -9,8 +11,8 @@ use alloc::vec::Vec;
 use holdfast_types::{DiskId, GrantReason, NodeId, SegmentInfo, SegmentKey, Time};
 
 impl Engine {
-    /// Proposes another owner for what this node owns with a copy on a slow disk. Called with each map and each second
-    /// in which something is asked for: where no other copy has everything yet, one may have it then.
+    /// Proposes a new owner for each owned segment whose local copy is on a slow disk. Called for each new
+    /// map and once per second during I/O, because another copy may have caught up since.
     pub(crate) fn leave_slow_disks(&mut self, now: Time, out: &mut Outputs) {
         let slow: BTreeSet<DiskId> =
             self.map.disks_of(self.config.node).map(|d| d.id).filter(|d| self.map.is_slow(*d)).collect();
@@ -39,7 +41,7 @@ impl Engine {
         }
     }
 
-    /// Whether the node's copy of S lies on a slow disk.
+    /// Returns true if the node's in-sync copy is on a slow disk.
     pub(crate) fn has_slow_disk(&self, info: &SegmentInfo, node: NodeId) -> bool {
         info.granted.set.iter().any(|r| r.node == node && self.map.is_slow(r.disk))
     }

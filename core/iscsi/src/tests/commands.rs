@@ -1,4 +1,4 @@
-//! Commands: their data, their waiting, and being given up.
+//! Tests of SCSI commands: data transfer, queueing and aborts.
 
 use super::*;
 use crate::pdu::response;
@@ -30,7 +30,7 @@ fn managed(client: &mut Client) -> u8 {
     answer.header.0[2]
 }
 
-/// Sense key, code and qualifier of a response.
+/// Returns the sense key, code and qualifier of a response.
 fn sense(pdu: &Pdu) -> (u8, u8, u8) {
     assert_eq!((pdu.header.opcode(), pdu.header.0[3]), (response::SCSI_RESPONSE, 2));
     let text = pdu.text();
@@ -233,7 +233,7 @@ fn header_with_length(mut header: Header, bytes: usize) -> Vec<u8> {
 #[test]
 fn session_memory_is_bounded_and_no_command_starves() {
     let mut client = Client::logged_in("MaxBurstLength=1048576\0");
-    // Sixty-four reads of 1 MiB: eight go to the volume, the others wait their turn.
+    // Send 64 reads of 1 MiB. Eight are submitted to the volume, and the rest queue.
     for tag in 0..64 {
         client.command(tag, &read(0, 2048), R, 1 << 20, &[]);
     }
@@ -329,7 +329,7 @@ fn compare_and_write_rejects_a_wrapped_block_count() {
     assert_eq!(sense(&client.next_pdu()), (5, 0x0e, 3), "half of the data");
 }
 
-/// What each operation code comes to in a state: what is answered, and whether the session ends.
+/// Sends a PDU with `opcode`. Describes the response and whether the session closed.
 fn reaction(mut client: Client, opcode: u8) -> String {
     client.numbered(opcode, 0x55, |_| {}, &[]);
     let answer = client.heard.pop_front().map_or("nothing".to_string(), |pdu| match pdu.header.opcode() {

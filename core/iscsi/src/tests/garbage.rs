@@ -1,4 +1,4 @@
-//! Bytes of any kind: no panic, and memory that stays bounded.
+//! Tests that random input causes neither a panic nor unbounded memory use.
 
 use super::*;
 use crate::session::MAX_HELD_BYTES;
@@ -75,7 +75,8 @@ proptest! {
     }
 }
 
-/// What a target says to a login and a write, its input cut at those lengths.
+/// Returns the target's output for a login and three writes, with the input split into chunks of the lengths
+/// in `cuts`.
 fn conversation(cuts: &[usize]) -> Vec<u8> {
     let mut login = Header::new(request::LOGIN | 0x40);
     login.0[1] = NORMAL;

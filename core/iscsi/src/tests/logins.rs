@@ -1,10 +1,10 @@
-//! Logins: what is agreed, and what is refused.
+//! Tests of login: negotiation and refusals.
 
 use super::*;
 use alloc::format;
 use holdfast_types::ChapSecret;
 
-/// What a single login request of those flags and that text comes to.
+/// Sends one login request and describes the result.
 fn outcome(flags: u8, text: &str) -> String {
     let mut client = Client::connect(exports());
     client.login(flags, text);
@@ -169,7 +169,8 @@ fn with_a_secret_no_login_passes_without_chap() {
         assert_eq!(client.next_pdu().header.u16(36), 0x0201);
         assert_eq!(client.closed, Some(CloseReason::AuthenticationFailed));
     }
-    // Asking for the next stage without a method is not refused, but the stage is not left.
+    // Ask to enter the full feature phase without offering `AuthMethod`. The request is not refused, but the
+    // login must stay in the security stage.
     let mut client = guarded();
     client.login(FINAL | 3, &base);
     assert_eq!(client.next_pdu().header.flags() & FINAL, 0);

@@ -1,4 +1,4 @@
-//! Sessions driven PDU by PDU, by an initiator that can also misbehave.
+//! Tests that drive a session PDU by PDU, with an initiator that can also misbehave.
 
 mod commands;
 mod garbage;
@@ -33,14 +33,14 @@ struct Client {
     now: Time,
     digests: Digests,
     command_sn: u32,
-    /// PDUs of the target that were not looked at yet.
+    /// PDUs from the target that the test has not consumed yet.
     heard: VecDeque<Pdu>,
     submitted: VecDeque<(u64, holdfast_types::BlockRequest)>,
     given_up: Vec<u64>,
     login: Option<SessionLogin>,
     closed: Option<CloseReason>,
     bytes: Vec<u8>,
-    /// The session asked for a newer map. It is told at once that these exports are the newest, unless this is false.
+    /// True if a requested map refresh succeeds immediately with the current exports.
     knows_newest: bool,
     lookups: usize,
 }
@@ -50,7 +50,7 @@ impl Client {
         Client::connect_to(false, exports)
     }
 
-    /// To a portal that may be one that other hosts reach.
+    /// Connects to a portal. `needs_chap` simulates a portal that other hosts can reach.
     fn connect_to(needs_chap: bool, exports: Exports) -> Client {
         let config = SessionConfig { portal: "127.0.0.1:3260".into(), needs_chap, entropy: [9; 32] };
         Client {
@@ -70,7 +70,7 @@ impl Client {
         }
     }
 
-    /// In full feature phase, with those operational keys, its power-on attention taken.
+    /// Logs in with the operational `keys` and clears the power-on unit attention.
     fn logged_in(keys: &str) -> Client {
         let mut client = Client::connect(exports());
         let text = [INITIATOR, TARGET, keys].concat();
@@ -133,7 +133,7 @@ impl Client {
         self.send(header, text.as_bytes());
     }
 
-    /// A numbered PDU.
+    /// Sends a PDU with the next CmdSN.
     fn numbered(&mut self, opcode: u8, tag: u32, edit: impl FnOnce(&mut Header), data: &[u8]) {
         let mut header = Header::new(opcode);
         header.set_u32(16, tag);
@@ -146,7 +146,7 @@ impl Client {
         self.send(header, data);
     }
 
-    /// A SCSI command; `direction` is the R or W bit.
+    /// Sends a SCSI command. `direction` is the R or W bit.
     fn command(&mut self, tag: u32, cdb: &[u8], direction: u8, expected: u32, data: &[u8]) {
         let edit = |header: &mut Header| {
             header.0[1] = FINAL | direction;
@@ -189,13 +189,13 @@ impl Client {
     }
 }
 
-/// WRITE (10)
+/// Builds a WRITE (10) CDB.
 fn write(lba: u8, blocks: u16) -> [u8; 10] {
     let [high, low] = blocks.to_be_bytes();
     [0x2a, 0, 0, 0, 0, lba, 0, high, low, 0]
 }
 
-/// READ (10)
+/// Builds a READ (10) CDB.
 fn read(lba: u8, blocks: u16) -> [u8; 10] {
     let mut cdb = write(lba, blocks);
     cdb[0] = 0x28;

@@ -1,5 +1,5 @@
-//! A target for real initiators: this crate's sessions over std sockets, one thread a connection, and volumes
-//! in memory behind them. Only what a test needs; nothing of it is in the product.
+//! A minimal iSCSI target for tests only. It runs this crate's sessions over std sockets, with one thread per
+//! connection and an in-memory volume.
 
 use bytes::Bytes;
 use holdfast_iscsi::{Session, SessionConfig};
@@ -34,12 +34,11 @@ impl Memory {
         self.bytes[range].copy_from_slice(data);
         Ok(())
     }
-    /// Carries a request out.
     pub fn execute(&mut self, request: BlockRequest) -> BlockResult {
         match request {
             BlockRequest::Read { offset, len } => {
                 let range = self.range(offset, u64::from(len))?;
-                // In uneven pieces, as a volume over several segments answers.
+                // Reply in uneven chunks, like a read that spans several segments.
                 let data = Bytes::copy_from_slice(&self.bytes[range]);
                 let cut = data.len() / 3;
                 Ok(BlockReply::Data(vec![data.slice(..cut), data.slice(cut..)]))
@@ -88,7 +87,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts it. It ends with the test's process.
+    /// Starts the server, which runs until the test process exits.
     pub fn start(size: u64, chap: Option<ChapSecret>) -> Server {
         let mut exports = Exports { chap, ..Exports::default() };
         let export = Export { volume: VolumeId(1), size, unique_id: 0x1234_5678_9abc_def0 };
@@ -107,7 +106,7 @@ impl Server {
         });
         Server { address }
     }
-    /// The URL of `demo`.
+    /// Returns the URL of the volume `demo`.
     pub fn url(&self) -> String {
         format!("iscsi://{}/iqn.2026-11.io.holdfast:demo/0", self.address)
     }

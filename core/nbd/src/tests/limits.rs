@@ -1,4 +1,4 @@
-//! What a peer may not do: take memory without bound, or bring the session down with garbage.
+//! Tests that a client can neither use unbounded memory nor crash the session with invalid input.
 
 use super::*;
 use crate::wire;
@@ -31,7 +31,8 @@ fn a_write_that_is_too_long_closes_the_connection() {
     assert!(matches!(client.closed, Some(CloseReason::Protocol(_))));
 }
 
-/// Each asks in 16 bytes for a name of every volume.
+/// Checks that a flood of `NBD_OPT_LIST` requests closes the connection after little output. Without a limit,
+/// each 16-byte request would cause one reply per volume.
 #[test]
 fn too_many_list_requests_close_the_connection() {
     let mut client = Client::greeted();
@@ -40,7 +41,7 @@ fn too_many_list_requests_close_the_connection() {
     assert!(answers.len() < 16 * 1024, "{} bytes", answers.len());
 }
 
-/// Pieces of valid conversations, and garbage between them.
+/// Generates a fragment of a valid exchange, or random bytes.
 fn fragment() -> impl Strategy<Value = Vec<u8>> {
     let any_option =
         (0u32..13, proptest::collection::vec(any::<u8>(), 0..40)).prop_map(|(n, d)| option(n, &d));
@@ -80,7 +81,8 @@ proptest! {
                 client.complete(tag, Ok(BlockReply::Done));
             }
         }
-        // The same in one piece asks for the same commands.
+        // The result must not depend on how the input is split: sending all bytes at once must open the same
+        // volume.
         let mut whole = Client::greeted();
         whole.send(&bytes);
         if client.closed.is_none() {

@@ -1,14 +1,16 @@
-//! From the grant to serving (replication.md §1, "activation", steps 2 to 6):
+//! Activation of a granted epoch (replication.md §1, "activation", steps 2 to 6). Below, `base` is the last
+//! activated in-sync set and S' is the granted set. r() is a set's seal quorum, and w() is its write quorum.
 //!
 //! ```text
-//! Sealing ──r(base) seals, own copy's among them──> Fetching ──own log holds the best tail──> Equalising
-//!    Equalising ──w(S') hold START──> Leases ──r(base) have no lease left──> Recording ──control: done──> Active
+//! Sealing ──r(base) seals, including the local copy──> Fetching ──local log holds the best tail──> Equalising
+//!    Equalising ──w(S') hold START──> Leases ──r(base) have no lease left──> Recording ──recorded──> Active
 //!    any ──another grant──> Ended
 //! ```
 //!
-//! Another owner reads under the leases of w(base) copies. A copy that sealed renews none, so once r(base) of the
-//! copies that sealed have none left, fewer than w(base) leases run. One copy that reports a lease costs no pause
-//! where the others are enough: one that has just started reports a full lease always, as it may have forgotten one.
+//! The `Leases` phase waits until no previous owner can read. A previous owner needs leases from w(base)
+//! copies, and a sealed copy does not renew them. Once r(base) sealed copies have no lease left, fewer than
+//! w(base) leases can be valid, so the remaining leases need not expire first. This avoids waiting for a
+//! restarted copy, which does not remember its lease and reports the full duration.
 
 use super::{Owner, OwnerOutput};
 use crate::event::ReplicationEvent;
@@ -21,10 +23,10 @@ use holdfast_types::{
     BLOCK_BYTES, Duration, LogPosition, Record, RecordBody, ReplicaRef, SegmentCommand, Time,
 };
 
-/// How much of a log is asked for at once.
+/// Maximum bytes of log requested per fetch.
 const FETCH_BYTES: u32 = 4 << 20;
 
-/// See the module's text.
+/// The activation phase of an owner. See the diagram in the module documentation.
 #[derive(Debug)]
 pub(crate) enum Phase {
     Sealing,
@@ -50,12 +52,12 @@ impl Phase {
     }
 }
 
-/// What is fetched from the copy with the best tail.
+/// State of fetching missing records from the sealed copy whose log is the most up to date.
 #[derive(Debug)]
 pub(crate) struct Fetch {
     from: ReplicaRef,
     index: LogIndex,
-    /// The question under way, and when it is asked again.
+    /// Number and resend time of the request in flight.
     request: Option<(u64, Time)>,
 }
 
@@ -69,15 +71,17 @@ impl Fetch {
 pub(crate) struct Activation {
     began: Time,
     seals: BTreeMap<ReplicaRef, SealState>,
-    /// When the lease has passed that each copy of `base.S` reported when it sealed.
+    /// Expiry time of the read lease that each copy of the last activated in-sync set reported in its seal
+    /// reply.
     leases: BTreeMap<ReplicaRef, Time>,
-    /// The START record.
+    /// Position of the START record.
     pub(crate) start: LogPosition,
-    /// Said once that the own copy cannot be served from.
+    /// True once the local copy has been reported as unusable.
     own_unusable: bool,
-    /// When to look whether this phase goes on.
+    /// Time of the next check for a stalled phase.
     pub(super) stuck_check_at: Time,
-    /// Copies that sealed and did not give their log: not fetched from again where the others suffice.
+    /// Copies that sealed but did not deliver their log. They are not used as a source again if the other
+    /// copies suffice.
     pub(super) failed_sources: BTreeSet<ReplicaRef>,
 }
 
@@ -104,7 +108,8 @@ impl Activation {
 }
 
 impl Owner {
-    /// Step 2: seal `base.S` and S'.
+    /// Sends a seal to every reachable copy, including those of the last activated and the granted in-sync
+    /// set (activation step 2).
     pub(super) fn seal_all(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let copies: Vec<ReplicaRef> = self.copies.keys().copied().collect();
         for copy in copies {
@@ -112,7 +117,7 @@ impl Owner {
         }
     }
 
-    /// Asks a copy for its promise and its log.
+    /// Sends a seal to `copy` if it is reachable. The reply carries the copy's log index.
     pub(super) fn seal(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let Some(c) = self.copies.get_mut(&copy) else { return };
         if c.up {
@@ -150,8 +155,11 @@ impl Owner {
         }
     }
 
-    /// A lease is measured from the reply on, longer by what the clocks may differ. What a copy said first holds: it
-    /// renews nobody's lease after it sealed, and only forgets if it is started again.
+    /// Records when the read lease that `copy` granted to a previous owner expires. The remaining time `left`
+    /// counts from now and is extended by the maximum clock drift.
+    ///
+    /// If the copy reports several times, the earliest expiry is kept. This is safe because a sealed copy
+    /// never renews that lease. It reports a later expiry only if it has restarted and forgotten the lease.
     fn note_lease(&mut self, now: Time, copy: ReplicaRef, left: Duration) {
         if self.base.set.contains(&copy) {
             let until = now + left + Duration(left.0 / 1000 * self.config.drift_per_mille);
@@ -160,14 +168,15 @@ impl Owner {
         }
     }
 
-    /// When another owner can read no more; unknown until enough copies have sealed.
+    /// Returns the time from which no previous owner can read, or `None` until enough copies have sealed.
     fn leases_over_at(&self) -> Option<Time> {
         let mut ends: Vec<Time> = self.activation.leases.values().copied().collect();
         ends.sort_unstable();
         ends.get(self.base_seal_quorum() - 1).copied()
     }
 
-    /// Step 3: choose the log, among complete copies of `base.S` only; a learner's may be hollow.
+    /// Chooses the log to adopt (activation step 3). Only complete copies of the last activated in-sync set
+    /// qualify, because an incomplete copy may lack data from before the start of its log.
     fn try_adopt(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let seals = &self.activation.seals;
         let complete = |r: &&ReplicaRef| seals.get(r).is_some_and(|s| s.incomplete_since.is_none());
@@ -202,12 +211,12 @@ impl Owner {
             return self.start(now, out);
         }
         self.phase(now, Phase::Fetching(Fetch { from: best, index: best_index, request: None }), out);
-        // The own copy takes what is fetched at once.
+        // Stream fetched records to the local copy as they arrive.
         self.start_sealed_streams(now, out);
         self.fetch_more(now, out);
     }
 
-    /// The own copy cannot be served from: another node's is to be (`stuck.rs`).
+    /// Reports, once, that the local copy is unusable. `stuck.rs` then moves the segment to another node.
     fn report_own_unusable(&mut self, event: ReplicationEvent, out: &mut Vec<OwnerOutput>) {
         if !core::mem::replace(&mut self.activation.own_unusable, true) {
             self.event(event, out);
@@ -220,7 +229,8 @@ impl Owner {
         self.event(ReplicationEvent::Phase { epoch: self.epoch, phase: self.phase.name() }, out);
     }
 
-    /// Finds where each sealed copy's log meets the adopted one.
+    /// Finds the common prefix of each sealed copy's log and the adopted log, and starts streaming from
+    /// there.
     fn start_sealed_streams(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let known: Vec<(ReplicaRef, LogIndex)> = self
             .activation
@@ -265,7 +275,7 @@ impl Owner {
         for record in &records {
             let follows = record.position.lsn == last.lsn.next() && fetch.index.has(record.position);
             if !follows || !intact(record) {
-                // It is asked for again; a copy whose log does not pass is no source (it is sealed anew).
+                // A log that fails validation cannot be adopted. Seal again and repeat the fetch.
                 return self.reseal(now, out);
             }
             last = record.position;
@@ -284,7 +294,7 @@ impl Owner {
         }
     }
 
-    /// Back to step 2: the copy whose log was to be adopted does not give it.
+    /// Restarts from activation step 2, because the chosen copy failed to deliver its log.
     pub(super) fn reseal(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         self.activation.seals.clear();
         for copy in self.copies.values_mut() {
@@ -296,14 +306,15 @@ impl Owner {
         self.phase(now, Phase::Sealing, out);
     }
 
-    /// The START record: the tail of this epoch outranks every older one from here on (H2).
+    /// Appends this epoch's START record and begins to replicate the log. A later owner then prefers this log
+    /// to any log that ends in an older epoch (replication.md H2).
     fn start(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let position = LogPosition { epoch: self.epoch, lsn: self.log.last().lsn.next() };
         self.log.push(now, Record { position, body: RecordBody::Start, request: None });
         self.activation.start = position;
         self.phase(now, Phase::Equalising, out);
         self.start_sealed_streams(now, out);
-        // Who did not answer yet is asked on.
+        // Resend the seal to the copies that have not replied yet.
         let rest: Vec<ReplicaRef> =
             self.copies.values().filter(|c| c.counts && c.next.is_none()).map(|c| c.replica).collect();
         for copy in rest {
@@ -312,7 +323,8 @@ impl Owner {
         self.equalised(now, out);
     }
 
-    /// Steps 4 and 5.
+    /// Advances the activation as far as possible (steps 4 and 5). Waits first until a write quorum holds the
+    /// START record, and then until the previous owner's read leases have expired.
     pub(super) fn equalised(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if let Phase::Equalising = self.phase {
             let start = self.activation.start.lsn;
@@ -331,7 +343,7 @@ impl Owner {
         }
     }
 
-    /// Step 6.
+    /// Proposes to record the epoch as active (activation step 6).
     pub(super) fn propose_activated(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let command =
             SegmentCommand::Activated { segment: self.key, epoch: self.epoch, tail: self.activation.start };
@@ -348,7 +360,7 @@ impl Owner {
         {
             self.event(ReplicationEvent::OneCopyLeft { replica }, out);
         }
-        // Before anything that waited is ordered: what is fenced must not be.
+        // Append fences before any queued request, so that fenced requests never enter the log.
         self.begin_fences(now, out);
         self.commit_to(now, self.activation.start.lsn, out);
         self.recompute_commit(now, out);
@@ -378,7 +390,8 @@ impl Owner {
     }
 }
 
-/// Whether a record's data passes its checksums: what is adopted becomes the truth.
+/// Returns true if a record's data matches its checksums. Adopted records become authoritative, so they must
+/// be verified.
 fn intact(record: &Record) -> bool {
     match &record.body {
         RecordBody::Write(w) => {

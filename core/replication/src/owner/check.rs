@@ -1,10 +1,13 @@
-//! `volume check`: compares every copy of S, from its disk, extent by extent. A block is compared where all copies
-//! show a state of at least its LSN; one that live writes have moved on is looked at again. Copies of one block at
-//! one LSN must be equal: a copy with a wrong checksum is healed, a difference with good checksums is reported.
-//! Between extents that hold something it leaves the disks to clients while this node has any, for some times as long as
-//! the last one took, and for at least as long as the caller says: a scrub is in no hurry.
+//! `volume check`: compares the on-disk data of all copies in the in-sync set S, extent by extent.
+//!
+//! Each copy reports a digest: the LSN and checksum of every block in the extent. If a block was written
+//! after any copy took its digest, the block is compared again in a later round. All other blocks must be
+//! equal. A block with a wrong checksum is healed, and a difference with valid checksums is reported.
+//!
+//! The check pauses after each non-empty extent. While this node has active clients, the pause is a multiple
+//! of the time that the extent took. The caller can also set a minimum pause, which scrubs use.
 
-use super::{Owner, OwnerOutput, resync::is_recent};
+use super::{Owner, OwnerOutput, requests::is_recent};
 use crate::message::Body;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -13,45 +16,44 @@ use holdfast_types::{
     SEGMENT_EXTENTS, Time,
 };
 
-/// Rounds for blocks that move under live writes.
+/// Maximum number of comparison rounds for blocks that concurrent writes keep changing.
 const MAX_ROUNDS: u32 = 50;
-/// Between such rounds.
+/// Pause between comparison rounds on the same extent.
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
-/// A copy that does not answer for so long is left out.
+/// Time after which an unresponsive copy is excluded from the check.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-/// It is asked again so often until then: the question or the answer was lost with a link, or its disk is not open yet.
+/// Resend interval for digest requests. A request or reply may be lost with a connection, or the copy's disk
+/// may not be open yet.
 const RESEND_INTERVAL: Duration = Duration::from_secs(2);
-/// The pause between extents while clients are active, in the time that the last extent took.
+/// Pause between extents while clients are active, as a multiple of the time that the last extent took.
 const PAUSE_FACTOR: u64 = 4;
-/// The longest such pause.
+/// Upper bound on the pause that `PAUSE_FACTOR` yields.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
-/// Differences that are listed; more are counted only.
+/// Maximum number of differences listed in a report. Further differences are only counted.
 pub const MAX_DIFFERENCES: usize = 1000;
 
-/// How copies of a block differ.
+/// The way in which the copies of a block differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DifferenceKind {
-    /// A copy does not pass its checksum.
+    /// A copy fails its checksum.
     WrongChecksum,
-    /// All pass theirs, and yet they are not equal.
+    /// All copies pass their checksums but are not equal.
     Content,
 }
 
 /// A block whose copies are not equal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckDifference {
-    /// Which block.
     pub block: BlockIndex,
-    /// How they differ.
     pub kind: DifferenceKind,
-    /// What each copy holds.
+    /// The block's digest on each copy.
     pub copies: Vec<(ReplicaRef, BlockDigest)>,
     /// The copies that were healed.
     pub healed: Vec<ReplicaRef>,
 }
 
 impl CheckDifference {
-    /// What more than half of the copies hold, if they pass their checksum.
+    /// Returns the undamaged digest on which more than half of the copies agree, if any.
     pub fn majority(&self) -> Option<BlockDigest> {
         let votes = |d: &BlockDigest| self.copies.iter().filter(|(_, other)| other.agrees(d)).count();
         let good = self.copies.iter().map(|(_, d)| *d).filter(|d| !matches!(d.content, BlockContent::Bad(_)));
@@ -59,53 +61,53 @@ impl CheckDifference {
     }
 }
 
-/// What a check found.
+/// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CheckReport {
-    /// Data compared, of one copy.
+    /// Bytes compared per copy.
     pub bytes: u64,
-    /// Blocks that kept moving under live writes.
+    /// Number of blocks that could not be compared because writes kept changing them.
     pub unsettled: u64,
-    /// Copies that did not take part to the end.
+    /// Copies that were excluded before the check finished.
     pub skipped: Vec<ReplicaRef>,
-    /// What differs, the first [`DIFFERENCES_MOST`].
+    /// The first [`MAX_DIFFERENCES`] differing blocks.
     pub differences: Vec<CheckDifference>,
-    /// How many differ in all.
+    /// Total number of differing blocks.
     pub differing: u64,
 }
 
 impl CheckReport {
-    /// Blocks that differ and are not among the differences, for there are too many.
+    /// Returns the number of differing blocks that did not fit into `differences`.
     pub fn unlisted(&self) -> u64 {
         self.differing - self.differences.len() as u64
     }
 }
 
-/// A check under way.
+/// State of a check in progress.
 #[derive(Debug)]
 pub(crate) struct Check {
     extent: ExtentIndex,
     copies: BTreeSet<ReplicaRef>,
     asked: BTreeMap<u64, ReplicaRef>,
     replies: BTreeMap<ReplicaRef, (Lsn, Vec<BlockDigest>)>,
-    /// Blocks of this extent still to compare; None: all.
+    /// Blocks of this extent that remain to be compared. `None` means all.
     wanted: Option<BTreeSet<BlockIndex>>,
     rounds: u32,
-    /// When its first round began.
+    /// Start time of this extent's first round.
     began: Time,
     until: Time,
-    /// Who has not answered is asked again then.
+    /// Time when unanswered digest requests are resent.
     resend_at: Time,
-    /// The next round, or extent, begins then.
+    /// End of the pause before the next round or extent.
     pause: Option<Time>,
-    /// The least time between extents.
+    /// Minimum pause between extents.
     pace: Duration,
     repairing: usize,
     report: CheckReport,
 }
 
 impl Check {
-    /// The copy takes no part any more.
+    /// Excludes a copy from the rest of the check.
     fn leave_out(&mut self, copy: ReplicaRef) {
         self.asked.retain(|_, asked| *asked != copy);
         self.copies.remove(&copy);
@@ -114,8 +116,8 @@ impl Check {
 }
 
 impl Owner {
-    /// Compares all copies of S, from the first extent to the last. A second call while one runs joins it, and the
-    /// faster pace counts from then on.
+    /// Starts to compare all extents on all copies of the in-sync set S. `pace` is the minimum pause between
+    /// extents. If a check is already running, it continues with the shorter of the two pauses.
     pub fn start_check(&mut self, now: Time, pace: Duration, out: &mut Vec<OwnerOutput>) {
         if let Some(check) = &mut self.check {
             check.pace = Duration(check.pace.0.min(pace.0));
@@ -165,7 +167,7 @@ impl Owner {
         self.send_pending_digest_requests(now, out);
     }
 
-    /// Asks those of whom an answer is waited for. A second answer is ignored.
+    /// Sends the digest request to every copy that has not replied yet. Duplicate replies are ignored.
     fn send_pending_digest_requests(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         check.resend_at = now + RESEND_INTERVAL;
@@ -246,7 +248,7 @@ impl Owner {
         self.next_extent(now, out);
     }
 
-    /// Goes on once the extent is done.
+    /// Advances to the next extent if the current extent is finished.
     fn next_extent(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         if check.repairing > 0 || check.wanted.is_some() || !check.asked.is_empty() {
@@ -283,14 +285,14 @@ impl Owner {
         }
     }
 
-    /// One of the check's repairs ended.
+    /// Handles the end of a repair that the check started.
     pub(super) fn check_repaired(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         check.repairing = check.repairing.saturating_sub(1);
         self.next_extent(now, out);
     }
 
-    /// The link to a copy is gone, and with it the answer that may be waited for.
+    /// Excludes a disconnected copy from the check if its reply is still outstanding.
     pub(super) fn check_link_down(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         if !check.asked.values().any(|asked| *asked == copy) {

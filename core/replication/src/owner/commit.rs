@@ -1,5 +1,8 @@
-//! What is committed: what w(S) copies of S have on stable storage, in this epoch, once control has recorded it as
-//! active. Nothing is recorded per write; that every seal quorum meets every write quorum is what keeps it.
+//! Advances the commit LSN.
+//!
+//! A record is committed when a write quorum of the in-sync set S has it on stable storage in this epoch, and
+//! the epoch is active. The control plane records nothing per write. Committed records survive a takeover,
+//! because the copies that a new owner must seal overlap with every write quorum.
 
 use super::{Owner, OwnerOutput};
 use crate::message::SegmentResult;
@@ -7,7 +10,7 @@ use alloc::vec::Vec;
 use holdfast_types::{BlockReply, Lsn, Time};
 
 impl Owner {
-    /// Looks how far w(S) copies agree.
+    /// Advances the commit LSN to the highest LSN that a write quorum has acknowledged.
     pub(super) fn recompute_commit(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if !self.active() {
             return;
@@ -21,13 +24,14 @@ impl Owner {
         }
     }
 
-    /// Everything up to `lsn` is committed: answers what waited for it.
+    /// Commits all records up to `lsn` and replies to the requests that were waiting for them.
     pub(super) fn commit_to(&mut self, now: Time, lsn: Lsn, out: &mut Vec<OwnerOutput>) {
         assert!(lsn <= self.log.last().lsn, "I7: only what is in the log is committed");
         if lsn <= self.commit {
             return;
         }
-        // An owner begins with nothing committed, and with a log that may be as old as the volume.
+        // Add the newly committed records to the latency counters. Skip records that are not in memory: a new
+        // owner starts at commit LSN 0, and would otherwise loop over every LSN ever written.
         for committed in self.log.first_kept().0.max(self.commit.0 + 1)..=lsn.0 {
             if let Some(entry) = self.log.get(Lsn(committed)) {
                 let took = now.since(entry.appended);
@@ -54,19 +58,19 @@ impl Owner {
         self.release_log();
     }
 
-    /// Forgets records that no copy of this owner's needs from memory any more.
+    /// Frees the in-memory records that no copy needs any more.
     pub(super) fn release_log(&mut self) {
         let everyone = self.copies.values().filter(|c| c.counts || c.next.is_some()).map(|c| c.matched).min();
         let own = self.copies.get(&self.own).map_or(Lsn(0), |c| c.committed);
-        // The own copy serves reads and the loading of older records: what it lacks is kept whatever it costs, which
-        // is bounded by what may be in flight.
+        // Free only records that the local copy has committed, because reads and lagging copies are served
+        // from that copy. The limit on bytes in flight bounds the size of the records that must stay.
         let allowed = self.commit.min(own);
         let needed = everyone.unwrap_or(Lsn(0)).min(allowed);
         self.log.release(needed, allowed, self.max_retained_bytes);
         self.log.fold(allowed);
     }
 
-    /// The own copy's log or committed state went on: reads may go on, and the queue.
+    /// Resumes reads and queued requests after the local copy's log or commit LSN has advanced.
     pub(super) fn own_advanced(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         self.release_log();
         self.start_reads(now, out);

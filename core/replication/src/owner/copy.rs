@@ -1,4 +1,4 @@
-//! What the owner knows of each copy: how far its log is equal, what was sent to it, since when it is behind.
+//! The owner's state for each copy: the matched log prefix, the records in flight, and lag timers.
 
 use super::log::size;
 use super::streams::APPEND_RECORDS;
@@ -6,53 +6,56 @@ use crate::index::LogIndex;
 use alloc::collections::VecDeque;
 use holdfast_types::{Duration, Lsn, Record, ReplicaRef, StoreRefusal, Time};
 
-/// A copy, of S or a learner.
+/// The owner's view of a copy, which is either in the in-sync set S or a learner.
 #[derive(Debug)]
 pub(crate) struct Copy {
     pub(crate) replica: ReplicaRef,
-    /// In S: its acknowledgements count. A learner's never do (H6).
+    /// True if the copy is in the in-sync set S, so that its acknowledgements count towards a quorum. False
+    /// for a learner (replication.md H6).
     pub(crate) counts: bool,
     pub(crate) up: bool,
-    /// It answered since its link is up. Before that its disk may still be closed, and what it is sent be lost.
+    /// True if the copy has replied since its link came up. Until then its disk may still be closed, and
+    /// messages may be lost.
     pub(crate) has_replied: bool,
-    /// The next LSN to send. None: where its log meets the owner's is not known yet.
+    /// The next LSN to send. `None` until the common prefix of both logs is known.
     pub(crate) next: Option<Lsn>,
     pub(crate) in_flight: InFlight,
-    /// Durable and equal to the owner's log.
+    /// The LSN up to which the copy's log is durable and equal to the owner's.
     pub(crate) matched: Lsn,
-    /// Its store was told that everything up to here is committed.
+    /// The commit LSN that the copy has passed to its store.
     pub(crate) committed: Lsn,
     pub(crate) sent_commit: Lsn,
-    /// Its log as it last said, for a learner the base of the decision how to resync it.
+    /// The log index from the copy's last seal reply.
     pub(crate) index: Option<LogIndex>,
-    /// A piece of the log is being read from the own store for it.
+    /// True while older records for this copy are being read from the local store.
     pub(crate) loading: bool,
-    /// What it has not acknowledged was first outstanding then; any progress starts it anew.
+    /// Start of the current wait for an acknowledgement. Any progress restarts it.
     pub(crate) waiting_since: Option<Time>,
     pub(crate) down_since: Option<Time>,
     pub(crate) resend_at: Option<Time>,
     pub(crate) resend_interval: Duration,
-    /// It said that its log ends before what it acknowledged, this often in a row.
+    /// Number of consecutive replies in which the copy's log ended before its acknowledged LSN.
     pub(crate) regress_hints: u32,
     pub(crate) refused: Option<StoreRefusal>,
-    /// It lost a part of what it held, or all of it with its disk.
+    /// True if the copy lost some of its data, or its whole disk.
     pub(crate) lost: bool,
-    /// What it needs is not in the log any more.
+    /// True if records that the copy needs have been trimmed.
     pub(crate) too_far_behind: bool,
-    /// The most records in one append to it.
+    /// Maximum number of records per append to this copy.
     pub(crate) batch: usize,
-    /// Its disk has no room for new data.
+    /// True if the copy's disk has no space for new data.
     pub(crate) full: bool,
-    /// How many extents its disk had left for new data when it was asked last.
+    /// Number of free extents that the copy's disk last reported.
     pub(crate) spare: u64,
-    /// It did not answer in time whether it has room; until it does it is not waited for.
+    /// True if the copy did not reply to a space reservation in time. Reservations do not wait for it until
+    /// it replies again.
     pub(crate) silent: bool,
 }
 
 /// Appends that a copy did not acknowledge yet.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
-    /// The last LSN and the bytes of each, oldest first.
+    /// Last LSN and size in bytes of each append, oldest first.
     appends: VecDeque<(Lsn, usize)>,
     bytes: usize,
 }
@@ -103,19 +106,20 @@ impl Copy {
         }
     }
 
-    /// What is on its way to it counts no more: from `next` on everything is sent, again if need be.
+    /// Forgets the appends in flight and restarts the stream at `next`.
     pub(crate) fn send_from(&mut self, next: Option<Lsn>) {
         self.next = next;
         self.in_flight = InFlight::default();
     }
 
-    /// Something was sent that it is to answer.
+    /// Notes that a request was sent to the copy. Starts the wait and resend timers unless they are already
+    /// running.
     pub(crate) fn note_sent(&mut self, now: Time) {
         self.waiting_since.get_or_insert(now);
         self.resend_at.get_or_insert(now + self.resend_interval);
     }
 
-    /// It answered; `all`: nothing is outstanding any more.
+    /// Resets the timers after a reply. `all` is true if nothing remains outstanding.
     pub(crate) fn note_reply(&mut self, now: Time, all: bool, step: Duration) {
         self.resend_interval = step;
         self.refused = None;
@@ -124,7 +128,7 @@ impl Copy {
         self.resend_at = (!all).then_some(now + step);
     }
 
-    /// The time to ask again has come: the next time is later, up to a limit.
+    /// Doubles the resend interval, up to `max`, and schedules the next resend.
     pub(crate) fn back_off(&mut self, now: Time, max: Duration) {
         self.resend_interval = Duration((self.resend_interval.0 * 2).min(max.0));
         self.resend_at = Some(now + self.resend_interval);

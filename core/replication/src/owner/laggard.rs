@@ -1,6 +1,8 @@
-//! Who leaves S, and what is proposed to control. A drop is a grant: until it is activated the old S decides
-//! (replication.md §1). A copy is dropped when it is away or stuck for too long, or cannot be caught up by records;
-//! never so many that the rest could not seal the old S.
+//! Drops lagging copies from the in-sync set S, and tracks proposals to the control plane.
+//!
+//! A copy is dropped if it is down or stuck for too long, or if it cannot catch up from the log. To drop it,
+//! the owner proposes a grant with a smaller set. The old set stays authoritative until that grant is
+//! activated (replication.md §1). The remaining copies must therefore form a seal quorum of the old set.
 
 use super::{Owner, OwnerOutput};
 use crate::config::OwnerConfig;
@@ -12,30 +14,36 @@ use holdfast_types::{
     Time, seal_quorum,
 };
 
-/// Between attempts of a proposal that brought nothing.
+/// Delay before a failed proposal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How long reads wait for control's answer to a hand-over before a stop. Control is asked for many at once.
+/// Maximum time that reads are paused while a stopping node waits for the control plane to grant its segment
+/// to another node. Longer than `FOLLOW_WAIT`, because the node proposes to hand over all its segments at
+/// once.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
-/// The same when ownership follows the I/O: that is for speed, and control may be without a majority.
+/// Maximum time that reads are paused for any ownership transfer other than a node stop, typically a move to
+/// the node that issues the I/O. Short, because that move is only an optimisation and must not stall reads if
+/// the control plane has no majority.
 const FOLLOW_WAIT: Duration = Duration::from_millis(200);
-/// Between looks at a drop that would leave too few to seal S.
+/// Delay before the owner reconsiders dropping a copy, if too few copies would have remained for a seal
+/// quorum.
 const DROP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A proposal without an answer for so long is made again. Each is a compare-and-set.
+/// Time after which an unanswered proposal is resent. Resending is safe because each proposal is a
+/// compare-and-set.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Proposals under way.
+/// Proposals to the control plane that are in flight or scheduled.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     pending: BTreeMap<u64, (SegmentCommand, Time)>,
-    /// To be made again at that time.
+    /// Proposals to retry, with their retry times.
     retries: Vec<(SegmentCommand, Time)>,
-    /// A drop was due and not possible: not before then.
+    /// Earliest time to reconsider a drop that was due but not possible.
     next_drop_check: Option<Time>,
-    /// Copies that were said to leave, why, and since when that is so: control may be silent for long, and is asked
-    /// again and again.
+    /// Copies for which a `Dropping` event was emitted, with the reason and the time when the problem began.
+    /// Prevents duplicate events while a proposal is retried against an unresponsive control plane.
     reported_drops: BTreeMap<ReplicaRef, (DropReason, Option<Time>)>,
-    /// Another node is proposed as the owner: leases are given up, and none is asked for until then or until
-    /// control has refused.
+    /// Deadline of a proposed handover. The owner has released its leases, and requests none until this time
+    /// or until the control plane refuses.
     hand_over_until: Option<Time>,
 }
 
@@ -44,7 +52,7 @@ impl Proposals {
         self.hand_over_until.is_some_and(|until| now < until)
     }
 
-    /// Control takes long: reads go on under new leases.
+    /// Clears an expired handover deadline, so that reads resume under new leases.
     pub(super) fn end_hand_over(&mut self, now: Time) {
         self.hand_over_until = self.hand_over_until.filter(|until| *until > now);
     }
@@ -66,7 +74,8 @@ impl Owner {
         out.push(OwnerOutput::Propose { number, command });
     }
 
-    /// One grant at a time: the next one would follow another epoch.
+    /// Proposes a grant unless another is pending. Both would be a compare-and-set on the current epoch, so
+    /// at most one could succeed.
     pub(super) fn propose_grant(
         &mut self,
         now: Time,
@@ -100,13 +109,14 @@ impl Owner {
             (SegmentCommand::Activated { .. }, SegmentCommandResult::Done) if recording => {
                 self.activated(now, out)
             }
-            // Another grant came: the map says which, and ends this owner.
+            // No action is needed. If a newer grant now exists, the next map update will end this owner.
             (_, SegmentCommandResult::Done | SegmentCommandResult::Stale { .. }) => {}
-            // Unknown: it may have been recorded. Nothing is served before that is known.
+            // The activation may or may not have been recorded. Retry, and serve nothing until the result is
+            // known.
             (SegmentCommand::Activated { .. }, _) if recording => {
                 self.proposals.retries.push((command, now + RETRY_DELAY))
             }
-            // A grant that brought nothing is considered anew from what is true then.
+            // Do not retry a failed grant as it is. Decide again later from the current state.
             (_, _) => {
                 self.proposals.next_drop_check = Some(now + RETRY_DELAY);
                 self.proposals.hand_over_until = None;
@@ -115,8 +125,10 @@ impl Owner {
         }
     }
 
-    /// Proposes to give the segment to another node, which must hold a copy of S. Writes go on until then; reads
-    /// wait for control's answer, as the leases are given up for it, but no longer than a moment.
+    /// Asks the control plane to make `node` the segment's owner. `node` must hold an in-sync copy.
+    ///
+    /// Writes continue until the control plane agrees. This owner gives up its read leases immediately, so
+    /// reads wait for the response or for a short timeout.
     pub fn propose_owner(
         &mut self,
         now: Time,
@@ -129,7 +141,8 @@ impl Owner {
         if !possible || !self.set.iter().any(|r| r.node == node) {
             return;
         }
-        // Speed is no reason to go where the copy cannot follow: it would come back at once.
+        // Skip a transfer that only serves performance if the target's copy is full and lagging. The target
+        // could not serve reads, and would give up ownership again immediately.
         let lacks_room = |c: &super::Copy| c.full && c.matched < self.commit;
         let is_for_speed = matches!(reason, GrantReason::FollowIo | GrantReason::SlowDisk);
         if is_for_speed && self.copies.values().any(|c| c.replica.node == node && lacks_room(c)) {
@@ -174,7 +187,8 @@ impl Owner {
             .min()
     }
 
-    /// How long a copy may be away, and how long it may acknowledge nothing.
+    /// Returns the two timeouts after which `copy` is dropped: for being unreachable, and for acknowledging
+    /// nothing.
     fn drop_limits(&self, copy: &super::Copy) -> (Duration, Duration) {
         let OwnerConfig { drop_after, drop_after_blocking, stuck_after_blocking, .. } = self.config;
         match self.set.len() {
@@ -184,7 +198,7 @@ impl Owner {
         }
     }
 
-    /// How long a copy may acknowledge nothing.
+    /// Returns how long a copy may go without acknowledging.
     pub(super) fn stuck_limit(&self, copy: &super::Copy) -> Duration {
         self.drop_limits(copy).1
     }
@@ -207,7 +221,7 @@ impl Owner {
         }
     }
 
-    /// Proposes S without the copies that are to leave.
+    /// Proposes a new in-sync set without the copies that are due to be dropped, if there are any.
     pub(super) fn consider_drop(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let early = self.proposals.next_drop_check.is_some_and(|at| at > now);
         if !self.active() || early || self.proposals.grant_pending() {
@@ -226,7 +240,8 @@ impl Owner {
         let stay: Vec<ReplicaRef> =
             self.set.iter().filter(|r| !leave.iter().any(|(l, _)| l == *r)).copied().collect();
         if stay.len() < seal_quorum(self.set.len()) {
-            // The rest could not seal S: nothing would be served. It is looked at again.
+            // The remaining copies would not form a seal quorum, so the new epoch could not serve. Check
+            // again later.
             self.proposals.next_drop_check = Some(now + DROP_RECHECK_INTERVAL);
             return;
         }

@@ -1,21 +1,26 @@
-//! How the owner knows, after it has read, that no newer owner may have acknowledged a write in the meantime:
-//! leases of w(S) copies, or a question to w(S) copies asked after the read came (replication.md H9, H10).
-//! A copy that cannot give a lease yet, as it has only just started and may have given one before, still answers the
-//! question for one, and that answer is as good as a probe's: reads go on, one question for each burst of them.
-//! Leases are taken when a read needs one and renewed only while reads come, thus an idle segment costs nothing.
+//! Proves, after a read, that no newer owner can have acknowledged a write in the meantime (replication.md
+//! H9, H10).
+//!
+//! The proof needs a write quorum of copies. Either their leases are still valid, or they reply to a probe
+//! sent after the read arrived. A copy replies to a probe only if no newer owner has sealed it.
+//!
+//! A restarted copy cannot grant a lease yet, because an earlier lease may still be valid. Its refusal counts
+//! as a probe reply, so reads continue at the cost of one round trip per burst.
+//!
+//! Leases are acquired on demand and renewed only while reads arrive, so an idle segment costs nothing.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{Duration, ReplicaRef, Time};
 
-/// Asked again when no answer came for this long.
+/// Resend interval for unanswered lease requests and probes.
 const RETRY: Duration = Duration::from_millis(50);
-/// Questions whose answers are still counted.
+/// Maximum number of outstanding probes whose replies are tracked.
 const MAX_PROBES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Leases {
     length: Duration,
-    /// When each copy's lease ends, counted from when it was asked for.
+    /// Expiry time of each copy's lease, counted from when the request was sent.
     until: BTreeMap<ReplicaRef, Time>,
     asked: BTreeMap<u64, Time>,
     last_asked: Option<Time>,
@@ -38,26 +43,28 @@ impl Leases {
         }
     }
 
-    /// Whether `quorum` copies' leases run now.
+    /// Returns true if at least `quorum` leases are valid at `now`.
     pub(crate) fn valid(&self, now: Time, quorum: usize) -> bool {
         self.until.values().filter(|until| **until > now).count() >= quorum
     }
 
-    /// Whether it is time to ask (again): none is valid, or the oldest that matters has lost a third.
+    /// Returns true if fewer than `quorum` leases have two thirds of their duration left, and no request was
+    /// sent recently.
     pub(crate) fn needs_renewal(&self, now: Time, quorum: usize) -> bool {
         let fresh = Duration(self.length.0 / 3 * 2);
         let recent = self.last_asked.is_some_and(|at| now.since(at) < RETRY);
         !recent && !self.valid(now + fresh, quorum)
     }
 
-    /// The number of a question that is sent now.
+    /// Registers a lease request that is sent at `now`, and returns its number.
     pub(crate) fn request(&mut self, now: Time) -> u64 {
         let number = self.next;
         self.next += 1;
         self.asked.retain(|_, at| now.since(*at) < self.length);
         self.asked.insert(number, now);
         self.last_asked = Some(now);
-        // A copy answers only in the epoch that it promised: refused or not, the answer proves what a probe's would.
+        // Track the lease request as a probe too. Even a reply that refuses the lease confirms that no newer
+        // owner has sealed the copy.
         self.await_probe(number);
         number
     }
@@ -66,8 +73,8 @@ impl Leases {
         self.last_asked.map(|at| at + RETRY)
     }
 
-    /// Gives every lease up, those included that are asked for and not granted yet. The last number that does not
-    /// count any more.
+    /// Releases all leases, including requested leases that are not granted yet. Returns the highest
+    /// invalidated request number.
     pub(crate) fn release(&mut self) -> u64 {
         self.until.clear();
         self.asked.clear();
@@ -82,12 +89,13 @@ impl Leases {
         }
     }
 
-    /// The number of the next probe: a read that comes now is proved by it or a later one.
+    /// Returns the number of the next probe. Only replies to this probe or a later one can confirm ownership
+    /// for a read that arrives now.
     pub(crate) fn next_probe(&self) -> u64 {
         self.next
     }
 
-    /// Whether a probe that was sent at or after `number` was answered by a quorum.
+    /// Returns true if a quorum has replied to probe `number` or a later probe.
     pub(crate) fn proved(&self, number: u64) -> bool {
         self.confirmed >= number
     }

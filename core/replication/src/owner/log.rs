@@ -1,11 +1,11 @@
-//! The owner's log: the index of all of it, and the records at its end that some copy may still need.
+//! The owner's in-memory log: the index of the whole log, plus the recent records that a copy may still need.
 
 use crate::index::LogIndex;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use holdfast_types::{BlockRange, LogPosition, Lsn, Record, Time};
 
-/// What a record costs in memory beside its data.
+/// Memory overhead of a record in bytes, in addition to its data.
 const RECORD_OVERHEAD: usize = 256;
 
 #[derive(Debug)]
@@ -19,7 +19,8 @@ pub(crate) struct Log {
     index: LogIndex,
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// Up to here only copies that are behind need the records, and this is what these cost.
+    /// The LSN up to which records are committed on the local copy, and stay in memory only for lagging
+    /// copies. `settled_bytes` is the size of these records.
     settled: Lsn,
     settled_bytes: usize,
 }
@@ -39,14 +40,14 @@ impl Log {
     pub(crate) fn last(&self) -> LogPosition {
         self.index.last()
     }
-    /// The first LSN that is in memory; the one after the last when none is.
+    /// Returns the first LSN in memory, or the LSN after the end of the log if no record is in memory.
     pub(crate) fn first_kept(&self) -> Lsn {
         Lsn(self.last().lsn.0 + 1 - self.entries.len() as u64)
     }
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
-    /// Bytes of what is kept for copies that are behind alone.
+    /// Returns the bytes retained only for lagging copies.
     pub(crate) fn settled_bytes(&self) -> usize {
         self.settled_bytes
     }
@@ -63,7 +64,7 @@ impl Log {
         let skip = (lsn.0 + 1).saturating_sub(self.first_kept().0);
         self.entries.range((skip as usize).min(self.entries.len())..)
     }
-    /// Records from `from` on, at most about `max_bytes` but at least one.
+    /// Returns the records that start at `from`: at least one, and up to about `max_bytes`.
     pub(crate) fn batch(&self, from: Lsn, max_bytes: usize, max_records: usize) -> Vec<Record> {
         assert!(from >= self.first_kept() && from.0 > 0);
         let mut bytes = 0;
@@ -79,15 +80,16 @@ impl Log {
         }
         records
     }
-    /// Bytes of what is kept after `lsn`.
+    /// Returns the size of the in-memory records after `lsn`.
     pub(crate) fn bytes_after(&self, lsn: Lsn) -> usize {
         self.after(lsn).map(|e| size(&e.record)).sum()
     }
-    /// Whether a record after `lsn` changes a block of `range`.
+    /// Returns true if a record after `lsn` changes a block in `range`.
     pub(crate) fn touches(&self, lsn: Lsn, range: BlockRange) -> bool {
         self.after(lsn).any(|e| e.record.range().is_some_and(|r| r.overlaps(range)))
     }
-    /// Forgets records up to `needed`, and further ones up to `allowed` while more than `max_bytes` of those are kept.
+    /// Frees the records up to `needed`, which every copy already has. Records from there up to `allowed` are
+    /// kept for lagging copies, but the oldest are freed while they occupy more than `max_bytes`.
     pub(crate) fn release(&mut self, needed: Lsn, allowed: Lsn, max_bytes: usize) {
         while self.settled < allowed {
             self.settled = self.settled.next();

@@ -1,21 +1,29 @@
-//! The owner of a segment: orders its writes, in one epoch, in one run of its node's daemon (replication.md §1).
-//! Another epoch is another `Owner`.
+//! The owner of a segment sequences its writes for one epoch and one daemon incarnation (replication.md §1).
+//! Each epoch gets a new `Owner`.
 //!
-//! It promises: nothing is served before control recorded the epoch as active; nothing is acknowledged that w(S)
-//! copies of S do not have on stable storage; a read shows committed state and is proved afterwards; a repeat is
-//! answered and not applied again. It never waits for one slow copy of three, and never for control while w(S)
-//! answer.
+//! Guarantees:
 //!
-//! This file routes. [`activation`]: from the grant to serving; [`stuck`]: when that does not go on. [`requests`] and
-//! [`write`]: what waits, and how it becomes records. [`room`]: room for new data. [`streams`]: records to the copies.
-//! [`commit`]: what w(S) have. [`read`] and [`lease`]: reads
-//! and their proof. [`laggard`]: who leaves S. [`resync`]: who enters it. [`repair`]: damaged blocks. [`check`]:
-//! all copies compared.
+//! - No request is served before the control plane has recorded the epoch as active.
+//! - A write is acknowledged only when a write quorum of the in-sync set S has it on stable storage.
+//! - A read returns committed state. After reading the data, the owner confirms that no newer owner exists.
+//! - A retry gets its reply without being applied again.
+//! - While a write quorum responds, the owner waits neither for a slow copy nor for the control plane.
+//!
+//! This file dispatches inputs to the submodules:
+//!
+//! - [`activation`] leads from the grant to serving, and [`stuck`] handles stalled activations.
+//! - [`requests`] queues requests, and [`write`] turns them into records.
+//! - [`space`] reserves space for new data.
+//! - [`streams`] sends records to the copies, and [`commit`] advances the commit LSN.
+//! - [`read`] and [`lease`] serve reads and prove ownership.
+//! - [`laggard`] drops copies from S, and [`resync`] adds copies to S.
+//! - [`repair`] replaces damaged blocks, and [`check`] compares all copies.
 
 mod activation;
 mod check;
 mod commit;
 mod copy;
+mod digests;
 mod laggard;
 mod lease;
 mod log;
@@ -54,77 +62,69 @@ use space::Reservations;
 use status::Counters;
 pub use status::{CopyRole, CopyStatus, OwnerStatus, RecordTimes, ResyncStatus, WriteTimes};
 
-/// What an owner orders.
+/// An action that an owner requests from the engine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OwnerOutput {
-    /// Send to a node, this one included.
+    /// Sends a message to a node, which may be the local node.
     Send {
-        /// Which.
         to: NodeId,
-        /// What.
         message: Envelope,
     },
-    /// Give to the store of the own copy.
+    /// Submits an operation to the local copy's store.
     Store {
-        /// Comes back with the outcome.
+        /// Number to pass back with the outcome.
         number: u64,
-        /// What.
         order: StoreOrder,
     },
-    /// Answer a gateway.
+    /// Sends a reply to the gateway on node `to`.
     Reply {
-        /// On which node.
         to: NodeId,
-        /// What.
         reply: SegmentReply,
     },
-    /// Propose to control.
+    /// Proposes a command to the control plane.
     Propose {
-        /// Comes back with control's answer.
+        /// Number to pass back with the control plane's response.
         number: u64,
-        /// What.
         command: SegmentCommand,
     },
-    /// This node cannot activate or serve the segment and these can: have one of them granted it
-    /// ([`Owner::propose_takeover`]).
+    /// This node cannot activate or serve the segment. The engine should choose one of `nodes` and call
+    /// [`Owner::propose_takeover`].
     RequestTakeover {
-        /// Whose copies answered, or have everything.
+        /// Nodes whose copies have replied to the seal or hold all committed records.
         nodes: Vec<NodeId>,
     },
-    /// The fence is committed.
+    /// A fence that was requested with [`Owner::fence`] is committed.
     Fenced {
-        /// As given to [`Owner::fence`].
+        /// The number that was passed to [`Owner::fence`].
         number: u64,
     },
-    /// A check goes on.
     CheckProgress {
-        /// Extents compared.
+        /// Number of extents compared so far.
         done: u32,
-        /// Of so many.
+        /// Total number of extents.
         total: u32,
     },
-    /// A check ended.
     CheckDone(CheckReport),
-    /// For the event log.
+    /// An entry for the event log.
     Event(ReplicationEvent),
 }
 
-/// What an order to the own store was for.
+/// The purpose of a pending operation on the local store.
 #[derive(Debug)]
 pub(crate) enum StoreUse {
     /// Older records for a copy that is behind.
     Load { copy: ReplicaRef, next: Lsn },
     /// Blocks for a request.
     Read(BlockRead),
-    /// The list of extents that a learner misses.
+    /// The list of extents that a learner lacks.
     Changed(ReplicaRef),
-    /// An image for a learner.
+    /// The changed blocks of an extent, to be sent to a learner.
     Image { copy: ReplicaRef, extent: holdfast_types::ExtentIndex },
-    /// The own side of a comparison with a learner.
+    /// The local digest for a comparison with a learner.
     Digest { copy: ReplicaRef, extent: holdfast_types::ExtentIndex },
 }
 
-/// See the module's text.
+/// The state machine that sequences a segment's writes and serves its reads during one epoch.
 #[derive(Debug)]
 pub struct Owner {
     config: OwnerConfig,
@@ -132,13 +132,14 @@ pub struct Owner {
     key: SegmentKey,
     epoch: Epoch,
     incarnation: ProcessIncarnation,
-    /// The configuration that decides until this epoch is active.
+    /// The configuration that was active when this epoch was granted. It stays authoritative until this epoch
+    /// is activated.
     base: ActiveConfig,
-    /// S of this epoch.
+    /// The in-sync set S of this epoch.
     set: Vec<ReplicaRef>,
     min_copies: usize,
     own: ReplicaRef,
-    /// The own copy's disk does not answer.
+    /// True if the local copy's disk is unresponsive.
     disk_is_silent: bool,
     links: BTreeSet<NodeId>,
     copies: BTreeMap<ReplicaRef, Copy>,
@@ -146,7 +147,7 @@ pub struct Owner {
     activation: Activation,
     log: Log,
     commit: Lsn,
-    /// When some copy is to hear of the commit although no append carries it.
+    /// Deadline for sending the commit LSN to copies that have not received it with an append.
     commit_due: Option<Time>,
     dedup: DedupTable,
     requests: Requests,
@@ -161,23 +162,26 @@ pub struct Owner {
     next_number: u64,
     proposals: Proposals,
     counters: Counters,
-    /// The copies that control lists: those that are not in S are to be resynced.
+    /// The copies that the control plane lists. Copies outside the in-sync set S need a resync.
     members: BTreeSet<ReplicaRef>,
-    /// When to ask learners again that no resync is under way for.
+    /// Time of the next attempt to start resyncs for idle learners.
     begin_resyncs_at: Option<Time>,
-    /// When a gateway's request came last, and how long a write took lately: resyncs give way to clients.
+    /// Arrival time of the last gateway request. Used with `write_latency` to throttle resyncs in favour of
+    /// clients.
     last_request: Option<Time>,
-    /// When a client asked something of this node last.
+    /// Time of the last client request to any segment on this node.
     last_client_activity: Option<Time>,
     write_latency: holdfast_types::Duration,
-    /// What may be kept for copies that are behind now.
+    /// Current limit, in bytes, on the records retained for lagging copies.
     max_retained_bytes: usize,
-    /// Images and comparisons that the other owners on this node have under way.
+    /// Number of resync operations (extent transfers and comparisons) that the other owners on this node have
+    /// in flight.
     other_resync_ops: usize,
 }
 
 impl Owner {
-    /// Begins to activate what control granted to this node. `links`: the nodes reachable now, this one included.
+    /// Creates the owner and starts to activate the epoch granted to this node. `links` holds the currently
+    /// reachable nodes, including this node.
     pub fn new(
         now: Time,
         node: NodeId,
@@ -235,7 +239,8 @@ impl Owner {
         owner
     }
 
-    /// Takes a message of a copy. One of another epoch, segment or copy is none of this owner's.
+    /// Handles a message from a copy. Ignores messages for another epoch or segment, and messages from
+    /// unknown copies.
     pub fn receive(&mut self, now: Time, from: NodeId, message: Envelope, out: &mut Vec<OwnerOutput>) {
         let copy = message.replica;
         let mine = message.segment == self.key && message.epoch == self.epoch && copy.node == from;
@@ -246,7 +251,9 @@ impl Owner {
             Body::SealReply(state) => self.sealed(now, copy, state, out),
             Body::Appended { matched, committed } => self.appended(now, copy, matched, committed, out),
             Body::Need { index } => self.handle_need(now, copy, index, out),
-            // A copy promised a higher epoch. Control says which; until then w(S) decide by themselves.
+            // Ignore the rejection, which means that a newer owner has sealed this copy. The control plane
+            // will report the new grant. Until then, a write quorum of the other copies is enough to
+            // continue.
             Body::Rejected { .. } => {}
             Body::Refused { reason } => self.refused(now, copy, reason, out),
             Body::LeaseReply { number, granted } => self.lease_reply(now, copy, number, granted, out),
@@ -264,7 +271,7 @@ impl Owner {
                 self.reservation_replied(now, copy, number, refusal, spare, out);
             }
             Body::FinishReply => self.resync_finished(now, copy, out),
-            // Messages to copies; `is_for_owner` keeps them away.
+            // The remaining messages are addressed to copies and are filtered out by `is_for_owner`.
             _ => {}
         }
         if let Some(c) = self.copies.get_mut(&copy) {
@@ -272,28 +279,30 @@ impl Owner {
         }
     }
 
-    /// Takes a gateway's request.
+    /// Handles a request from a gateway.
     pub fn request(&mut self, now: Time, from: NodeId, request: SegmentRequest, out: &mut Vec<OwnerOutput>) {
         self.last_request = Some(now);
         self.take_request(now, from, request, out);
     }
 
-    /// When a client asked something last of the node that this owner is on, of whatever segment.
+    /// Sets the time of the last client request to any segment on this node.
     pub fn note_client_activity(&mut self, at: Option<Time>) {
         self.last_client_activity = at;
     }
 
-    /// How much this owner may keep for copies that are behind: the node's limit less what its other owners keep.
+    /// Sets how many bytes this owner may retain for lagging copies: the node's limit minus the usage of its
+    /// other owners.
     pub fn retain_at_most(&mut self, bytes: usize) {
         self.max_retained_bytes = bytes;
     }
 
-    /// What it keeps for them: committed records, which the own copy has on its disk as well.
+    /// Returns the bytes retained for lagging copies. These records are committed and are also on the local
+    /// disk.
     pub fn retained_bytes(&self) -> usize {
         self.log.settled_bytes()
     }
 
-    /// What came of an order to the own copy's store.
+    /// Handles the outcome of an operation on the local copy's store.
     pub fn stored(&mut self, now: Time, number: u64, outcome: StoreOutcome, out: &mut Vec<OwnerOutput>) {
         let Some(used) = self.store_uses.remove(&number) else { return };
         if self.ended() {
@@ -308,7 +317,7 @@ impl Owner {
         }
     }
 
-    /// Control's answer to a proposal.
+    /// Handles the control plane's response to a proposal.
     pub fn control(
         &mut self,
         now: Time,
@@ -321,7 +330,8 @@ impl Owner {
         }
     }
 
-    /// Control's newest word on the segment. Another grant ends this owner: what waits goes back to its gateways.
+    /// Handles new segment state from the control plane. A newer grant ends this owner and returns pending
+    /// requests to their gateways.
     pub fn info_changed(&mut self, now: Time, info: &SegmentInfo, out: &mut Vec<OwnerOutput>) {
         if self.ended() {
             return;
@@ -330,7 +340,8 @@ impl Owner {
             return self.end(out);
         }
         if info.granted.epoch < self.epoch {
-            // An old map of a follower's.
+            // Ignore state that is older than this owner's grant. It comes from the stale map of a Raft
+            // follower.
             return;
         }
         self.min_copies = usize::from(info.min_copies);
@@ -341,7 +352,7 @@ impl Owner {
         self.begin_resyncs(now, out);
     }
 
-    /// The connection to a peer came up or went down.
+    /// Handles a peer connection that came up or went down.
     pub fn link(&mut self, now: Time, node: NodeId, up: bool, out: &mut Vec<OwnerOutput>) {
         if node == self.node || self.ended() {
             return;
@@ -360,7 +371,7 @@ impl Owner {
         }
     }
 
-    /// Ends a burst of inputs: what gathered goes out, one append to each copy.
+    /// Sends the accumulated records, batched per copy. Call this after each burst of inputs.
     pub fn pump(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if self.ended() {
             return;
@@ -374,7 +385,7 @@ impl Owner {
         }
     }
 
-    /// The time of `next_timer` has come.
+    /// Handles expired timers. Call this at the time that `next_timer` returns.
     pub fn timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if self.ended() {
             return;
@@ -393,7 +404,7 @@ impl Owner {
         self.pump(now, out);
     }
 
-    /// When `timer` is next to be called. None when nothing is outstanding.
+    /// Returns the time when `timer` must next be called, or `None` if nothing is outstanding.
     pub fn next_timer(&self) -> Option<Time> {
         if self.ended() {
             return None;
@@ -427,7 +438,7 @@ impl Owner {
         matches!(self.phase, Phase::Ended)
     }
 
-    /// Brings the list of copies in line with what control lists.
+    /// Updates the list of copies to match the control plane's.
     fn set_members(&mut self, now: Time, info: &SegmentInfo) {
         let listed: BTreeSet<ReplicaRef> =
             info.members.iter().chain(&self.set).chain(&self.base.set).copied().collect();
@@ -441,7 +452,7 @@ impl Owner {
         }
     }
 
-    /// Another grant came. What waits is repeated by its gateway at the next owner.
+    /// Stops this owner after a newer grant. The gateways retry their pending requests with the next owner.
     fn end(&mut self, out: &mut Vec<OwnerOutput>) {
         self.phase = Phase::Ended;
         self.event(ReplicationEvent::Superseded { epoch: self.epoch }, out);

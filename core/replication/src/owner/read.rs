@@ -1,6 +1,9 @@
-//! Reads (replication.md §1, "read"): from the own copy, once its store was told of everything that was committed
-//! when the read came; then a proof, after the data was read, that no newer owner exists: leases of w(S) copies or
-//! an answer of w(S) copies to a question asked after the read came. Any number may be under way.
+//! The read path (replication.md §1, "read").
+//!
+//! A read is served from the local copy, once its store has all records that were committed when the read
+//! arrived. After reading the data, the owner proves that no newer owner exists. The proof is either leases
+//! from a write quorum of copies, or their replies to a probe sent after the read arrived. Any number of
+//! reads may be in flight.
 
 use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput, StoreUse};
@@ -14,32 +17,33 @@ use holdfast_types::{
     RequestId, StatusRange, StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
 
-/// What blocks are read for.
+/// The reason why blocks are read.
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
-    /// To answer a request: bytes `offset`.. `offset` + `len` of the segment.
+    /// A read request for `len` bytes at `offset` of the segment.
     Data { to: NodeId, id: RequestId, offset: u64, len: u64 },
-    /// To answer which parts hold data.
+    /// An allocation status request.
     Status { to: NodeId, id: RequestId, offset: u64, len: u64 },
-    /// To merge a ragged write, or to compare.
+    /// A partial-block write or a compare that needs the block's current content.
     Merge { merge: u64, block: BlockIndex },
 }
 
-/// A read of blocks under way.
+/// A block read in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct BlockRead {
     pub(crate) range: BlockRange,
     pub(crate) purpose: Purpose,
-    /// Everything up to here was committed when it came.
+    /// The commit LSN at the time when the read arrived.
     min: Lsn,
-    /// The probe that proves it, where leases do not.
+    /// Number of the first probe sent after this read arrived. Without valid leases, the reply waits until a
+    /// write quorum has answered this probe or a later one.
     probe: u64,
-    /// Blocks of it that were damaged on the own copy were repaired this often.
+    /// Number of times that this read has triggered a repair of the local copy.
     repairs: u32,
 }
 
 impl BlockRead {
-    /// Who waits for it, if it is not for this owner itself.
+    /// Returns the node and request that wait for this read, or `None` for an internal read.
     pub(crate) fn requester(&self) -> Option<(NodeId, RequestId)> {
         match self.purpose {
             Purpose::Data { to, id, .. } | Purpose::Status { to, id, .. } => Some((to, id)),
@@ -48,7 +52,7 @@ impl BlockRead {
     }
 }
 
-/// An answer that waits for its proof.
+/// A reply that is held until the copies confirm that no newer owner exists.
 #[derive(Debug)]
 struct HeldReply {
     to: NodeId,
@@ -57,30 +61,33 @@ struct HeldReply {
     probe: u64,
 }
 
-/// The reads of an owner.
+/// An owner's pending reads.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// Wait until the own copy's store knows what they must see, and there is room for what is read.
+    /// Reads that wait for the local store to reach their commit LSN, or for `held_bytes` to fall below its
+    /// limit.
     waiting: VecDeque<BlockRead>,
     proving: Vec<HeldReply>,
-    /// The own store cannot answer them any more: they wait for the next owner.
+    /// Reads that the local store can no longer serve. They wait for the next owner.
     stranded: Vec<BlockRead>,
-    /// Reads whose store order is under way.
+    /// Number of reads in flight at the store.
     in_flight: usize,
-    /// The data in `proving`.
+    /// Bytes of data in `proving`.
     held_bytes: usize,
-    /// The highest number of each gateway's reads. They go up: only what is not above it can be a repeat.
+    /// Highest read sequence number seen from each gateway. A read with a higher number cannot be a retry.
     newest: BTreeMap<GatewayId, u64>,
 }
 
-/// What was read and waits for its proof. Without a quorum that takes as long as it takes, and initiators come and go.
+/// Maximum bytes of read data held while the owner waits for the copies to confirm its ownership. The limit
+/// is needed because that wait lasts as long as there is no quorum, while new initiators keep adding reads.
 const MAX_HELD_BYTES: usize = 8 << 20;
 
-/// A read whose own blocks are damaged again and again after a repair is given up.
+/// Maximum number of repairs per read. The read fails if local blocks are still damaged after that.
 const MAX_REPAIRS: u32 = 3;
 
 impl Reads {
-    /// The owner ends. Those at the store come to nothing by themselves.
+    /// Drops all pending reads when the owner ends. Reads in flight at the store are ignored when they
+    /// complete.
     pub(crate) fn forget(&mut self) {
         self.waiting.clear();
         self.stranded.clear();
@@ -90,7 +97,9 @@ impl Reads {
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
-    /// The next one that the store can answer when it has `own`. What is read to be merged is held by nobody, and passes.
+    /// Removes and returns the next read that the local store can serve at its commit LSN `own`. Internal
+    /// reads for a partial-block write or a compare bypass `MAX_HELD_BYTES`, because their data is not held
+    /// for a reply.
     fn next_ready(&mut self, own: Lsn) -> Option<BlockRead> {
         let is_full = self.held_bytes >= MAX_HELD_BYTES;
         let next = if is_full { self.waiting.iter().position(|r| r.requester().is_none())? } else { 0 };
@@ -122,12 +131,13 @@ impl Owner {
         self.read_blocks(now, BlockRange::covering(offset, len), purpose, out);
     }
 
-    /// Whether that read came before and is not answered yet. To be asked once for each that comes.
+    /// Returns true if this read is a retry of a read that is still pending. Must be called exactly once per
+    /// incoming read.
     pub(super) fn is_being_read(&mut self, id: RequestId) -> bool {
         self.reads.may_be_retry(id) && self.pending_reads().any(|(_, asked)| asked == id)
     }
 
-    /// Every read that is not answered, of those that came since this owner serves, with who waits for it.
+    /// Iterates over the node and request ID of every unanswered read that this owner has started.
     pub(super) fn pending_reads(&self) -> impl Iterator<Item = (NodeId, RequestId)> {
         let at_the_store = self.store_uses.values().filter_map(|used| match used {
             StoreUse::Read(read) => Some(read),
@@ -139,7 +149,7 @@ impl Owner {
         waiting.chain(proving).chain(being_read)
     }
 
-    /// Reads blocks of the committed state as it is now, or newer.
+    /// Starts to read blocks as of the current commit LSN or later.
     pub(super) fn read_blocks(
         &mut self,
         now: Time,
@@ -152,7 +162,7 @@ impl Owner {
         self.start_reads(now, out);
     }
 
-    /// Gives the store what it can answer now. A lease is asked for meanwhile.
+    /// Submits all ready reads to the store, and requests leases concurrently if needed.
     pub(super) fn start_reads(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let own = self.copies.get(&self.own).map_or(Lsn(0), |c| c.committed);
         while let Some(read) = self.reads.next_ready(own) {
@@ -188,7 +198,8 @@ impl Owner {
                 self.repair(now, self.own, blocks, Some(read), out);
             }
             StoreOutcome::Refused(StoreRefusal::Failed | StoreRefusal::Incomplete) if self.set.len() > 1 => {
-                // Another node is to serve (`stuck.rs`), and the read is sent there.
+                // Mark the local copy as lost and keep the read pending instead of failing it. `stuck.rs`
+                // then moves the segment to another node, and the gateway retries the read there.
                 if let Some(own) = self.copies.get_mut(&self.own) {
                     own.lost = true;
                 }
@@ -198,7 +209,7 @@ impl Owner {
         }
     }
 
-    /// No copy has what was to be read.
+    /// Fails a read whose data no copy can supply.
     pub(super) fn read_failed(&mut self, now: Time, read: BlockRead, out: &mut Vec<OwnerOutput>) {
         match read.purpose {
             Purpose::Data { to, id, .. } | Purpose::Status { to, id, .. } => {
@@ -208,7 +219,7 @@ impl Owner {
         }
     }
 
-    /// The damaged blocks of a read were replaced: it is read again.
+    /// Retries a read after its damaged blocks have been repaired.
     pub(super) fn read_again(&mut self, now: Time, read: BlockRead, out: &mut Vec<OwnerOutput>) {
         self.reads.waiting.push_front(read);
         self.start_reads(now, out);
@@ -240,7 +251,7 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         if self.reads.proving.len() >= self.config.queued_requests {
-            // Its gateway asks again.
+            // Drop the reply, because too many replies are already held. The gateway will retry.
             return;
         }
         let result = SegmentResult::Failed(BlockError::Miscompare { at });
@@ -248,7 +259,8 @@ impl Owner {
         self.prove(now, to, id, result, probe, out);
     }
 
-    /// Answers at once under valid leases, else once it is proved.
+    /// Replies immediately if leases or probe replies prove that no newer owner exists. Otherwise holds the
+    /// reply until they do.
     fn prove(
         &mut self,
         now: Time,
@@ -272,8 +284,8 @@ impl Owner {
         }
     }
 
-    /// Before another node is proposed as the owner: what is read from now on waits until control has decided, and
-    /// that node need not wait until the leases have run out.
+    /// Releases all leases before a handover, so that the new owner need not wait for them to expire. Reads
+    /// then wait for the control plane's decision.
     pub(super) fn release_leases(&mut self, out: &mut Vec<OwnerOutput>) {
         let number = self.leases.release();
         for copy in self.set.clone() {
@@ -294,7 +306,8 @@ impl Owner {
         }
     }
 
-    /// With `reads=quorum`: one question for all reads of a burst.
+    /// Asks the copies to confirm ownership, with a single probe for all reads of a burst. Does nothing
+    /// unless `ReadCheck::Quorum` is configured.
     pub(super) fn probe_reads(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if self.config.reads != ReadCheck::Quorum || !self.active() {
             return;
@@ -390,7 +403,7 @@ fn data_bytes(result: &SegmentResult) -> usize {
     }
 }
 
-/// The part of pieces that follow each other from byte `start` on.
+/// Returns `len` bytes from offset `start` of the consecutive buffers in `pieces`.
 fn cut(pieces: Vec<Bytes>, mut start: usize, mut len: usize) -> Vec<Bytes> {
     let mut result = Vec::with_capacity(pieces.len());
     for piece in pieces {
@@ -411,7 +424,7 @@ fn cut(pieces: Vec<Bytes>, mut start: usize, mut len: usize) -> Vec<Bytes> {
     result
 }
 
-/// Runs of blocks as runs of bytes, without what lies outside the range that was asked for.
+/// Converts block runs to byte ranges, clipped to the requested range.
 fn clip(range: BlockRange, runs: &[(u32, bool)], offset: u64, len: u64) -> Vec<StatusRange> {
     let mut at = range.start.byte_offset();
     let mut result = Vec::new();

@@ -1,8 +1,11 @@
-//! Damaged blocks: a good copy is read from another member of S at the committed state, and replaces the damaged
-//! one where it still has the same LSN. Nothing is merged into a block before that (replication.md H17).
+//! Repair of damaged blocks.
 //!
-//! A block is unreadable only when every copy of S said that it cannot give it. One that is not in reach, or has not
-//! heard yet that the state is committed, says nothing: the repair waits for it, as all I/O does.
+//! The owner reads the committed block from another copy in the in-sync set S. This block replaces the
+//! damaged one if both have the same LSN. A partial write is never merged into a damaged block before its
+//! repair (replication.md H17).
+//!
+//! A block is unreadable only when every copy in S has reported that it cannot supply the block. If a copy is
+//! unreachable or has not received the commit LSN yet, the repair waits for that copy.
 
 use super::read::BlockRead;
 use super::{Owner, OwnerOutput};
@@ -12,9 +15,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_types::{BlockIndex, Duration, ImageBlock, Lsn, ReplicaRef, Time};
 
-/// When a source does not answer for so long, another one is asked.
+/// Time after which a repair stops waiting for a reply and requests the block from another copy.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between looks for a source that is in reach and has what was committed.
+/// Interval at which a waiting repair looks for a copy that is reachable and current enough to supply the
+/// block.
 const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A block that is being repaired.
@@ -23,12 +27,12 @@ struct Repair {
     group: u64,
     bad: ReplicaRef,
     block: BlockIndex,
-    /// What was committed when the damage was found. A source that has it has the block in that version or a later
-    /// one.
+    /// The commit LSN at the time when the damage was found. A copy must have reached this LSN to supply the
+    /// block, so that its version is not outdated.
     min: Lsn,
-    /// The damaged copy, and those that cannot give the block.
+    /// The damaged copy, and the copies that cannot supply the block.
     without: BTreeSet<ReplicaRef>,
-    /// Who was asked last: a source, or the damaged copy itself when it is being healed.
+    /// Recipient of the last request: first the copy that supplies the intact block, then the damaged copy.
     asked: Option<ReplicaRef>,
     healing_from: Option<ReplicaRef>,
     until: Time,
@@ -42,7 +46,7 @@ struct Group {
     failed: bool,
 }
 
-/// The repairs of an owner, by the number of the question under way.
+/// An owner's repairs, keyed by the number of their request in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     by_number: BTreeMap<u64, Repair>,
@@ -51,19 +55,19 @@ pub(crate) struct Repairs {
 }
 
 impl Repairs {
-    /// The reads that wait for a repair.
+    /// Iterates over the reads that wait for a repair.
     pub(crate) fn reads(&self) -> impl Iterator<Item = &BlockRead> {
         self.groups.values().filter_map(|group| group.read.as_ref())
     }
 
-    /// The owner ends: nothing is read again when its repair has.
+    /// Drops the waiting reads when the owner ends, so that they are not retried after their repair.
     pub(crate) fn forget_reads(&mut self) {
         self.groups.values_mut().for_each(|group| group.read = None);
     }
 }
 
 impl Owner {
-    /// Repairs blocks of a copy. The read that found them goes on afterwards.
+    /// Repairs `blocks` on the copy `bad`, and then resumes the `read` that found the damage.
     pub(super) fn repair(
         &mut self,
         now: Time,
@@ -105,7 +109,8 @@ impl Owner {
         self.send(source, Body::Read { number, block, min_lsn }, out);
     }
 
-    /// None of those that may have the block can be asked now. They are told what is committed.
+    /// Defers a repair because none of the copies in `left` can supply the block yet. Sends the commit LSN to
+    /// those that lack it, so that they become usable.
     fn await_source(
         &mut self,
         now: Time,
@@ -170,7 +175,7 @@ impl Owner {
             self.event(ReplicationEvent::Healed { replica: repair.bad, block: repair.block, from }, out);
             self.check_healed(repair.bad, repair.block);
         }
-        // Not replaced: the block has moved on, which is as good.
+        // A block that was not replaced has been overwritten in the meantime, which also counts as success.
         self.repair_ended(now, repair.group, true, out);
     }
 
@@ -189,13 +194,14 @@ impl Owner {
         }
     }
 
-    /// A copy's node is not reached any more: what it was asked is asked elsewhere.
+    /// Redirects the repair requests that were sent to a copy that has become unreachable.
     pub(super) fn repairs_link_down(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let asked = |r: &Repair| r.asked == Some(copy);
         self.retry_repairs(now, asked, out);
     }
 
-    /// A copy said how far it is: the repairs that wait for a source look again.
+    /// Retries the repairs that have found no copy to read from yet. Called after a copy has reported
+    /// progress.
     pub(super) fn retry_waiting_repairs(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if !self.repairs.by_number.is_empty() {
             self.retry_repairs(now, |r| r.asked.is_none(), out);
@@ -212,7 +218,8 @@ impl Owner {
         for number in numbers {
             if let Some(repair) = self.repairs.by_number.remove(&number) {
                 if repair.healing_from.is_some() {
-                    // The damaged copy does not answer; the next read finds the block again, or finds it healed.
+                    // End the repair although the damaged copy did not confirm it. If the block is still
+                    // damaged, the next read detects that again.
                     self.repair_ended(now, repair.group, true, out);
                 } else {
                     self.ask_source(now, repair, out);

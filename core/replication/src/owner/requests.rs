@@ -1,5 +1,8 @@
-//! Requests of gateways: repeats are answered, the rest waits in order of arrival until it may become records
-//! ([`super::write`]) or be read ([`super::read`]). What waits is bounded; beyond that the gateway comes again.
+//! The queue of gateway requests.
+//!
+//! Retries get the result of the original request. Other requests wait in arrival order until they can be
+//! written ([`super::write`]) or read ([`super::read`]). The queue is bounded; when it is full, the gateway
+//! must retry.
 
 use super::writers::Admission;
 use super::{Owner, OwnerOutput};
@@ -8,11 +11,14 @@ use crate::message::{SegmentReply, SegmentRequest, SegmentResult};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
-    BlockError, BlockReply, GatewayId, LogPosition, Lsn, NodeId, Record, RecordBody, RequestId, SECTOR_BYTES,
-    SEGMENT_BYTES, SessionId, Time,
+    BlockError, BlockReply, Duration, GatewayId, LogPosition, Lsn, NodeId, Record, RecordBody, RequestId,
+    SECTOR_BYTES, SEGMENT_BYTES, SessionId, Time,
 };
 
-/// A request that waits.
+/// Time after a client request during which resyncs and checks are throttled.
+const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
+
+/// A queued request, with its reply address and arrival time.
 #[derive(Clone, Debug)]
 pub(crate) struct QueuedRequest {
     pub(crate) to: NodeId,
@@ -20,29 +26,29 @@ pub(crate) struct QueuedRequest {
     pub(crate) since: Time,
 }
 
-/// Takes out everything that waits for a record up to `lsn`.
+/// Removes and returns all entries that wait for an LSN up to `lsn`.
 fn take_up_to<T>(waiting: &mut BTreeMap<Lsn, Vec<T>>, lsn: Lsn) -> Vec<T> {
     let later = waiting.split_off(&lsn.next());
     core::mem::replace(waiting, later).into_values().flatten().collect()
 }
 
-/// What waits at the owner.
+/// The requests that are pending at the owner.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     queue: VecDeque<QueuedRequest>,
-    /// Writes for which there is no room yet. Everything else passes them.
+    /// Writes that wait for a space reservation. Other requests may overtake them.
     awaiting_space: VecDeque<QueuedRequest>,
-    /// All of `queue` and `aside`.
+    /// IDs of all requests in `queue` and `awaiting_space`.
     queued: BTreeSet<RequestId>,
-    /// Writes that failed: for lack of room, by what they were compared with, for what could not be read. A repeat that is
-    /// on its way must not take effect after that was said.
+    /// Writes that failed for lack of space, a miscompare or an unreadable block. They are remembered so that
+    /// a late retry gets the same error, instead of taking effect after the failure was reported.
     failed: BTreeMap<GatewayId, BTreeMap<u64, BlockError>>,
     bytes: usize,
-    /// Answered when the record is committed.
+    /// Requests that get their reply when the record at the given LSN is committed.
     pending: BTreeMap<Lsn, Vec<(NodeId, RequestId)>>,
-    /// The blocks of the first write in the queue are being read for it.
+    /// State of the read-modify-write for the first queued write, while its existing blocks are being read.
     pub(crate) merge: Option<super::write::Merge>,
-    /// Since when nothing was committed although something waits.
+    /// The time since which requests have been waiting without any commit.
     since: Option<Time>,
     pub(crate) stalled: bool,
 }
@@ -72,18 +78,18 @@ impl Requests {
         self.queued.remove(&waiting.request.id);
         self.bytes -= waiting.request.op.data_bytes();
     }
-    /// The first write of the queue waits for room.
+    /// Moves the first queued write to `awaiting_space`.
     fn set_aside(&mut self) {
         self.awaiting_space.extend(self.queue.pop_front());
     }
-    /// Brings back, before all others, what has room now.
+    /// Moves the writes for which `has_room` is true back to the front of the queue.
     pub(crate) fn readmit(&mut self, has_room: impl Fn(&QueuedRequest) -> bool) {
         let (back, aside) = core::mem::take(&mut self.awaiting_space).into_iter().partition(has_room);
         self.awaiting_space = aside;
         let later = core::mem::replace(&mut self.queue, back);
         self.queue.extend(later);
     }
-    /// Takes out what waits for room that does not come.
+    /// Removes and returns the writes in `awaiting_space` for which `gone` is true.
     pub(crate) fn take_awaiting_space(
         &mut self,
         gone: impl Fn(&QueuedRequest) -> bool,
@@ -94,7 +100,8 @@ impl Requests {
         gone.iter().for_each(|w| self.note_removed(w));
         gone.into()
     }
-    /// The request is not in the log and will not be.
+    /// Remembers a request's error, so that a late duplicate gets the same error instead of being executed.
+    /// Keeps the newest `WINDOW` errors of each gateway.
     pub(crate) fn note_failed(&mut self, id: RequestId, error: BlockError) {
         let failed = self.failed.entry(id.gateway).or_default();
         failed.insert(id.seq, error);
@@ -105,7 +112,7 @@ impl Requests {
     fn failed(&self, id: RequestId) -> Option<BlockError> {
         self.failed.get(&id.gateway)?.get(&id.seq).copied()
     }
-    /// No request below `low` is repeated.
+    /// Forgets the failures below `low`, which the gateway will not retry.
     fn forget_failed(&mut self, gateway: GatewayId, low: u64) {
         if let Some(failed) = self.failed.get_mut(&gateway) {
             *failed = failed.split_off(&low);
@@ -114,7 +121,8 @@ impl Requests {
             }
         }
     }
-    /// Nor is any of an earlier run's (see [`crate::repeats`]).
+    /// Forgets the failures of the gateway's earlier incarnations, which will not retry them (see
+    /// [`crate::dedup`]).
     fn forget_earlier_incarnations(&mut self, gateway: GatewayId) {
         self.failed.extract_if(gateway.earlier_incarnations(), |_, _| true).for_each(drop);
     }
@@ -123,24 +131,24 @@ impl Requests {
         self.bytes += waiting.request.op.data_bytes();
         self.queue.push_back(waiting);
     }
-    /// The request under that id, if it waits to be ordered.
+    /// Returns the request with this ID if it is still queued.
     fn queued_mut(&mut self, id: RequestId) -> Option<&mut QueuedRequest> {
-        // The set answers for nearly every request; only a repeat is looked for.
+        // Check the set first, so that only retries pay for the linear search.
         if !self.queued.contains(&id) {
             return None;
         }
         self.queue.iter_mut().chain(&mut self.awaiting_space).find(|w| w.request.id == id)
     }
-    /// Something was committed, or nothing waits.
+    /// Restarts the stall timer after a commit, or stops it if no request is pending.
     pub(crate) fn progress(&mut self, now: Time) {
         self.since = (self.len() > 0).then_some(now);
     }
 }
 
-/// Fences that were asked for.
+/// Fences that were requested and are not committed yet.
 #[derive(Debug, Default)]
 pub(crate) struct Fences {
-    /// Asked for before this owner served.
+    /// Fences requested before this owner became active.
     wanted: Vec<(GatewayId, Option<SessionId>, u64)>,
     pending: BTreeMap<Lsn, Vec<u64>>,
 }
@@ -189,7 +197,8 @@ impl Owner {
             return;
         }
         match self.requests.failed(id) {
-            // Said only once it is proved, as the first time.
+            // Repeat a miscompare only after confirming that no newer owner exists, as for the original
+            // reply.
             Some(BlockError::Miscompare { at }) => return self.prove_miscompare(now, from, id, at, out),
             Some(error) => return self.reply(from, id, SegmentResult::Failed(error), out),
             None => {}
@@ -216,7 +225,7 @@ impl Owner {
         self.advance(now, out);
     }
 
-    /// Turns what waits into records, in order, as far as it goes.
+    /// Processes queued requests in order until the queue is empty or blocked.
     pub(super) fn advance(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         while self.active() && self.requests.merge.is_none() {
             self.readmit();
@@ -279,8 +288,9 @@ impl Owner {
         }
     }
 
-    /// Whether the first request is of the latest generation of writers. One that is not is answered and gone. None: that is not
-    /// settled yet.
+    /// Checks whether the first queued request belongs to the latest writer generation. A superseded request
+    /// is rejected and removed. Returns `None` if the request must wait until the latest generation's fence
+    /// is committed.
     fn admit_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> Option<bool> {
         let request = &self.requests.front()?.request;
         match self.admit(now, request.generation, request.op.is_read()) {
@@ -312,7 +322,8 @@ impl Owner {
         position.lsn
     }
 
-    /// The gateways for which `dead` holds and that have or may yet get something into this log. Reads leave nothing there.
+    /// Returns the unfenced gateways for which `dead` is true and that have logged or queued writes. Reads
+    /// leave no record and are ignored.
     pub fn unfenced(&self, dead: impl Fn(GatewayId) -> bool) -> BTreeSet<GatewayId> {
         let queued = self.requests.queue.iter().chain(&self.requests.awaiting_space);
         let waiting = queued.filter(|w| !w.request.op.is_read()).map(|w| w.request.id.gateway);
@@ -320,8 +331,8 @@ impl Owner {
         known.filter(|g| dead(*g) && self.dedup.fenced(*g, None).is_none()).collect()
     }
 
-    /// Puts a fence into the log: of one session, or of a whole gateway. What it fences and is not in the log by
-    /// then never will be.
+    /// Appends a fence against a session or a whole gateway. Fenced requests that are not in the log by then
+    /// will never enter it.
     pub fn fence(
         &mut self,
         now: Time,
@@ -355,8 +366,10 @@ impl Owner {
         }
     }
 
-    /// Another grant came: everything that waits is asked again at the next owner. Each gets a word, for its gateway may
-    /// have known of the grant before this node did, and have sent it here after that.
+    /// Replies `NotOwner` to all pending requests, so that they are retried with the next owner.
+    ///
+    /// A gateway also resends its requests when it sees the new grant, but that is not enough. It may have
+    /// seen the grant before this node did, and sent the request afterwards.
     pub(super) fn fail_all_requests(&mut self, out: &mut Vec<OwnerOutput>) {
         let mut waiting: Vec<(NodeId, RequestId)> = Vec::new();
         while let Some(w) = self.requests.pop() {
@@ -396,4 +409,9 @@ impl Owner {
             _ => None,
         }
     }
+}
+
+/// Returns true if the last client request is within `CLIENT_ACTIVITY_WINDOW`.
+pub(super) fn is_recent(request: Option<Time>, now: Time) -> bool {
+    request.is_some_and(|at| now.since(at) < CLIENT_ACTIVITY_WINDOW)
 }

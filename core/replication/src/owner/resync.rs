@@ -1,18 +1,24 @@
-//! Who enters S: a copy that control lists and that is not in S is brought up to date under live writes, compared,
-//! and proposed (replication.md §1, "resync"). Each block carries the LSN of the record that gave it its state,
-//! thus images and records may arrive in any order: the highest LSN wins.
+//! Resync of learners (replication.md §1, "resync").
+//!
+//! A learner is a copy that the control plane lists but that is not in the in-sync set S. The owner updates
+//! it while writes continue, compares it, and then proposes to add it to S. If log records alone are not
+//! enough, the owner also sends images. An image holds the changed blocks of one extent. Each block carries
+//! the LSN of its last change and the highest LSN wins, so images and records may arrive in any order.
 //!
 //! ```text
-//! asked (Seal) ──log meets the owner's──> Tail ──caught up──┐
-//!      └─────else: Learn──> Learning ──> Listing ──> Copying ┴─> Listing/Comparing ──equal──> Finishing ──> Proposed
+//! sent (Seal) ──logs have common prefix──> Tail ──caught up──┐
+//!      └─────else: Learn──> Learning ──> Listing ──> Copying ┴─> Listing/Comparing ──equal──> Finishing ──> Proposing
 //! ```
 //!
-//! A learner that was interrupted (it restarted, it was not reached, another node owns now) keeps what it installed:
-//! its extents are compared first, and only what differs is copied.
+//! A learner keeps its installed images if a restart, a lost connection or an owner change interrupts it. The
+//! next attempt compares the extents first and copies only the differences.
 //!
-//! Images and comparisons give way to clients: while requests come to this node, one at a time, with a pause of some
-//! write latencies; and of all resyncs of a node only so many go on at once, as they share its disks.
+//! Client I/O has priority. While this node receives requests, a resync runs one image or comparison at a
+//! time and pauses for a few write latencies. A node-wide limit also applies, because all resyncs share the
+//! node's disks.
 
+use super::digests::{damaged, differing};
+use super::requests::is_recent;
 use super::{Owner, OwnerOutput, StoreUse};
 use crate::event::ReplicationEvent;
 use crate::message::{Body, SealState};
@@ -23,42 +29,42 @@ use holdfast_types::{
     StoreOutcome, Time,
 };
 
-/// Nothing went on for so long: the step is repeated. Each time it gets twice as long, as the learner's disk, or the own one,
-/// may be slow: what is begun anew before it is done is never done.
+/// Initial time after which a resync step that makes no progress is retried. The timeout doubles each time;
+/// otherwise a step on a slow disk would restart forever.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(64);
-/// The same at least while the learner acknowledges records: it may be slow, or the answer lost on its way.
+/// Time to which a shorter resync step timeout is extended while the learner keeps acknowledging records, and
+/// so may just be slow. The extension is limited because the awaited reply may have been lost.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between attempts to begin.
+/// Interval between attempts to start a resync.
 const BEGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// While a client's request came within this time, images give way.
-const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
-/// The most images and comparisons under way on a node, whatever the number of its resyncs: each is up to 1 MiB.
+/// Maximum number of extent transfers and comparisons in flight across all resyncs of a node. Each covers up
+/// to 1 MiB.
 const MAX_RESYNC_OPS: usize = 16;
-/// The same while clients are active.
+/// Lower limit that applies instead of `MAX_RESYNC_OPS` while clients are active.
 const MAX_RESYNC_OPS_WITH_CLIENTS: usize = 4;
-/// The pause between images while clients are active, in write latencies.
+/// Pause between resync operations while clients are active, as a multiple of the average write latency.
 const PAUSE_LATENCIES: u64 = 2;
-/// The longest such pause: a resync must end.
+/// Maximum pause between resync operations, so that a resync finishes even under load.
 const MAX_PAUSE: Duration = Duration::from_millis(20);
-/// Comparisons that found differences; then the resync begins anew.
+/// Number of comparison rounds with differences after which the resync restarts.
 const COMPARE_ROUNDS: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Records alone bring it up to date.
+    /// The learner is catching up from log records alone.
     Tail,
-    /// Its log is to begin anew.
+    /// The learner is restarting its log.
     Learning,
-    /// The extents that it misses are being listed.
+    /// The store is listing the extents that the learner lacks.
     Listing,
-    /// Images go over.
+    /// The changed extents are being copied to the learner.
     Copying,
-    /// Both sides are being compared.
+    /// The learner's checksums are being compared with those of the local copy.
     Comparing,
-    /// It is to note that it is complete.
+    /// The learner is marking itself as complete.
     Finishing,
-    /// It is complete; control is to grant S with it.
+    /// The learner is complete and waits for the grant that adds it to the in-sync set S.
     Proposing,
 }
 
@@ -68,9 +74,10 @@ pub(crate) struct Resync {
     stage: Stage,
     base: LogPosition,
     since: Lsn,
-    /// It was told to learn, and has to be told that it is complete.
+    /// True if the learner was sent `Learn`, and therefore needs `Finish` at the end.
     learned: bool,
-    /// An earlier attempt may have copied some of it: what is equal by now is not copied again.
+    /// True if an earlier attempt may have copied some extents. Extents that already match are not copied
+    /// again.
     resumed: bool,
     began: Time,
     changed: Vec<ExtentIndex>,
@@ -85,12 +92,13 @@ pub(crate) struct Resync {
     images: u64,
     bytes: u64,
     not_before: Time,
-    /// The last answer of this step came then.
+    /// Time of the last reply in this step.
     last_progress: Time,
     step_until: Time,
-    /// How long a step may take.
+    /// Current timeout for a step.
     step_timeout: Duration,
-    /// What it is to copy, as was said of this attempt or one before it.
+    /// Extent count and start LSN of the last `ResyncStarted` event. Kept across attempts to avoid duplicate
+    /// events.
     reported: Option<(u32, Lsn)>,
 }
 
@@ -135,11 +143,12 @@ impl Resync {
             since: self.since,
         }
     }
-    /// Whether the learner may hold images already, so that the next attempt is to go on from them.
+    /// Returns true if some extents may already have been copied to the learner, so that the next attempt
+    /// should resume instead of starting over.
     fn may_have_images(&self) -> bool {
         self.resumed || self.learned && self.stage != Stage::Learning
     }
-    /// Images and comparisons.
+    /// Returns the number of extent transfers and comparisons in flight.
     fn in_flight(&self) -> usize {
         self.reading.len() + self.sent.len() + self.comparing.len()
     }
@@ -147,7 +156,9 @@ impl Resync {
         self.stage = stage;
         self.note_progress(now);
     }
-    /// Whether the next image or comparison may begin. One that has to wait its turn is not late.
+    /// Returns true if the next extent transfer or comparison may start. `window` limits this resync's
+    /// operations in flight, and `is_free` is false if the node-wide limit is reached. Time spent throttled
+    /// does not count towards the step timeout.
     fn may_start_next(&mut self, now: Time, window: usize, is_free: bool) -> bool {
         if !is_free && self.not_before <= now {
             self.not_before = now + MAX_PAUSE;
@@ -161,7 +172,7 @@ impl Resync {
     fn note_progress(&mut self, now: Time) {
         (self.last_progress, self.step_until) = (now, now + self.step_timeout);
     }
-    /// It takes records: what it was asked otherwise may take longer, but not for ever.
+    /// Extends the step deadline, up to a limit, because the learner is still acknowledging records.
     fn extend_deadline(&mut self, now: Time) {
         let until = (now + STEP_TIMEOUT).min(self.last_progress + REPLY_TIMEOUT.max(self.step_timeout));
         self.step_until = self.step_until.max(until);
@@ -169,7 +180,7 @@ impl Resync {
 }
 
 impl Owner {
-    /// Asks the learners that control lists where they stand.
+    /// Seals each idle learner to obtain its state.
     pub(super) fn begin_resyncs(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if !self.active() {
             return;
@@ -186,7 +197,7 @@ impl Owner {
         }
     }
 
-    /// A learner said where it stands.
+    /// Chooses and starts the resync method for a learner that has reported its state.
     pub(super) fn learner_sealed(
         &mut self,
         now: Time,
@@ -211,7 +222,7 @@ impl Owner {
         self.learn(now, copy, state.incomplete_since.is_some(), out);
     }
 
-    /// The learner's log is to begin anew after what is committed now.
+    /// Makes the learner restart its log after the current commit LSN.
     fn learn(&mut self, now: Time, copy: ReplicaRef, resumed: bool, out: &mut Vec<OwnerOutput>) {
         let Some(base) = self.log.index().position(self.commit) else { return };
         if let Some(c) = self.copies.get_mut(&copy) {
@@ -256,12 +267,13 @@ impl Owner {
         self.list(now, copy, out);
     }
 
-    /// Lists what the learner misses, once the own copy's committed state holds everything up to the base.
+    /// Asks the local store for the extents that the learner lacks. Waits until the local copy has committed
+    /// up to `resync.base`, so that the list is complete.
     fn list(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let own = self.copies.get(&self.own).map_or(Lsn(0), |c| c.committed);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
         if own < resync.base.lsn {
-            // Again from `own_advanced` by way of the timer.
+            // `resyncs_timer` retries until the local copy has caught up.
             resync.not_before = now + self.config.resend;
             return;
         }
@@ -301,8 +313,8 @@ impl Owner {
         self.drive(now, copy, out);
     }
 
-    /// How long images and comparisons of a resync wait for each other, how many of it may be under way, and how many of
-    /// this owner's at all: clients come first.
+    /// Returns the pause between operations, the in-flight limit per resync, and the in-flight limit for this
+    /// owner. All three are stricter while clients are active.
     fn resync_limits(&self, now: Time) -> (Duration, usize, usize) {
         if is_recent(self.last_client_activity.max(self.last_request), now) {
             let pause = Duration(self.write_latency.0 * PAUSE_LATENCIES);
@@ -314,17 +326,19 @@ impl Owner {
         }
     }
 
-    /// How many images and comparisons the other owners on this node have under way.
+    /// Sets the number of resync operations (extent transfers and comparisons) that the other owners on this
+    /// node have in flight.
     pub fn note_other_resync_ops(&mut self, others: usize) {
         self.other_resync_ops = others;
     }
 
-    /// How many this one has.
+    /// Returns the number of resync operations (extent transfers and comparisons) that this owner has in
+    /// flight.
     pub fn resync_ops_in_flight(&self) -> usize {
         self.resyncs.values().map(Resync::in_flight).sum()
     }
 
-    /// Does what comes next for a learner.
+    /// Starts the next extent transfers or comparisons for a learner, within the throttling limits.
     fn drive(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let (pause, window, most) = self.resync_limits(now);
         loop {
@@ -428,7 +442,8 @@ impl Owner {
         if installed {
             resync.done += 1;
         } else {
-            // Its disk is full, or failed: the store's event says which.
+            // Copy the extent again after a pause. The learner could not store it, for example because its
+            // disk is full or has failed. A store event reports the cause.
             resync.to_copy.push_back(extent);
             resync.not_before = now + pause;
         }
@@ -500,12 +515,14 @@ impl Owner {
             let blocks = differing.len() as u32;
             let own_bad: Vec<BlockIndex> = damaged(&own.1, &differing);
             let mut their_bad: Vec<BlockIndex> = damaged(&theirs.1, &differing);
-            // Of what is older there nothing is to be mended: an image replaces it. It may be damaged by right, where a
-            // log that began anew forgot what was half in its place.
+            // Repair a damaged block on the learner only if its LSN is current. An outdated block is copied
+            // again anyway. Its checksum is expected to be wrong if the learner's log reset dropped a partly
+            // applied record.
             let lsn =
                 |digests: &[BlockDigest], block| digests.iter().find(|d| d.block == block).map(|d| d.lsn);
             their_bad.retain(|block| lsn(&own.1, *block) == lsn(&theirs.1, *block));
-            // What was not copied yet is expected to differ.
+            // Report the difference, except in a resumed resync. There, extents that were not copied yet are
+            // expected to differ.
             if !resync.resumed {
                 self.event(ReplicationEvent::ResyncDiffers { replica: copy, blocks }, out);
             }
@@ -518,7 +535,7 @@ impl Owner {
         self.drive(now, copy, out);
     }
 
-    /// Every changed extent was compared once.
+    /// Decides how to continue after every changed extent has been compared once.
     fn compared(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let repeats = self.dedup.state_at(self.commit);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
@@ -530,7 +547,8 @@ impl Owner {
             }
             resync.rounds += 1;
             if resync.rounds >= COMPARE_ROUNDS || !resync.learned {
-                // Something else than late images is wrong with it: from the start.
+                // Restart the resync from the beginning. The copies still differ after too many rounds of
+                // copying, or after a catch-up from the log alone.
                 return self.learn(now, copy, false, out);
             }
             resync.not_before = now + self.config.resend;
@@ -569,7 +587,7 @@ impl Owner {
         self.propose_grant(now, node, incarnation, set, GrantReason::Add, out);
     }
 
-    /// A learner acknowledged records: one that needs nothing else may be there.
+    /// Handles a learner's acknowledgement. A learner in the `Tail` stage moves on once it has caught up.
     pub(super) fn learner_advanced(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let caught_up = self.copies.get(&copy).is_some_and(|c| c.matched >= self.commit);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
@@ -581,7 +599,8 @@ impl Owner {
         }
     }
 
-    /// Its node is not reached any more: it begins anew, from what it has, when it is back.
+    /// Cancels the resync of an unreachable learner. When the learner returns, a new resync continues from
+    /// its stored data.
     pub(super) fn learner_lost(&mut self, copy: ReplicaRef) {
         if self.resyncs.remove(&copy).is_some()
             && let Some(c) = self.copies.get_mut(&copy)
@@ -590,21 +609,26 @@ impl Owner {
         }
     }
 
-    /// The records that it needs next are in no log any more.
+    /// Restarts a resync so that it copies extents, because the records that the learner needs next have been
+    /// trimmed.
     pub(super) fn learner_fell_behind(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let resumed = self.resyncs.get(&copy).is_some_and(Resync::may_have_images);
         self.learn(now, copy, resumed, out);
     }
 
-    /// Its log ends before what it acknowledged: the copy that acknowledged was given up, and this one made in its place.
+    /// Restarts the resync of a learner whose log ends before the LSN that it has acknowledged. This happens
+    /// if the copy was declared lost and recreated after that acknowledgement.
     pub(super) fn learner_regressed(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         if self.resyncs.contains_key(&copy) {
             self.learn(now, copy, false, out);
         }
     }
 
-    /// Not even the next record alone fits. The segment may have held more at that record than it does now, and the
-    /// discard that says so stands behind it: only images of what is there now can go in.
+    /// Switches a resync from replaying the log to copying extents, when the learner has no space for even
+    /// the next record.
+    ///
+    /// The segment may have held more data at that point in the log than it does now, because of a later
+    /// discard. Its current content may therefore fit although the replay does not.
     pub(super) fn learner_out_of_space(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         if self.resyncs.get(&copy).is_some_and(|r| r.stage == Stage::Tail) {
             self.learn(now, copy, false, out);
@@ -625,7 +649,8 @@ impl Owner {
                     resync.note_progress(now);
                     self.propose_add(now, copy, out);
                 }
-                // An answer was lost: again, with what is there already.
+                // The step timed out, so a reply may have been lost. Restart the resync, but keep the extents
+                // that were already copied.
                 Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Finishing if late => {
                     let resumed = resync.may_have_images();
                     self.learn(now, copy, resumed, out);
@@ -668,36 +693,4 @@ impl Owner {
         };
         self.resyncs.values().filter_map(at).chain(begin).min()
     }
-}
-
-/// Blocks that are not equal although both sides show a state of at least their LSN, or that do not pass their
-/// checksum.
-fn differing(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<BlockDigest>)) -> BTreeSet<BlockIndex> {
-    let settled = own.0.min(theirs.0);
-    let table = |blocks: &[BlockDigest]| -> BTreeMap<BlockIndex, BlockDigest> {
-        blocks.iter().map(|b| (b.block, *b)).collect()
-    };
-    let (a, b) = (table(&own.1), table(&theirs.1));
-    let every: BTreeSet<BlockIndex> = a.keys().chain(b.keys()).copied().collect();
-    let differs = |block: &BlockIndex| match (a.get(block), b.get(block)) {
-        (Some(x), Some(y)) if x.lsn > settled || y.lsn > settled => false,
-        (Some(x), Some(y)) => !x.agrees(y) || matches!(x.content, holdfast_types::BlockContent::Bad(_)),
-        (Some(x), None) | (None, Some(x)) => {
-            x.lsn <= settled && x.content != holdfast_types::BlockContent::Absent
-        }
-        (None, None) => false,
-    };
-    every.into_iter().filter(differs).collect()
-}
-
-fn damaged(blocks: &[BlockDigest], among: &BTreeSet<BlockIndex>) -> Vec<BlockIndex> {
-    let bad = |b: &&BlockDigest| {
-        among.contains(&b.block) && matches!(b.content, holdfast_types::BlockContent::Bad(_))
-    };
-    blocks.iter().filter(bad).map(|b| b.block).collect()
-}
-
-/// Whether a client asked something a moment ago.
-pub(super) fn is_recent(request: Option<Time>, now: Time) -> bool {
-    request.is_some_and(|at| now.since(at) < CLIENT_ACTIVITY_WINDOW)
 }

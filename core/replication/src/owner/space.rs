@@ -1,15 +1,18 @@
-//! Room for new data. A record that is in the log has to be stored by every copy before any later one can be, a
-//! discard that would make room included. So nothing is ordered that would not fit: before the first write to an
-//! extent, and again after a discard in it, the copies of S are asked to keep room for it. Meanwhile the write
-//! stands aside, and everything else passes it.
+//! Space reservations for new data.
+//!
+//! A copy must store records in order, so a record that does not fit would block even a later discard that
+//! frees space. The owner therefore logs only records that will fit. It reserves space on the copies of the
+//! in-sync set S before the first write to an extent, and again after a discard there. The write is set aside
+//! in the meantime, and other requests overtake it.
 //!
 //! ```text
-//! (nothing) ──write──> Asked ──w(S) keep room, none of S is full──> Kept ──ordered──> Used ──discard──> (nothing)
-//!                        └──one of S is full──> (nothing), the writes fail with "no space"
+//! (none) ──write──> requested ──w(S) reserved, none of S full──> Reserved ──logged──> Used ──discard──> (none)
+//!                      └──a copy in S is full──> (none), the writes fail with "no space"
 //! ```
 //!
-//! One full copy of S is enough to refuse new data: a full disk is healthy, and what it holds is not given up for
-//! what it cannot take (docs/decisions/0006). Copies that do not answer are not waited for, as ever.
+//! A single full copy in S causes new data to be refused. A full disk is healthy, and its existing data is
+//! not abandoned for the sake of new data (docs/decisions/0006). As elsewhere, the owner does not wait for
+//! unresponsive copies.
 
 use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput};
@@ -22,41 +25,44 @@ use holdfast_types::{
     Time,
 };
 
-/// A copy that has not answered for so long is not waited for while w(S) others keep room.
+/// Maximum time to wait for an unresponsive copy if a write quorum of other copies has reserved the space.
 const GRACE: Duration = Duration::from_millis(50);
-/// Room that is about to be given back is waited for so long; then the write fails.
+/// Maximum time that a write waits for space that a copy is about to free. After that, the write fails with
+/// `NoSpace`.
 pub(crate) const WAIT_FOR_SPACE: Duration = Duration::from_secs(2);
-/// Room that was kept and not used so long is asked for anew: the copies give it back after twice this time.
+/// Time after which an unused reservation must be requested again. The copies release it after twice this
+/// time.
 const RESERVATION_TTL: Duration = Duration::from_secs(5);
-/// Room is asked for ahead of its use only while every copy has more extents than this left.
+/// Threshold for reserving the next extent ahead of a write. Every in-sync copy must report more free extents
+/// than this.
 const RESERVE_AHEAD_MIN_FREE: u64 = 64;
 
-/// Room that the copies keep.
+/// State of an extent for which the copies have space.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Reservation {
     Reserved { until: Time },
     Used,
 }
 
-/// Room that the copies are asked for.
+/// A reservation request that is in flight to the copies.
 #[derive(Debug)]
 struct ReservationRequest {
     number: u64,
     answers: BTreeMap<ReplicaRef, Option<StoreRefusal>>,
-    /// Copies that are silent are not waited for any more from then on. None: that time has come.
+    /// Deadline after which unresponsive copies are ignored. `None` once it has passed.
     grace: Option<Time>,
-    /// Since when some copy expects to have room soon.
+    /// The time when a copy first replied that it will have space soon.
     later_since: Option<Time>,
     resend_at: Time,
     step: Duration,
 }
 
-/// The room for new data, by extent: each is asked for, or open, or neither.
+/// Space reservations by extent. An extent is in at most one of the two maps.
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     pending: BTreeMap<ExtentIndex, ReservationRequest>,
     open: BTreeMap<ExtentIndex, Reservation>,
-    /// Something that writes stand aside for was decided.
+    /// True if a pending request was resolved, so that writes waiting for space should be requeued.
     decided: bool,
 }
 
@@ -72,7 +78,7 @@ impl Reservations {
         self.decided |= self.pending.remove(&extent).is_some();
         self.open.insert(extent, open);
     }
-    /// Takes note of what is ordered.
+    /// Updates the reservations for a record that is appended to the log.
     pub(crate) fn note_appended(&mut self, now: Time, body: &RecordBody) {
         match body {
             RecordBody::Write(w) => {
@@ -84,7 +90,8 @@ impl Reservations {
             }
             RecordBody::Zero(range) => {
                 for extent in range.extents() {
-                    // Its place may be given back from here on. What is asked for has to outlast this record.
+                    // Forget the extent's reservation, because this discard may free the extent. Also resend
+                    // any pending reservation request, so that it covers the writes after the discard.
                     self.open.remove(&extent);
                     if let Some(ask) = self.pending.get_mut(&extent) {
                         (ask.number, ask.resend_at) = (0, now);
@@ -97,8 +104,8 @@ impl Reservations {
     }
 }
 
-/// The extents that a request puts new data into. A discard puts none: at its ragged edges it changes blocks that
-/// have their place, or that are absent and stay so.
+/// Returns the extents in which a request needs space. A discard needs none, because a block that it covers
+/// only partly is either allocated already or stays unallocated.
 pub(super) fn needed_extents(op: &SegmentOp) -> impl Iterator<Item = ExtentIndex> + use<> {
     let (offset, len) = match op {
         SegmentOp::Write { .. } | SegmentOp::CompareAndWrite { .. } => op.span(),
@@ -108,7 +115,7 @@ pub(super) fn needed_extents(op: &SegmentOp) -> impl Iterator<Item = ExtentIndex
 }
 
 impl Owner {
-    /// Whether there is room in all of these extents. What is missing is asked for.
+    /// Returns true if all `needed` extents have space, and requests any missing reservations.
     pub(super) fn ensure_space(
         &mut self,
         now: Time,
@@ -127,8 +134,8 @@ impl Owner {
         all
     }
 
-    /// The first write to an extent is often followed by one to the next: that one is not to wait. Where room is
-    /// short it is left to whoever needs it now.
+    /// Reserves the next extent on the first write to `extent`, so that sequential writes need not wait. Does
+    /// nothing when free space is low.
     fn reserve_ahead(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let first = matches!(self.reservations.open.get(&extent), Some(Reservation::Reserved { .. }));
         let next = ExtentIndex(extent.0 + 1);
@@ -158,7 +165,7 @@ impl Owner {
         self.send_reservation(now, extent, out);
     }
 
-    /// Asks every copy of S that is reached, or asks it again.
+    /// Sends or resends a reservation request to every reachable copy in the in-sync set S.
     fn send_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let (number, after, max) = (self.number(), self.log.last().lsn, self.config.resend_max);
         let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };
@@ -201,7 +208,7 @@ impl Owner {
         self.advance(now, out);
     }
 
-    /// A copy's disk is full, or has room again.
+    /// Records whether a copy's disk is full, and emits an event on a change.
     pub(super) fn note_full(&mut self, copy: ReplicaRef, full: bool, out: &mut Vec<OwnerOutput>) {
         let Some(c) = self.copies.get_mut(&copy).filter(|c| c.full != full) else { return };
         c.full = full;
@@ -244,7 +251,7 @@ impl Owner {
         self.reservations.opened(extent, Reservation::Reserved { until: now + RESERVATION_TTL });
     }
 
-    /// The writes that wait for room in this extent fail. They are in no log.
+    /// Fails the writes that wait for space in this extent. These writes are not in any log.
     fn fail_reservation(&mut self, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         self.reservations.pending.remove(&extent);
         let waits = |w: &QueuedRequest| needed_extents(&w.request.op).any(|e| e == extent);
@@ -255,7 +262,7 @@ impl Owner {
         }
     }
 
-    /// Brings back what no room is asked for any more, in the order in which it came.
+    /// Requeues, in arrival order, the writes that no longer have a pending reservation.
     pub(super) fn readmit(&mut self) {
         let Self { reservations: rooms, requests, .. } = self;
         if core::mem::take(&mut rooms.decided) {
@@ -263,7 +270,7 @@ impl Owner {
         }
     }
 
-    /// A copy is reached again: it is asked what it was not asked.
+    /// Schedules an immediate resend of all pending reservations after a copy has reconnected.
     pub(super) fn reservations_link_up(&mut self, now: Time) {
         self.reservations.pending.values_mut().for_each(|ask| ask.resend_at = now);
     }

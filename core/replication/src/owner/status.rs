@@ -1,49 +1,45 @@
-//! What an owner tells of itself: plain values, and the sums from which metrics are made.
+//! Status of an owner, and the counters from which metrics are derived.
 
 use super::Owner;
 use alloc::vec::Vec;
 use holdfast_types::{Duration, Epoch, Lsn, ReplicaRef, Time};
 
-/// Records, and a time of each, summed.
+/// A record count and the total time that those records took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordTimes {
-    /// How many.
     pub records: u64,
-    /// How long, in all.
     pub time: Duration,
 }
 
 impl RecordTimes {
-    /// Adds so many records that took `each`.
+    /// Adds `records` records that took `each` per record.
     pub fn note(&mut self, records: u64, each: Duration) {
         self.records += records;
         self.time = self.time + Duration(each.0.saturating_mul(records));
     }
 
-    /// Adds another's.
     pub fn add(&mut self, other: &RecordTimes) {
         self.records += other.records;
         self.time = self.time + other.time;
     }
 }
 
-/// Where the time of writes went, summed.
+/// Cumulative write latency, broken down by stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct WriteTimes {
-    /// Records that were committed.
+    /// Number of committed records.
     pub writes: u64,
-    /// From the request's arrival until its record was ordered.
+    /// Time from a request's arrival until its record was created.
     pub queue: Duration,
-    /// From then until the own copy had it on stable storage.
+    /// Time from a record's creation until the local copy had it on stable storage.
     pub own_journal: Duration,
-    /// From then on, counted from the ordering as well, until a write quorum had it.
+    /// Time from a record's creation until a write quorum had it.
     pub quorum: Duration,
-    /// From the ordering until another copy had acknowledged, for each record and copy.
+    /// Time from a record's creation until a remote copy acknowledged it, counted per record and copy.
     pub others: RecordTimes,
 }
 
 impl WriteTimes {
-    /// Adds another owner's.
     pub fn add(&mut self, other: &WriteTimes) {
         self.writes += other.writes;
         self.queue = self.queue + other.queue;
@@ -53,72 +49,65 @@ impl WriteTimes {
     }
 }
 
-/// What an owner counts.
+/// An owner's metric counters.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) times: WriteTimes,
 }
 
-/// What a copy is to the owner.
+/// The role of a copy in the owner's epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyRole {
-    /// In S: its acknowledgements count.
+    /// The copy is in the in-sync set S, so its acknowledgements count.
     InSet,
-    /// To be resynced.
+    /// The copy needs a resync.
     Learner,
 }
 
-/// How far a resync is.
+/// Progress of a resync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResyncStatus {
-    /// Extents that are done.
     pub extents_done: u32,
-    /// Extents in all.
     pub extents_total: u32,
-    /// What it had when it began; zero: nothing.
+    /// The LSN up to which the learner had the data when the resync began. Zero if it had nothing.
     pub since: Lsn,
 }
 
 /// A copy as its owner sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CopyStatus {
-    /// Which.
     pub replica: ReplicaRef,
-    /// What it is.
     pub role: CopyRole,
-    /// Its log is durable and equal up to here.
+    /// The LSN up to which the copy's log is durable and equal to the owner's.
     pub matched: Lsn,
-    /// Whether its node is reached.
+    /// True if the copy's node is reachable.
     pub up: bool,
-    /// Whether its disk has no room for new data.
+    /// True if the copy's disk has no space for new data.
     pub full: bool,
-    /// Its resync.
+    /// Progress of the copy's resync, if one is running.
     pub resync: Option<ResyncStatus>,
 }
 
-/// An owner as it stands.
+/// A snapshot of an owner's state.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OwnerStatus {
-    /// Where it is between grant and serving.
+    /// Name of the current activation phase.
     pub phase: &'static str,
-    /// Its epoch.
     pub epoch: Epoch,
-    /// Everything up to here is committed.
+    /// The highest committed LSN.
     pub commit: Lsn,
-    /// The log's end.
+    /// The last LSN in the log.
     pub last: Lsn,
     /// Bytes of records in memory.
     pub log_bytes: usize,
-    /// Those of them that are there for copies that are behind.
+    /// The part of `log_bytes` that is retained only for lagging copies.
     pub retained_bytes: usize,
-    /// Requests that wait to be ordered.
+    /// Number of requests that are queued or wait for their commit.
     pub queued: usize,
-    /// Every copy.
     pub copies: Vec<CopyStatus>,
 }
 
 impl Owner {
-    /// How it stands.
     pub fn status(&self) -> OwnerStatus {
         let copy = |c: &super::Copy| CopyStatus {
             replica: c.replica,
@@ -140,15 +129,15 @@ impl Owner {
         }
     }
 
-    /// Where the time of its writes went.
+    /// Returns the cumulative write latency of this owner.
     pub fn times(&self) -> WriteTimes {
         self.counters.times
     }
 
-    /// Takes note of how long it took until a copy had records on stable storage.
+    /// Records how long a copy took to persist the records after `before`, up to `after`.
     pub(super) fn note_times(&mut self, now: Time, copy: ReplicaRef, before: Lsn, after: Lsn) {
         if self.copies.get(&copy).is_none_or(|c| !c.counts) {
-            // What a learner catches up with tells nothing of the way that writes take.
+            // Skip learners, because including their catch-up times would distort the write latency.
             return;
         }
         let times = &mut self.counters.times;

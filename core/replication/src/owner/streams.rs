@@ -1,6 +1,8 @@
-//! Records on their way to the copies: one append per copy and burst, from memory where the records are still
-//! there, else from the own store. A copy that came back, or whose answer is missing, is asked with an empty
-//! append where its log ends; what it answers says what to send.
+//! Streams records to the copies.
+//!
+//! Each burst of writes becomes one append per copy. Records come from memory if they are still there, and
+//! otherwise from the local store. When a copy reconnects or a reply is missing, the owner sends an empty
+//! append. The reply shows where the copy's log ends and the stream must resume.
 
 use super::{Owner, OwnerOutput, StoreUse};
 use crate::event::ReplicationEvent;
@@ -9,18 +11,19 @@ use crate::message::Body;
 use alloc::vec::Vec;
 use holdfast_types::{Lsn, ReplicaRef, StoreOrder, StoreOutcome, StoreRefusal, Time};
 
-/// The most data in one append.
+/// Maximum bytes of data per append.
 const APPEND_BYTES: usize = 4 << 20;
-/// The most records in one append.
+/// Maximum number of records per append.
 pub(super) const APPEND_RECORDS: usize = 1024;
-/// How much is read from the own store at once for a copy that is behind.
+/// Bytes per read from the local store for a lagging copy.
 const LOAD_BYTES: usize = 2 << 20;
-/// A copy that this often in a row says that its log ends before what it acknowledged has lost it: one such answer
-/// may have been overtaken on its way.
+/// Number of consecutive replies in which a copy's log must end before its acknowledged LSN, until the owner
+/// concludes that the copy lost records. A single reply is not enough, because it may be an old reply that
+/// arrived late.
 const REGRESSED_AFTER: u32 = 4;
 
 impl Owner {
-    /// Says where a copy's log meets the owner's, and sends from there on.
+    /// Finds the common prefix of a copy's log and the owner's, and starts streaming from there.
     pub(super) fn start_stream(
         &mut self,
         now: Time,
@@ -32,7 +35,8 @@ impl Owner {
         let Some(c) = self.copies.get_mut(&copy) else { return };
         match common {
             Some(position) => {
-                // An index may be older than what was acknowledged since.
+                // Resume after the common prefix, but skip acknowledged records. `index` may be older than
+                // the copy's latest acknowledgement.
                 c.send_from(Some(position.lsn.next().max(c.matched.next())));
                 c.too_far_behind = false;
                 c.note_sent(now);
@@ -45,13 +49,14 @@ impl Owner {
         }
     }
 
-    /// Asks a copy what it has, with an empty append at the end of what was sent to it.
+    /// Queries a copy's log position by sending an empty append after the last record sent.
     pub(super) fn probe_copy(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let Some(next) = self.copies.get(&copy).and_then(|c| c.next) else {
             return self.seal(now, copy, out);
         };
         let Some(prev) = self.log.index().position(Lsn(next.0 - 1)) else {
-            // The index does not reach back that far any more.
+            // The owner's log index no longer covers the record before `next`. Stop the stream and seal the
+            // copy again to obtain its log index.
             if let Some(c) = self.copies.get_mut(&copy) {
                 c.send_from(None);
             }
@@ -75,7 +80,7 @@ impl Owner {
         self.send(copy, Body::Append { prev, records, commit }, out);
     }
 
-    /// Sends a copy what it does not have yet.
+    /// Sends a copy the records that it lacks.
     pub(super) fn stream(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         loop {
             let last = self.log.last().lsn;
@@ -85,7 +90,7 @@ impl Owner {
                 return;
             };
             if next > last {
-                // The own copy hears of a commit at once: reads wait for it.
+                // Send the commit LSN to the local copy immediately, because reads wait for it.
                 if copy == self.own && c.sent_commit < self.commit {
                     self.probe_copy(now, copy, out);
                 }
@@ -108,7 +113,7 @@ impl Owner {
         }
     }
 
-    /// Reads older records from the own store, one piece at a time.
+    /// Reads the next batch of older records from the local store.
     fn load(&mut self, copy: ReplicaRef, next: Lsn, out: &mut Vec<OwnerOutput>) {
         let own_has = self.copies.get(&self.own).map_or(Lsn(0), |c| c.matched);
         let Some(c) = self.copies.get_mut(&copy) else { return };
@@ -148,7 +153,7 @@ impl Owner {
         self.send_append(copy, prev, records, out);
     }
 
-    /// What the copy needs is in no log any more.
+    /// Handles a copy whose next records have been trimmed.
     fn fell_behind(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         if self.resyncs.contains_key(&copy) {
             return self.learner_fell_behind(now, copy, out);
@@ -167,7 +172,7 @@ impl Owner {
         let (last, commit, step) = (self.log.last().lsn, self.commit, self.config.resend);
         let Some(c) = self.copies.get_mut(&copy) else { return };
         let Some(next) = c.next.filter(|_| matched <= last) else { return };
-        // A reply may have been overtaken: nothing falls.
+        // Replies may be reordered, so never move backwards.
         let before = c.matched;
         c.matched = before.max(matched);
         c.in_flight.acknowledged(c.matched);
@@ -178,7 +183,8 @@ impl Owner {
         if next <= c.matched {
             c.next = Some(c.matched.next());
         }
-        // That it answers is no progress while it refuses what comes next.
+        // Reset the copy's timeouts only if it has advanced or has nothing outstanding. A copy that replies
+        // but keeps refusing records must still time out.
         let all = c.next == Some(c.matched.next()) && c.refused.is_none();
         if c.matched > before || all {
             c.note_reply(now, all, step);
@@ -206,7 +212,8 @@ impl Owner {
         let common = self.log.index().common(&index);
         let Some(c) = self.copies.get_mut(&copy) else { return };
         if c.next.is_none() && !c.counts {
-            // A learner is placed by its seal and its answer to Learn alone.
+            // Ignore a learner that is not being sent records yet. Only its reply to `Seal` or `Learn` may
+            // start the stream.
             return;
         }
         match common {
@@ -232,7 +239,8 @@ impl Owner {
         }
     }
 
-    /// A copy whose log ends again and again before what it acknowledged has lost it (H20).
+    /// Returns true if the copy has repeatedly reported a log that ends before its acknowledged LSN
+    /// (replication.md H20).
     pub(super) fn regressed(&self, copy: ReplicaRef) -> bool {
         self.copies.get(&copy).is_some_and(|c| c.regress_hints >= REGRESSED_AFTER)
     }
@@ -253,18 +261,20 @@ impl Owner {
         c.lost |=
             c.counts && (reason == StoreRefusal::Incomplete || (is_own && reason == StoreRefusal::Failed));
         if reason == StoreRefusal::Incomplete {
-            // What it acknowledges is in its log all the same.
+            // Consider dropping the copy, but do not resend any records. A copy that reports lost data still
+            // logs the records that it acknowledges.
             return self.consider_drop(now, out);
         }
-        // That it is full is told once, that it can take no more at this moment not at all.
+        // Emit an event only for a new `Failed` or `Unknown` refusal. `note_full` has already reported
+        // `Full`, and `Later` is too transient to report.
         if c.refused != Some(reason) && matches!(reason, StoreRefusal::Failed | StoreRefusal::Unknown) {
             self.event(ReplicationEvent::StoreRefused { replica: copy, reason }, out);
         }
         let Some(c) = self.copies.get_mut(&copy) else { return };
         c.refused = Some(reason);
         let was_single = c.batch == 1;
-        // An append is stored as a whole or not at all: in smaller ones a discard gets in that makes room for what
-        // follows it.
+        // Retry with fewer records per append. An append is all-or-nothing, so a smaller one may let the copy
+        // store a discard that frees space for the later records.
         c.batch = (c.batch / 8).max(1);
         c.waiting_since.get_or_insert(now);
         c.send_from(c.next.map(|_| c.matched.next()));
@@ -279,11 +289,13 @@ impl Owner {
         let Some(c) = self.copies.get_mut(&copy) else { return };
         c.up = up;
         c.has_replied = false;
-        // Nothing of that arrives any more; it says where its log ends before more is sent.
+        // Treat the appends in flight as lost, because the link has changed. The copy must report the end of
+        // its log before more are sent.
         c.in_flight = Default::default();
         if !up {
             if !is_own {
-                // A copy that was started anew has to hear again what is committed.
+                // Forget the copy's commit LSN. Its node may restart while it is disconnected, and must then
+                // receive that LSN again.
                 c.committed = Lsn(0);
             }
             c.down_since.get_or_insert(now);

@@ -1,13 +1,20 @@
-//! An activation that does not go on. A copy whose host answers and whose disk does not is no news to the failure
-//! detector; whoever owns notices first, and has control grant what can be activated: S' without the copy that is
-//! silent, or another owner when it is the own copy. A copy that says that it cannot follow is not waited for (decision
-//! 0027). Until such a grant is activated `active.S` decides, as ever (replication.md §1), and a grant that was never
-//! activated acknowledged nothing.
+//! Recovery from a stalled activation or a stalled local copy.
 //!
-//! An owner that serves can be stuck, too: S commits without its own copy, which cannot follow because its disk has no
-//! room for a record of the past, does not answer or has failed, or because it lost a part. Its reads would wait for good, so
-//! it passes the segment on; the next owner drops that copy from S like any other that does not follow. A disk that hangs
-//! is known by what it owes its whole node, and a segment that is only read is passed on from it, too.
+//! The failure detector does not notice a copy whose host responds but whose disk does not. If this stalls an
+//! activation, the owner proposes a replacement grant. The replacement omits the unresponsive copy, or names
+//! another owner if the local copy is the problem. The owner does not wait for a copy that reports that it
+//! cannot catch up (decision 0027).
+//!
+//! Replacing the stalled grant is safe, because no write was acknowledged under it. The last activated
+//! in-sync set stays authoritative until the replacement is activated (replication.md §1).
+//!
+//! An active owner can also be stuck, when the in-sync set S commits without the local copy. The local disk
+//! may lack space for an old record, hang or have failed, or the copy may have lost data. Reads would then
+//! wait forever, so the owner transfers the segment to another node. The next owner drops the copy like any
+//! other lagging copy.
+//!
+//! A hung disk is detected from the outstanding operations of all its segments together. Segments that
+//! receive no writes are therefore transferred too.
 
 use super::activation::Phase;
 use super::{Owner, OwnerOutput};
@@ -17,8 +24,9 @@ use holdfast_types::{
     Duration, GrantReason, NodeId, ProcessIncarnation, ReplicaRef, StoreRefusal, Time, seal_quorum,
 };
 
-/// Whether a copy that lacks the tail says that it cannot take it: no record brings it up to date, or its disk has taken none
-/// for so long. An owner that serves would drop it; one that activates does not wait for it.
+/// Returns true if a lagging copy cannot catch up from the log. The copy needs trimmed records, has lost
+/// data, or has refused records for at least `patience`. Activation does not wait for this copy, because an
+/// active owner would drop it anyway.
 fn cannot_follow(copy: &super::Copy, now: Time, patience: Duration) -> bool {
     let refuses = copy.full
         || matches!(copy.refused, Some(StoreRefusal::Full | StoreRefusal::Failed | StoreRefusal::Later));
@@ -27,7 +35,7 @@ fn cannot_follow(copy: &super::Copy, now: Time, patience: Duration) -> bool {
 }
 
 impl Owner {
-    /// Looks at an activation whose phase has lasted for too long.
+    /// Acts on an activation phase or a local copy that has been stalled for too long.
     pub(super) fn stuck_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if self.stuck_timer_at().is_none_or(|at| at > now) {
             return;
@@ -35,7 +43,8 @@ impl Owner {
         self.activation.stuck_check_at = now + self.config.activation_timeout;
         match &self.phase {
             Phase::Sealing => {
-                // r(active.S) must answer whatever is granted: only a missing own copy can be got round.
+                // Request a takeover only if the local copy is the problem. If remote seals are missing,
+                // another owner would have to wait for the same seal quorum.
                 let sealed = self.activation.has_sealed(self.own);
                 if !sealed || self.activation.own_is_unusable() {
                     self.request_takeover(out);
@@ -61,7 +70,8 @@ impl Owner {
             }
             Phase::Active => {
                 let nodes = self.caught_up_nodes();
-                // A silent disk cannot seal: it is not passed on to who could not either.
+                // Request a takeover only if enough other copies are caught up. A hung local disk cannot be
+                // sealed, so in that case the other copies must form a seal quorum by themselves.
                 let need = if self.disk_is_silent { seal_quorum(self.set.len()) } else { 1 };
                 if nodes.len() >= need {
                     out.push(OwnerOutput::RequestTakeover { nodes });
@@ -71,8 +81,12 @@ impl Owner {
         }
     }
 
-    /// When the own copy has lacked what S committed for so long that another node should serve: at once when it has lost
-    /// something. A full disk says at once that it cannot follow; one that is merely slow gets as long as any other copy of S.
+    /// Returns the time when another node should take over because the local copy is stuck, or `None` if the
+    /// copy keeps up.
+    ///
+    /// If the copy has lost data or its disk hangs, the takeover is due at the next check. A full disk gets a
+    /// short timeout, because it has reported that it cannot store the records. A slow disk gets the same
+    /// timeout as any other copy.
     fn own_is_stuck_at(&self) -> Option<Time> {
         let own = self.copies.get(&self.own).filter(|_| self.active())?;
         if own.lost || self.disk_is_silent {
@@ -85,7 +99,7 @@ impl Owner {
         Some((own.waiting_since? + limit).max(self.activation.stuck_check_at))
     }
 
-    /// The other nodes whose copies of S have all that is committed.
+    /// Returns the other reachable nodes whose in-sync copies hold all committed records.
     pub fn caught_up_nodes(&self) -> Vec<NodeId> {
         let follows = |r: &&ReplicaRef| {
             **r != self.own && self.copies.get(r).is_some_and(|c| c.up && c.matched >= self.commit)
@@ -93,7 +107,7 @@ impl Owner {
         self.set.iter().filter(follows).map(|r| r.node).collect()
     }
 
-    /// The own copy's disk owes answers and gives none, or gives some again.
+    /// Sets whether the local copy's disk has stopped completing its outstanding operations.
     pub fn disk_silent(&mut self, silent: bool) {
         self.disk_is_silent = silent;
     }
@@ -106,7 +120,7 @@ impl Owner {
         (waits && !self.proposals.grant_pending()).then_some(self.activation.stuck_check_at)
     }
 
-    /// Proposes to grant the segment to another node while this one cannot activate it, or not serve it.
+    /// Proposes to grant the segment to another node, if this node cannot activate or serve it.
     pub fn propose_takeover(
         &mut self,
         now: Time,
@@ -124,12 +138,13 @@ impl Owner {
         }
     }
 
-    /// What a grant in place of this one may hold: a copy that this one adds is in no activated set yet.
+    /// Returns the copies that a grant may list if it replaces this owner's stalled grant. Excludes copies
+    /// that the stalled grant added, because they are in no activated set yet.
     fn grantable_copies(&self) -> Vec<ReplicaRef> {
         self.set.iter().filter(|r| self.base.set.contains(r)).copied().collect()
     }
 
-    /// To a node whose copy answered.
+    /// Requests a takeover by a node whose copy has replied to the seal.
     fn request_takeover(&mut self, out: &mut Vec<OwnerOutput>) {
         let answered = |r: &ReplicaRef| r.node != self.node && self.activation.has_sealed(*r);
         let nodes: Vec<NodeId> =
@@ -140,7 +155,8 @@ impl Owner {
     }
 
     fn leave_out(&mut self, now: Time, stay: Vec<ReplicaRef>, useful: usize, out: &mut Vec<OwnerOutput>) {
-        // So many that what stays could not seal the useful ones are never left out: with three of them two are waited for.
+        // Propose a drop only if a copy is left out and enough copies stay. These must form a seal quorum of
+        // the `useful` copies, meaning those that can still catch up. For example, two of three must stay.
         if stay.len() < seal_quorum(useful) || stay.len() == self.set.len() {
             return;
         }

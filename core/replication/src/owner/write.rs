@@ -1,7 +1,11 @@
-//! How a request becomes records. A record changes whole blocks: what an initiator wrote in sectors is merged here
-//! with the committed content of the first and last block, which is verified before it is merged (replication.md
-//! H17). A request makes at most one record with its tag, the last; records before it only repeat what a repeat of
-//! the request would write again, so that a request that was cut in between is carried out anew without harm.
+//! Converts write requests to records.
+//!
+//! A record changes whole blocks. A write that covers its first or last block only partly is therefore merged
+//! with that block's committed content. The block's checksum is verified first (replication.md H17).
+//!
+//! A request may produce several records. Only the last carries the `RequestTag` that marks the request as
+//! done. If a log truncation removes that record, a retry executes the whole request again. This is safe
+//! because the earlier records hold only data that the retry also writes.
 
 use super::read::Purpose;
 use super::requests::QueuedRequest;
@@ -15,15 +19,15 @@ use holdfast_types::{
     BLOCK_BYTES, BlockError, BlockIndex, BlockRange, RecordBody, RequestTag, Time, WriteData,
 };
 
-/// The blocks that the first write in the queue covers in part.
+/// The blocks that the first queued write covers only partially.
 #[derive(Debug)]
 pub(crate) struct Merge {
-    /// Of that merge: a block that was read for an earlier one says nothing.
+    /// ID of this merge, used to ignore blocks that were read for an earlier merge.
     number: u64,
     blocks: BTreeMap<BlockIndex, Option<Bytes>>,
 }
 
-/// The blocks that a range covers only in part.
+/// Returns the blocks that a byte range covers only partially.
 fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
     let block = BLOCK_BYTES as u64;
     let (end, range) = (offset + len, BlockRange::covering(offset, len));
@@ -39,7 +43,7 @@ fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
 }
 
 impl Owner {
-    /// Orders the first request of the queue. False: it waits.
+    /// Appends the records of the first queued request. Returns false if the request must wait.
     pub(super) fn append_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> bool {
         let Some(front) = self.requests.front() else { return false };
         let (offset, len) = front.request.op.span();
@@ -52,7 +56,7 @@ impl Owner {
             }
             return true;
         }
-        // What is merged or compared is committed state.
+        // Merges and compares use committed state, so wait until overlapping writes are committed.
         if self.log.touches(self.commit, range) {
             return false;
         }
@@ -65,7 +69,8 @@ impl Owner {
         false
     }
 
-    /// A block that the first write in the queue needs was read; None: no copy of it is good.
+    /// Handles a block that was read for the first queued write. `data` is `None` if no copy of the block is
+    /// intact.
     pub(super) fn merge_read(
         &mut self,
         now: Time,
@@ -97,13 +102,14 @@ impl Owner {
             self.dedup.fenced(w.request.id.gateway, session).is_some() || self.is_superseded(&w.request)
         };
         if self.requests.front().is_some_and(fenced) {
-            // The fence came while its blocks were read, and is in the log before it.
+            // A fence entered the log while the blocks were being read, so the request must not be applied.
             return self.advance(now, out);
         }
         let Some(waiting) = self.requests.pop() else { return };
         if let Some(at) = first_mismatch(&waiting.request.op, &blocks) {
             self.requests.note_failed(waiting.request.id, BlockError::Miscompare { at });
-            // Proved like a read: no newer owner may have written what would have made it equal.
+            // Report the miscompare only after confirming ownership, as for a read. If a newer owner exists,
+            // it may have written matching data.
             self.prove_miscompare(now, waiting.to, waiting.request.id, at, out);
         } else {
             self.append_request(now, waiting, &blocks);
@@ -111,7 +117,7 @@ impl Owner {
         self.advance(now, out);
     }
 
-    /// Makes the records of a request whose blocks are known.
+    /// Appends the records of a request, given the current content of its partial blocks.
     fn append_request(&mut self, now: Time, waiting: QueuedRequest, blocks: &BTreeMap<BlockIndex, Bytes>) {
         let request = &waiting.request;
         let tag = RequestTag {
@@ -139,7 +145,7 @@ impl Owner {
     }
 }
 
-/// The first byte at which a compare finds another content.
+/// Returns the offset of the first mismatching byte of a COMPARE AND WRITE, if any.
 fn first_mismatch(op: &SegmentOp, blocks: &BTreeMap<BlockIndex, Bytes>) -> Option<u32> {
     let SegmentOp::CompareAndWrite { offset, compare, .. } = op else { return None };
     let range = BlockRange::covering(*offset, compare.len() as u64);
@@ -149,8 +155,8 @@ fn first_mismatch(op: &SegmentOp, blocks: &BTreeMap<BlockIndex, Bytes>) -> Optio
     found.iter().zip(compare.iter()).position(|(a, b)| a != b).map(|at| at as u32)
 }
 
-/// The one copy of a write's data: gathered, merged and summed into a buffer of exactly its size, because the
-/// pieces may hold on to much larger buffers of a socket.
+/// Gathers, merges and checksums a write's data in a buffer of the exact size. This is the only time that the
+/// data is copied. The copy is needed because `pieces` may pin much larger socket buffers.
 fn write_body(offset: u64, pieces: &[Bytes], blocks: &BTreeMap<BlockIndex, Bytes>) -> RecordBody {
     let len: usize = pieces.iter().map(Bytes::len).sum();
     let range = BlockRange::covering(offset, len as u64);
@@ -180,7 +186,8 @@ fn write_data(range: BlockRange, data: Bytes) -> RecordBody {
     RecordBody::Write(WriteData { range, data, crcs })
 }
 
-/// Whole blocks become absent; of the ragged ones a part becomes zeros.
+/// Builds the records for a zero request. Whole blocks become absent, and partial blocks are zeroed in the
+/// covered part.
 fn zero_bodies(offset: u64, len: u64, blocks: &BTreeMap<BlockIndex, Bytes>) -> Vec<RecordBody> {
     let (end, covered) = (offset + len, BlockRange::covering(offset, len));
     let mut bodies = Vec::new();
@@ -191,7 +198,8 @@ fn zero_bodies(offset: u64, len: u64, blocks: &BTreeMap<BlockIndex, Bytes>) -> V
         let mut data = BytesMut::from(&content[..]);
         data[from..to].fill(0);
         let range = BlockRange::new(*block, 1);
-        // What was absent stays so: a discard needs no room.
+        // Log a block that is now all zeros as `Zero` instead of as a write. An unallocated block then stays
+        // unallocated, so a discard needs no space.
         let body = match data.iter().all(|b| *b == 0) {
             true => RecordBody::Zero(range),
             false => write_data(range, data.freeze()),

@@ -1,28 +1,30 @@
-//! Who may use the segment: of the processes that a virtual machine had, only the latest (docs/replication.md, W1 to W5).
+//! Ensures that only the latest process of a VM can use the segment (docs/replication.md, W1 to W5).
 //!
-//! The first request of a later generation puts a fence into the log. What the earlier ones have in the log by then counts; nothing more of
-//! them ever does, whichever gateway it comes over and however late.
+//! Each request carries the writer generation of its VM process. The first request of a later generation
+//! appends a fence to the log. Records that earlier generations have already logged remain valid. All their
+//! further requests are rejected, from any gateway and after any delay.
 
 use super::Owner;
 use crate::dedup::LatestWriter;
 use crate::message::SegmentRequest;
 use holdfast_types::{Generation, Lsn, RecordBody, Time};
 
-/// Whether a request may be carried out.
+/// The decision whether a request may be executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     Now,
-    /// Once the fence that decides it is committed.
+    /// The request must wait until the fence of the latest writer generation is committed.
     Later,
-    /// A later generation has the volume.
+    /// A later generation holds the volume.
     Superseded(Generation),
 }
 
 impl Owner {
-    /// Whether the request is of the latest generation. One of a later generation than the segment has seen fences the others first.
+    /// Decides whether a request of writer generation `generation` may be executed. If this generation is
+    /// newer than any in the log, first appends a fence against all earlier generations.
     pub(super) fn admit(&mut self, now: Time, generation: Generation, is_read: bool) -> Admission {
         if is_read && generation == Generation::NONE {
-            // Nobody builds on what a bystander reads.
+            // A reader without a generation is only an observer, so it needs no fencing.
             return Admission::Now;
         }
         let none = LatestWriter { generation: Generation::NONE, lsn: Lsn(0) };
@@ -30,7 +32,8 @@ impl Owner {
         if generation > latest.generation {
             self.dedup.fold(self.commit);
             self.append_record(now, RecordBody::Fence { gateway: generation.fence(), session: None }, None);
-            // A write stands behind the fence in the log; a read would pass it.
+            // A write may proceed, because it is logged after the fence and cannot commit before it. A read
+            // bypasses the log, so it must wait until the fence is committed.
             return if is_read { Admission::Later } else { Admission::Now };
         }
         let is_settled = latest.lsn <= self.commit;
@@ -42,7 +45,7 @@ impl Owner {
         }
     }
 
-    /// Whether a later generation came while the request was under way.
+    /// Returns true if a later generation has appeared while the request was in progress.
     pub(super) fn is_superseded(&self, request: &SegmentRequest) -> bool {
         let latest = self.dedup.latest_writer();
         latest.is_some_and(|latest| request.generation < latest.generation)

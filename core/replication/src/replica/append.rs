@@ -1,8 +1,9 @@
-//! The log of a copy: seal, append with the prefix check, cut, commit (replication.md §1; after Raft §5.3).
+//! Log operations of a replica: seal, append with prefix check, truncate and commit (replication.md §1; after
+//! Raft §5.3).
 //!
-//! Orders to the store are given as messages come, without waiting for each other; a reply waits until every
-//! order given before it is durable. When the store refuses an append, what was given after it is refused, too,
-//! and the index goes back to where it stood.
+//! Store operations are pipelined as messages arrive. A reply waits until all earlier operations are durable.
+//! If the store refuses an append, it also refuses the appends submitted after it, and the index is rolled
+//! back.
 
 use super::{Peer, Replica, ReplicaOutput};
 use crate::dedup::DedupTable;
@@ -12,7 +13,7 @@ use crate::message::Body;
 use alloc::vec::Vec;
 use holdfast_types::{DedupState, LogPosition, Lsn, Record, StoreOrder, StoreOutcome, StoreRefusal, Time};
 
-/// An order that changes the log or the promise.
+/// A pending store operation that changes the log or the sealed epoch.
 #[derive(Debug)]
 pub(crate) struct LogOrder {
     pub(crate) peer: Peer,
@@ -27,21 +28,21 @@ enum LogOrderKind {
         records: u64,
         since: Time,
     },
-    /// An append that the refusal of an earlier one has undone already; it is refused, too.
+    /// An append that was rolled back because an earlier append was refused. The store will refuse it too.
     Undone,
     Reset,
     Complete,
 }
 
-/// What to go back to when an append is refused.
+/// The state to restore if an append is refused.
 #[derive(Debug)]
 enum Rollback {
     End(Lsn),
-    /// It also cut, so that the end alone does not tell.
+    /// A full snapshot, needed because the append also truncated the log.
     All(LogIndex, DedupTable),
 }
 
-/// A reply that waits.
+/// A reply that waits for earlier store operations to become durable.
 #[derive(Debug)]
 pub(crate) enum Ack {
     Seal { peer: Peer, repeats: bool },
@@ -51,7 +52,8 @@ pub(crate) enum Ack {
 }
 
 impl Replica {
-    /// Promises the owner's epoch in memory. An older owner is refused from here on; replies wait for the disk.
+    /// Records in memory the promise to reject epochs older than that of `peer`. Older owners are rejected
+    /// immediately, but replies to `peer` wait until the promise is durable.
     fn promise(&mut self, peer: Peer) {
         assert!(peer.epoch >= self.promised, "I5: a promise never falls");
         self.owner = Some(peer);
@@ -67,7 +69,8 @@ impl Replica {
         self.log_orders.insert(number, LogOrder { peer, kind });
     }
 
-    /// Makes the promise durable unless an order under way does so already.
+    /// Persists the promise to reject epochs older than that of `peer`, unless it is durable or already being
+    /// written.
     fn persist_promise(&mut self, peer: Peer, out: &mut Vec<ReplicaOutput>) {
         let under_way = self.log_orders.values().any(|o| o.peer.epoch == peer.epoch);
         if self.durable_promise < peer.epoch && !under_way {
@@ -99,7 +102,9 @@ impl Replica {
         self.promise(peer);
         self.report_incomplete(peer, out);
         if !self.index.has(prev) {
-            // No gaps, and no append by index alone (H8).
+            // Reject the append and report the log index, because the log has no record with the epoch and
+            // LSN of `prev`. Accepting the append would leave a gap or extend a diverged log (replication.md
+            // H8).
             self.persist_promise(peer, out);
             return self.send(peer, Body::Need { index: self.index.clone() }, out);
         }
@@ -143,7 +148,7 @@ impl Replica {
         self.ack_append(peer, matched, commit, now, out);
     }
 
-    /// The log was cut: nothing after `keep` counts as equal to the owner's any more, in replies on their way either.
+    /// Lowers the matched LSN to `keep` after a truncation, including in queued replies.
     fn forget_matched(&mut self, keep: Lsn) {
         self.matched = self.matched.min(keep);
         for (_, ack) in &mut self.acks {
@@ -153,7 +158,7 @@ impl Replica {
         }
     }
 
-    /// Whether records follow each other, with epochs that do not fall and are not above the owner's.
+    /// Returns true if the records are consecutive, and their epochs neither decrease nor exceed the owner's.
     fn is_valid_sequence(&self, new: &[Record]) -> bool {
         let ordered = |a: &Record, b: &Record| {
             a.position.lsn.next() == b.position.lsn && a.position.epoch <= b.position.epoch
@@ -169,13 +174,14 @@ impl Replica {
         self.ack(Ack::Append { peer, matched }, now, out);
     }
 
-    /// A learner's log starts anew (replication.md §1, "resync of learner X").
+    /// Restarts the log of a learner (replication.md §1, "resync of learner X").
     pub(super) fn learn(&mut self, peer: Peer, base: LogPosition, now: Time, out: &mut Vec<ReplicaOutput>) {
         self.promise(peer);
         let again = self.incomplete_since.is_some() && self.index.has(base) && self.committed >= base.lsn;
         if !again {
             if base.lsn < self.committed {
-                // What it applied is committed, thus the owner knows a later base. This one is out of date.
+                // Ignore a stale `Learn`. The owner uses its commit LSN as `base`, so a current `base` is
+                // never below this copy's commit LSN.
                 return;
             }
             let since = self.incomplete_since.unwrap_or(self.committed);
@@ -191,11 +197,11 @@ impl Replica {
         self.ack(Ack::Learn { peer, base }, now, out);
     }
 
-    /// The owner has compared every image.
+    /// Marks the copy as complete at the end of a resync, after the owner has compared all copied extents.
     pub(super) fn finish(&mut self, peer: Peer, repeats: DedupState, out: &mut Vec<ReplicaOutput>) {
         self.promise(peer);
         if self.lost {
-            // What was compared is not what is there: it is compared again from the beginning.
+            // Refuse to finish. The copy has lost data since the resync began, so the resync must start over.
             return self.report_incomplete(peer, out);
         }
         if self.incomplete_since.is_none() {
@@ -221,11 +227,13 @@ impl Replica {
         }
         self.durable_promise = self.durable_promise.max(order.peer.epoch);
         if let StoreOutcome::Reset { since } = outcome {
-            // The store's word, which may be lower than what was committed: what was not in place is gone with the log.
+            // Adopt the LSN up to which the store says that the copy is complete. It may be below the commit
+            // LSN, because the reset dropped records that were not yet written to extents.
             self.incomplete_since = Some(since);
         }
         match order.kind {
-            // The store has said since then that it lost a part, and says that of the copy on its disk, too.
+            // Leave the copy incomplete. It lost data after `Complete` was submitted, and the store has
+            // marked it as incomplete on disk again.
             LogOrderKind::Complete if self.lost => {}
             LogOrderKind::Complete => {
                 self.incomplete_since = None;
@@ -264,7 +272,7 @@ impl Replica {
             }
             LogOrderKind::Undone => {}
             LogOrderKind::Seal | LogOrderKind::Reset | LogOrderKind::Complete => {
-                // Without it the replies after it would be untrue.
+                // Drop the later replies, which depend on the refused operation.
                 self.acks.retain(|(after, _)| *after < number);
             }
         }
@@ -274,7 +282,8 @@ impl Replica {
         self.send_ready_acks(now, out);
     }
 
-    /// Sends the replies that nothing is missing for. Of several acks for one owner only the last one goes.
+    /// Sends the replies whose store operations have completed. Several append acknowledgements to the same
+    /// owner are merged into one.
     fn send_ready_acks(&mut self, now: Time, out: &mut Vec<ReplicaOutput>) {
         let first = self.log_orders.first_key_value().map_or(u64::MAX, |(number, _)| *number);
         let mut appended = None;
@@ -298,7 +307,8 @@ impl Replica {
             }
         }
         let Some(peer) = appended else { return };
-        // H8: only what matched in this owner's epoch is applied.
+        // Commit no further than `matched`. Later records have not been compared with this owner's log and
+        // may differ from it (replication.md H8).
         let commit = self.owner_commit.min(self.matched);
         if commit > self.committed {
             self.committed = commit;
@@ -307,7 +317,7 @@ impl Replica {
         self.send(peer, Body::Appended { matched: self.matched, committed: self.committed }, out);
     }
 
-    /// Whether a reply to this owner is still true and wanted.
+    /// Returns true if `peer` owns the promised epoch and that promise is durable.
     fn current(&self, peer: Peer) -> bool {
         peer.epoch == self.promised && self.durable_promise >= peer.epoch
     }

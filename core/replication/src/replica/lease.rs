@@ -1,14 +1,15 @@
-//! The read lease that a copy gives. A seal reports how long another owner may still read under it, so that the
-//! next owner waits that long before it serves (replication.md H9). A copy that has just started knows of no
-//! lease and reports a full one.
+//! The read lease that a copy grants.
 //!
-//! A lease is a node's: a node has one process, which drops its older ownership before it begins the next one, and
-//! a process that is gone reads nothing. Thus an owner does not wait for its own node's lease, and a change of S
-//! under the same owner costs no pause.
+//! A seal reply reports the remaining lease time, so that the next owner can wait before it serves
+//! (replication.md H9). A restarted copy does not remember its lease and reports the full duration.
 //!
-//! A holder may give its lease up (Gray and Cheriton, "Leases", 1989): an owner that hands its segment over stops
-//! reading first and says so, and the next one need not wait. A release names the last lease that was asked for
-//! before it, so that one that is overtaken by a later question ends nothing that is in use.
+//! A lease belongs to a node. A node runs a single process, which ends its old ownership before it starts the
+//! next, and a dead process cannot read. An owner therefore never waits for its own node's lease. Changing
+//! the in-sync set under the same owner causes no pause.
+//!
+//! A holder may release its lease (Gray and Cheriton, "Leases", 1989). Before a handover, the owner stops
+//! reading and sends a release, so the next owner need not wait. A release carries the number of the last
+//! lease request, so that a delayed release cannot end a newer lease.
 
 use holdfast_types::{Duration, Epoch, NodeId, Time};
 
@@ -16,39 +17,43 @@ use holdfast_types::{Duration, Epoch, NodeId, Time};
 pub(crate) struct Lease {
     length: Duration,
     holder: NodeId,
-    /// By which question of which epoch it was asked for last.
+    /// Epoch and number of the latest lease request.
     last_request: (Epoch, u64),
     until: Time,
-    /// Until here a lease given before this process began may run.
+    /// The time until which a lease granted before this process started may be valid.
     unknown_until: Time,
 }
 
 impl Lease {
-    /// `sealed`: what the copy had promised when it was opened. One that promised nothing gave no lease.
+    /// Creates the lease state of a newly opened copy. Assumes that a lease from before the restart is still
+    /// running, unless `sealed` is zero. A copy that was never sealed cannot have granted a lease.
     pub(crate) fn new(now: Time, length: Duration, sealed: Epoch) -> Self {
         let unknown_until = if sealed == Epoch(0) { now } else { now + length };
         Self { length, holder: NodeId(0), last_request: (Epoch(0), 0), until: now, unknown_until }
     }
 
-    /// Gives or renews the lease of an owner on `node`, whose epoch must be the highest promised.
+    /// Grants or renews the lease of an owner on `node`. Returns false if another node's lease may still be
+    /// valid. The caller must have checked that the owner's epoch is current.
     pub(crate) fn grant(&mut self, now: Time, node: NodeId, asked: (Epoch, u64)) -> bool {
         if self.left(now, node) > Duration::ZERO {
             return false;
         }
-        // A question that was overtaken by a later one renews that one's lease.
+        // Keep the highest request number if the holder's requests arrive out of order. Otherwise an old
+        // release could end a lease that was requested after it.
         let asked = if self.holder == node { self.last_request.max(asked) } else { asked };
         (self.holder, self.last_request, self.until) = (node, asked, now + self.length);
         true
     }
 
-    /// Ends the lease of an owner on `node`, unless it was asked for again after it was given up.
+    /// Ends the lease of an owner on `node`, unless that owner has sent a lease request newer than `upto`
+    /// (epoch and request number).
     pub(crate) fn release(&mut self, now: Time, node: NodeId, upto: (Epoch, u64)) {
         if self.holder == node && self.last_request <= upto {
             self.until = now;
         }
     }
 
-    /// How long an owner on another node than `node` may still read.
+    /// Returns how long an owner on a node other than `node` may still read.
     pub(crate) fn left(&self, now: Time, node: NodeId) -> Duration {
         let other = if self.holder == node { now } else { self.until };
         other.max(self.unknown_until).since(now)

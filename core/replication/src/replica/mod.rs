@@ -1,10 +1,15 @@
-//! A segment's copy: keeps the promise of the highest epoch, journals what the owner of that epoch appends,
-//! and tells its store what is committed (replication.md §1, "replica").
+//! The state machine of a segment's copy (replication.md §1, "replica"). A replica promises each new owner to
+//! reject older epochs. It journals the appends of the latest owner, and passes commits to its store.
 //!
-//! It promises: no reply before what it says is durable; no record accepted without the one before it; nothing
-//! applied that did not match in the owner's epoch; nothing applied is ever cut. It decides nothing else: it has
-//! no timer and sends nothing unasked. This file routes; [`append`] is the log, [`lease`] the read lease,
-//! [`serve`] everything that is only looked up in or put into the store.
+//! Guarantees:
+//!
+//! - A reply is sent only after the state that it reports is durable.
+//! - A record is accepted only if its predecessor is present.
+//! - A record is applied only after the log was verified to equal the current owner's up to that record.
+//! - Applied records are never truncated.
+//!
+//! A replica is otherwise passive and has no timers. This file dispatches inputs: [`append`] handles the log,
+//! [`lease`] the read lease, and [`serve`] requests that only read or write the store.
 
 mod append;
 mod lease;
@@ -26,75 +31,74 @@ use holdfast_types::{
 use lease::Lease;
 use serve::Service;
 
-/// What a replica orders.
+/// An action that a replica requests from the engine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplicaOutput {
-    /// Send to a node.
     Send {
-        /// Which.
         to: NodeId,
-        /// What.
         message: Envelope,
     },
-    /// Give to the store of this copy's disk.
+    /// Submits an operation to the store of this copy's disk.
     Store {
-        /// Comes back with the outcome.
+        /// Number to pass back with the outcome.
         number: u64,
-        /// What.
         order: StoreOrder,
     },
-    /// For the event log.
+    /// An entry for the event log.
     Event(ReplicationEvent),
 }
 
-/// A copy as it stands.
+/// A snapshot of a replica's state.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplicaStatus {
-    /// The highest epoch promised.
+    /// The highest epoch at which the copy was sealed. The copy rejects older epochs.
     pub sealed: Epoch,
     /// The log's end.
     pub last: LogPosition,
-    /// Everything up to here was told to the store as committed.
+    /// The commit LSN that was passed to the store.
     pub committed: Lsn,
-    /// None: complete. Else an unfinished learner, and the LSN up to which it was complete.
+    /// For an unfinished learner, the LSN up to which it was complete. `None` if the copy is complete.
     pub incomplete_since: Option<Lsn>,
-    /// It refuses everything: it was told to cut what it applied, or its disk failed.
+    /// True if the replica ignores all requests, because its disk failed or an owner tried to truncate
+    /// applied records.
     pub halted: bool,
 }
 
-/// Where a reply goes, and in whose epoch.
+/// The node and epoch of the owner that a reply goes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
     node: NodeId,
     epoch: Epoch,
 }
 
-/// See the module's text.
+/// The state machine that serves one copy of a segment.
 #[derive(Debug)]
 pub struct Replica {
     key: SegmentKey,
     me: ReplicaRef,
     lease: Lease,
-    /// The highest epoch promised; durable once nothing of `log_orders` is older.
+    /// The epoch below which this copy has promised to reject all owners. The promise may not be durable yet
+    /// while `log_orders` has pending entries.
     promised: Epoch,
     durable_promise: Epoch,
     index: LogIndex,
     dedup: DedupTable,
-    /// Durable and equal to the owner's log, as verified in the promised epoch.
+    /// The LSN up to which the log is durable and equal to the owner's, as verified in the promised epoch.
     matched: Lsn,
-    /// As the owner of the promised epoch said.
+    /// The commit LSN received from the owner of the promised epoch.
     owner_commit: Lsn,
-    /// As the store was told.
+    /// The commit LSN that was passed to the store.
     committed: Lsn,
     incomplete_since: Option<Lsn>,
-    /// It lost a part, or began as incomplete, and no owner has begun to mend it: each is told.
+    /// True if the copy lost data or was opened incomplete, and no resync has started yet. While this is set,
+    /// the replica reports `Incomplete` to every owner that sends an append.
     lost: bool,
-    /// The owner of the promised epoch, once it was heard.
+    /// The owner of the promised epoch, once it has sent a message.
     owner: Option<Peer>,
     next_number: u64,
-    /// Orders that change the log or the promise, in the order given, which is the order of their outcomes.
+    /// Pending store operations that change the log or the sealed epoch. They complete in submission order.
     log_orders: BTreeMap<u64, LogOrder>,
-    /// Replies that wait for every log order up to a number.
+    /// Replies that wait until all `log_orders` up to the given number have completed.
     acks: VecDeque<(u64, Ack)>,
     services: BTreeMap<u64, Service>,
     halted: bool,
@@ -102,7 +106,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A copy as its store found it. No promise is younger than what the store says.
+    /// Creates a replica from the copy's stored state, which includes the epoch at which it was last sealed.
     pub fn new(
         now: Time,
         key: SegmentKey,
@@ -133,7 +137,7 @@ impl Replica {
         }
     }
 
-    /// Takes a message of an owner.
+    /// Handles a message from an owner.
     pub fn receive(&mut self, now: Time, from: NodeId, message: Envelope, out: &mut Vec<ReplicaOutput>) {
         if self.halted || message.segment != self.key || message.replica != self.me {
             return;
@@ -151,7 +155,8 @@ impl Replica {
         }
     }
 
-    /// The store lost a part of the copy. It is as if the copy had never been complete: an owner compares all of it.
+    /// Handles the loss of some of the copy's data in the store. The copy is treated as never having been
+    /// complete, so an owner will compare all of it.
     pub fn lost_part(&mut self, out: &mut Vec<ReplicaOutput>) {
         (self.incomplete_since, self.lost) = (Some(Lsn(0)), true);
         if let Some(owner) = self.owner {
@@ -159,20 +164,20 @@ impl Replica {
         }
     }
 
-    /// An owner that counts this copy in S must know that it lacks something.
+    /// Notifies the owner if this copy has lost data, because the owner may still count it as in sync.
     fn report_incomplete(&self, peer: Peer, out: &mut Vec<ReplicaOutput>) {
         if self.lost {
             self.send(peer, Body::Refused { reason: StoreRefusal::Incomplete }, out);
         }
     }
 
-    /// What came of an order to the store.
+    /// Handles the outcome of a store operation.
     pub fn stored(&mut self, now: Time, number: u64, outcome: StoreOutcome, out: &mut Vec<ReplicaOutput>) {
         if outcome == StoreOutcome::Refused(StoreRefusal::Failed) && !self.halted {
             self.halted = true;
             let reason = StoreRefusal::Failed;
             out.push(ReplicaOutput::Event(ReplicationEvent::StoreRefused { replica: self.me, reason }));
-            // The owner learns of it at once instead of waiting for an answer that does not come.
+            // Notify the owner immediately, so that it does not wait for a reply that will never come.
             let log = self.log_orders.values().map(|o| o.peer);
             if let Some(peer) = log.chain(self.services.values().map(Service::peer)).max_by_key(|p| p.epoch) {
                 self.send(peer, Body::Refused { reason }, out);
@@ -185,26 +190,26 @@ impl Replica {
         }
     }
 
-    /// Its orders are numbered from there on. What an earlier machine of the same copy ordered may still be under way, and
-    /// its outcomes are not for this one.
+    /// Sets the number of the first store operation. An earlier replica of the same copy may still have
+    /// operations in flight. Starting above its numbers keeps this replica from mistaking their outcomes for
+    /// its own.
     pub fn numbered_from(self, next_number: u64) -> Self {
         Self { next_number, ..self }
     }
 
-    /// The number of its next order.
+    /// Returns the number of the next store operation.
     pub fn next_number(&self) -> u64 {
         self.next_number
     }
 
-    /// Does nothing: a copy acts only when told.
+    /// Does nothing, because a replica has no timers.
     pub fn timer(&mut self, _now: Time, _out: &mut Vec<ReplicaOutput>) {}
 
-    /// Never.
+    /// Returns `None`, because a replica has no timers.
     pub fn next_timer(&self) -> Option<Time> {
         None
     }
 
-    /// How it stands.
     pub fn status(&self) -> ReplicaStatus {
         ReplicaStatus {
             sealed: self.promised,
@@ -215,12 +220,12 @@ impl Replica {
         }
     }
 
-    /// How long its records took to become durable.
+    /// Returns the cumulative time that appended records took to become durable.
     pub fn times(&self) -> RecordTimes {
         self.times
     }
 
-    /// The copy that this is.
+    /// Returns the copy that this replica serves.
     pub fn me(&self) -> ReplicaRef {
         self.me
     }

@@ -1,5 +1,6 @@
-//! What a copy looks up in its store or puts into it for the owner: leases and probes, log pieces, blocks,
-//! images, digests. All of it only for the owner of the highest epoch, and only once that promise is durable.
+//! Owner requests that do not change the log, such as leases, log fetches, block repairs and resync
+//! transfers. A replica serves them only for the latest owner that sealed it, and only once that seal is
+//! durable.
 
 use super::{Peer, Replica, ReplicaOutput};
 use crate::message::Body;
@@ -11,10 +12,11 @@ use holdfast_types::{
     StoreRefusal, Time,
 };
 
-/// The most services under way at once; more are not answered, and asked for again.
+/// Maximum number of owner requests that wait for the store as a `Service`. Further requests are dropped, and
+/// the owner retries them.
 const MAX_SERVICES: usize = 256;
 
-/// An order whose outcome is the answer, or leads to it.
+/// An owner request that waits for a store operation.
 #[derive(Debug)]
 pub(crate) enum Service {
     Fetch {
@@ -26,7 +28,7 @@ pub(crate) enum Service {
         number: u64,
         block: BlockIndex,
     },
-    /// The content is there; its version is looked up.
+    /// The block's content has been read, and its LSN is being looked up.
     ReadVersion {
         peer: Peer,
         number: u64,
@@ -110,7 +112,7 @@ impl Replica {
             Body::ReserveSpace { number, extent, after } => {
                 (Service::ReserveSpace { peer, number }, StoreOrder::ReserveSpace { extent, after })
             }
-            // Replies, which no copy gets, and what `receive` took.
+            // The remaining messages are replies, which copies never receive, or were handled by `receive`.
             _ => return,
         };
         let order = self.submit(order, out);
@@ -155,7 +157,8 @@ impl Replica {
             }
             (Service::Image { number, .. }, outcome) => {
                 if let StoreOutcome::Refused(reason @ StoreRefusal::Full) = outcome {
-                    // The owner says so: a learner that lacks room would seem to be merely slow.
+                    // Tell the owner that the disk is full, so that it can report the cause. Without this
+                    // message, the resync would only appear slow.
                     self.send(peer, Body::Refused { reason }, out);
                 }
                 Body::ImageReply { number, installed: outcome == StoreOutcome::Installed }
@@ -170,23 +173,23 @@ impl Replica {
                 Body::ReserveSpaceReply { number, refusal: Some(refusal), spare: 0 }
             }
             (Service::ReserveSpace { .. }, _) => return,
-            // Refused for now. The owner asks again.
+            // Send no reply if the store refused to compute the digest. The owner will retry.
             (Service::Digest { .. }, _) => return,
         };
         self.send(peer, body, out);
     }
 }
 
-/// What a block that was read turns out to be.
+/// The result of looking up the version of a block that was read.
 enum Version {
     Found(ImageBlock),
     Damaged,
-    /// It was written after it was read and before its version was looked up.
+    /// The block was overwritten between the read and the version lookup.
     Overwritten,
 }
 
-/// The block with its version, if what was read and what the disk was found to hold are the same. One that is not listed was
-/// never written.
+/// Pairs a block's data with its LSN, if the data matches the digest. A block that is missing from the digest
+/// was never written.
 fn versioned(block: BlockIndex, data: Bytes, digest: &[BlockDigest]) -> Version {
     let found = digest.iter().find(|d| d.block == block);
     let (lsn, content) = found.map_or((Lsn(0), BlockContent::Absent), |d| (d.lsn, d.content));

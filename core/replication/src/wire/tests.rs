@@ -1,4 +1,4 @@
-//! Every kind of message goes over the wire and comes back the same; no bytes make the decoder panic.
+//! Tests that every kind of message round-trips, and that no input makes the decoder panic.
 
 use super::*;
 use crate::dedup::DedupTable;

@@ -1,4 +1,4 @@
-//! Owners and replicas over a small simulated network, by seed. A failure names its seed.
+//! Seeded tests of owners and replicas on a small simulated network. A failure prints its seed.
 
 mod store;
 mod world;

@@ -1,12 +1,12 @@
-//! A store in memory that keeps the contract of `holdfast_types::order`: orders of one segment take effect in the
-//! order given, what has an outcome is durable, what was only ordered is lost in a crash.
+//! An in-memory store that keeps the contract of `holdfast_types::order`. Operations on a segment take effect
+//! in submission order. Completed operations are durable, and pending operations are lost in a crash.
 
 use bytes::Bytes;
 use holdfast_checksum::crc32c;
 use holdfast_types::*;
 use std::collections::BTreeMap;
 
-/// What a block holds, and the record that gave it that.
+/// LSN and content of each block, by block index.
 pub type Blocks = BTreeMap<u32, (Lsn, Option<Bytes>)>;
 
 #[derive(Default)]
@@ -133,7 +133,7 @@ impl Store {
         StoreOutcome::Read { data: range.blocks().map(of).collect() }
     }
 
-    /// Carries an order out. `commits` hears of each record when this copy first holds it as committed.
+    /// Executes an operation. Adds each newly committed record to `commits`.
     pub fn order(&mut self, order: StoreOrder, commits: &mut Vec<Record>) -> Option<StoreOutcome> {
         Some(match order {
             StoreOrder::Seal { epoch } => {

@@ -1,6 +1,7 @@
-//! Three nodes with real owners and replicas over stores in memory, a network that delays, loses, repeats and
-//! reorders, crashes and takeovers by seed, a control that is one register, and one client. The checkers carry the
-//! names of replication.md §2.
+//! A seeded simulation of three nodes and one client, with real owners and replicas on in-memory stores.
+//!
+//! The network delays, drops, duplicates and reorders messages, and crashes and takeovers occur at random.
+//! The control plane is a single register. Assertions use the invariant names of replication.md §2.
 
 use crate::store::Store;
 use bytes::Bytes;
@@ -58,7 +59,7 @@ pub struct World {
     nodes: Vec<Node>,
     info: SegmentInfo,
     pub faults: bool,
-    // The client: at most one request per block, thus each read has exactly one right answer.
+    // The client has at most one request per block in flight, so each read has exactly one correct result.
     pending: BTreeMap<u32, Pending>,
     values: BTreeMap<u32, u64>,
     next_seq: u64,
@@ -66,7 +67,8 @@ pub struct World {
     pub activations: u64,
     pub resyncs: u64,
     granted_at: Time,
-    // Checkers.
+    // The history of commits, used to check that a committed record never changes and that no request commits
+    // twice.
     committed: BTreeMap<Lsn, (LogPosition, RecordBody)>,
     applied_requests: BTreeMap<(GatewayId, u64), Lsn>,
 }
@@ -169,7 +171,7 @@ impl World {
         self.at(down, Event::Restart(n));
     }
 
-    /// What a node knows of control reaches its owner.
+    /// Delivers the control plane's current segment state to node `n` after a random delay.
     fn learn(&mut self, n: usize) {
         let info = self.info.clone();
         let after = Duration::from_micros(200 + self.rng.below(5000));
@@ -255,7 +257,8 @@ impl World {
         }
         let times = if !local && self.faults && self.rng.chance(20) { 2 } else { 1 };
         for _ in 0..times {
-            // Without faults, links keep their order, as TCP does.
+            // Delay remote messages randomly while faults are enabled, which reorders them. Otherwise the
+            // delay is constant, so links keep their order, as TCP does.
             let spread = if local {
                 0
             } else if self.faults {
@@ -292,11 +295,12 @@ impl World {
         self.at(after, Event::Proposed { node: n, life, epoch, number, result });
     }
 
-    /// Control's detector: another owner when the granted one is gone, or, with faults, for no reason.
+    /// Simulates the failure detector. Grants a new owner if the current owner is dead, or at random while
+    /// faults are enabled.
     fn takeover(&mut self) {
         let owner = usize::from(self.info.granted.owner.0) - 1;
         let dead = !self.nodes[owner].up || self.nodes[owner].life != self.info.granted.owner_incarnation.0;
-        // As the director does: who does not activate in time is replaced by another.
+        // Also replace an owner that does not activate in time, as the real control plane does.
         let late = self.now.since(self.granted_at) > Duration::from_secs(3);
         let stuck = late && self.info.active.epoch != self.info.granted.epoch;
         if !((dead || stuck) && self.rng.chance(30) || self.faults && self.rng.chance(1)) {
@@ -319,7 +323,7 @@ impl World {
         (0..self.nodes.len()).for_each(|n| self.learn(n));
     }
 
-    /// An owner gives its segment, and its leases, to another node.
+    /// Occasionally makes the owner release its leases and hand the segment over to a random node.
     fn hand_over(&mut self) {
         if !(self.faults && self.rng.chance(3)) {
             return;
@@ -480,7 +484,7 @@ impl World {
         }
     }
 
-    /// After everything healed: nothing waits, and the copies of S hold the same.
+    /// Stops injecting faults, then checks that all requests complete and that all in-sync copies are equal.
     pub fn finish(&mut self) {
         self.faults = false;
         self.run(Duration::from_secs(40));

@@ -1,11 +1,11 @@
-//! From a grant to serving.
+//! Tests the activation of a granted epoch.
 
 use crate::script::{Setting, at, copy, empty_record, log, milliseconds, write};
 use holdfast_replication::index::LogIndex;
 use holdfast_types::*;
 
-/// H1. A write was acknowledged by 1 and 2 of {1, 2, 3}; then {1, 3} was granted. That 3 alone is enough of the
-/// granted S is not enough: of the active one two have to answer.
+/// A new owner must seal two of the three copies in the active set, even if the granted set is smaller
+/// (replication.md H1). A single copy may lack a write that the other two acknowledged.
 #[test]
 fn a_takeover_asks_a_seal_quorum_of_the_active_set_whatever_the_granted_one_is() {
     let mut setting = Setting::new(&[1, 2, 3], &[1]);
@@ -18,7 +18,8 @@ fn a_takeover_asks_a_seal_quorum_of_the_active_set_whatever_the_granted_one_is()
     assert!(script.asks_for_activation(), "two of three are: {}", script.phase());
 }
 
-/// H2. The record of the later epoch is the one that may be committed, be the other log longer.
+/// A new owner adopts the log that ends in the highest epoch, even if another log is longer. The record of
+/// that epoch may have been committed (replication.md H2).
 #[test]
 fn the_log_whose_last_record_has_the_highest_epoch_is_adopted_and_not_the_longest() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -33,7 +34,8 @@ fn the_log_whose_last_record_has_the_highest_epoch_is_adopted_and_not_the_longes
     assert_eq!(script.fakes[&1].index.last(), at(9, 3), "a record of the owner's epoch ends it");
 }
 
-/// H3. That the sealed copies are equal is not enough: a write quorum of the granted S must hold the START record.
+/// Activation waits until a write quorum of the granted set holds the START record. Equal logs on the sealed
+/// copies are not enough (replication.md H3).
 #[test]
 fn an_epoch_is_proposed_as_active_only_when_a_write_quorum_holds_its_start_record() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -48,7 +50,8 @@ fn an_epoch_is_proposed_as_active_only_when_a_write_quorum_holds_its_start_recor
     assert!(script.asks_for_activation(), "{}", script.phase());
 }
 
-/// H5. A disk that came back empty under the old identity is another incarnation: its word does not count.
+/// A disk that returns empty under its old ID is a new incarnation, so its seal does not count
+/// (replication.md H5).
 #[test]
 fn a_seal_of_another_incarnation_of_the_disk_does_not_count() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -68,7 +71,8 @@ fn a_seal_of_another_incarnation_of_the_disk_does_not_count() {
     assert_ne!(script.phase(), "sealing", "the incarnation that S lists counts");
 }
 
-/// H6. A learner's log may be hollow: it is neither adopted nor counted as a seal.
+/// A learner's log is not adopted and its seal does not count, because it may lack data from before the start
+/// of its log (replication.md H6).
 #[test]
 fn an_unfinished_copy_is_no_part_of_a_seal_quorum() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -83,7 +87,7 @@ fn an_unfinished_copy_is_no_part_of_a_seal_quorum() {
     assert_eq!(script.fakes[&1].index.last(), at(9, 1), "the hollow log was not adopted");
 }
 
-/// H7. Nothing is served before control recorded the epoch as active, and nothing at all when another grant came.
+/// No request is served before the control plane has recorded the epoch as active (replication.md H7).
 #[test]
 fn nothing_is_acknowledged_before_control_recorded_the_epoch_and_an_unknown_outcome_is_asked_again() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).start();
@@ -99,7 +103,8 @@ fn nothing_is_acknowledged_before_control_recorded_the_epoch_and_an_unknown_outc
     assert!(script.done(1));
 }
 
-/// H7. The compare-and-set failed: another owner was granted, and this one serves nothing.
+/// If a newer epoch has been granted, the control plane refuses the activation and this owner must serve
+/// nothing (replication.md H7).
 #[test]
 fn an_owner_whose_activation_came_too_late_serves_nothing() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).start();
@@ -115,7 +120,8 @@ fn an_owner_whose_activation_came_too_late_serves_nothing() {
     assert_eq!(script.replies, [(1, holdfast_replication::SegmentResult::NotOwner)]);
 }
 
-/// H9. The old owner may read under a lease of two copies until it has passed: only then does the new epoch count.
+/// Activation must wait while the old owner has valid leases from two of the three copies, because that owner
+/// may still serve reads (replication.md H9).
 #[test]
 fn an_activation_waits_until_the_old_owner_has_no_lease_quorum() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -129,8 +135,8 @@ fn an_activation_waits_until_the_old_owner_has_no_lease_quorum() {
     assert!(script.asks_for_activation(), "copies 1 and 2 have none left");
 }
 
-/// A copy that has just started reports a full lease, whatever it gave. That keeps nobody waiting where enough others
-/// have none left, whichever answers first.
+/// A restarted copy has forgotten its lease and reports the full lease duration. Activation must not wait for
+/// it if enough other copies report no lease, even if their replies arrive later.
 #[test]
 fn a_copy_that_has_just_started_keeps_no_activation_waiting() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -142,7 +148,7 @@ fn a_copy_that_has_just_started_keeps_no_activation_waiting() {
     assert!(script.asks_for_activation(), "{}", script.phase());
 }
 
-/// A takeover of a volume of many years: what it costs does not depend on how much was ever written.
+/// The cost of a takeover must not depend on how much was ever written to the volume.
 #[test]
 fn an_owner_of_an_endless_log_is_active_at_once() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);

@@ -1,5 +1,5 @@
-//! What a copy that is behind costs its owner: how much is on its way to it, and how much is kept for it in memory. What
-//! is not there any more comes from the own copy's journal.
+//! Tests the limits on the data that an owner has in flight to a lagging copy, and retains in memory for it.
+//! Older records come from the local journal.
 
 use crate::script::*;
 use holdfast_replication::{Body, Owner, OwnerOutput};
@@ -14,7 +14,7 @@ fn setting() -> Setting {
     setting
 }
 
-/// A third copy takes and says nothing while the others write.
+/// Returns a script in which copy 3 was unresponsive while the other copies stored `WRITES` writes.
 fn behind() -> Script {
     let mut script = setting().active();
     let third = script.fakes.get_mut(&3).expect("it is a copy");
@@ -27,7 +27,7 @@ fn behind() -> Script {
     script
 }
 
-/// The data that a copy was sent.
+/// Returns the bytes of data sent to a copy.
 fn sent_bytes(script: &Script, node: u16) -> usize {
     let records = script.fakes[&node].received.iter().filter_map(|body| match body {
         Body::Append { records, .. } => Some(records),
@@ -36,7 +36,7 @@ fn sent_bytes(script: &Script, node: u16) -> usize {
     records.flatten().map(Record::data_bytes).sum()
 }
 
-/// The own store gives the log that it is asked for, a little at a time.
+/// Completes the pending `ReadLog` on the local store with a small batch of records.
 fn load(script: &mut Script) {
     let Some((_, StoreOrder::ReadLog { after, .. })) = script.orders.first() else {
         panic!("the own store is asked for {:?}", script.orders)
@@ -88,8 +88,8 @@ fn a_lost_link_resets_the_bytes_in_flight() {
     assert!(sent_bytes(&script, 3) > 0, "it is sent what it lacks");
 }
 
-/// With two copies each write waits for both. One whose node is not reached is soon done without; one that is reached and
-/// acknowledges nothing may be behind a network that is full, and is waited for longer.
+/// With two copies, each write waits for both. An unreachable copy is dropped quickly. A reachable copy that
+/// acknowledges nothing gets more time, because the network may be congested.
 #[test]
 fn with_two_copies_an_unreachable_copy_is_dropped_sooner_than_a_slow_one() {
     for (is_reached, stays_ms, leaves_ms) in [(false, 1400, 1600), (true, 3900, 4100)] {

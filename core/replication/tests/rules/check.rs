@@ -1,4 +1,4 @@
-//! How fast a check goes: at once for somebody who waits and has the disks for himself, slowly for a scrub.
+//! Tests the pacing of checks: full speed for an interactive check on idle disks, and slow for a scrub.
 
 use crate::script::*;
 use holdfast_replication::{Body, Owner, OwnerOutput};
@@ -10,7 +10,7 @@ fn start(script: &mut Script, pace: Duration) {
     script.call(|o: &mut Owner, now: Time, out: &mut Vec<OwnerOutput>| o.start_check(now, pace, out));
 }
 
-/// The number of the question about an extent that a copy was asked, if it was.
+/// Returns the number of the last digest request for `extent` that a copy received, if any.
 fn digest_request(script: &Script, node: u16, extent: u32) -> Option<u64> {
     script.fakes[&node].received.iter().rev().find_map(|b| match b {
         Body::Digest { number, extent: of } if of.0 == extent => Some(*number),
@@ -18,14 +18,14 @@ fn digest_request(script: &Script, node: u16, extent: u32) -> Option<u64> {
     })
 }
 
-/// Every copy answers for an extent, with one block that is the same on each, or with none.
+/// Makes every copy reply for `extent`, with one identical block if `holds` is true and with none otherwise.
 fn answer(script: &mut Script, extent: u32, holds: bool) {
     let block = ExtentIndex(extent).first_block();
     let digest = BlockDigest { block, lsn: Lsn(1), content: BlockContent::Good(5) };
     answer_with(script, extent, |_| if holds { vec![digest] } else { Vec::new() });
 }
 
-/// Each copy answers for an extent with blocks of its own. It has everything up to position 9.
+/// Makes every copy answer the digest request for `extent` with `blocks(node)`, at commit LSN 9.
 fn answer_with(script: &mut Script, extent: u32, blocks: impl Fn(u16) -> Vec<BlockDigest>) {
     for node in 1..=3 {
         let number = digest_request(script, node, extent).expect("every copy is asked");
@@ -44,7 +44,8 @@ fn a_scrub_waits_between_extents_that_hold_something_and_only_then() {
     assert_eq!(digest_request(&script, 1, 2), None);
     script.advance(milliseconds(1));
     answer(&mut script, 2, true);
-    // Somebody who waits joins: the extent that is waited for is the last.
+    // Request a check without pauses while the scrub runs. After its current pause, the scrub must finish at
+    // full speed.
     start(&mut script, Duration::ZERO);
     script.advance(PACE);
     for extent in 3..SEGMENT_EXTENTS {
@@ -58,7 +59,7 @@ fn a_scrub_waits_between_extents_that_hold_something_and_only_then() {
 fn a_check_gives_way_to_clients_of_its_segment_and_of_others_on_its_node() {
     for clients in ["none", "of this segment", "of another one"] {
         let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
-        // What came at activation is long ago.
+        // Let enough time pass that no activity from the activation counts as recent.
         script.advance(milliseconds(200));
         match clients {
             "of this segment" => script.request(write(1, 7)),
@@ -83,13 +84,14 @@ fn a_check_gives_way_to_clients_of_its_segment_and_of_others_on_its_node() {
 fn unsettled_and_unlisted_blocks_are_counted() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
-    // Whenever the copies are asked, a write has just come to one of them.
+    // In every round, copy 1 reports a block that is too new to compare. The check must give up and count
+    // that block as unsettled.
     let moving = BlockDigest { block: BlockIndex(7), lsn: Lsn(10), content: BlockContent::Good(5) };
     while digest_request(&script, 1, 1).is_none() {
         answer_with(&mut script, 0, |node| if node == 1 { vec![moving] } else { Vec::new() });
         script.advance(milliseconds(20));
     }
-    // Every block of some extents is another one on each copy.
+    // In four extents, every block differs between all copies.
     for extent in 1..=4 {
         let range = BlockRange::new(ExtentIndex(extent).first_block(), EXTENT_BLOCKS);
         let digest = |node, block| BlockDigest { block, lsn: Lsn(1), content: BlockContent::Good(node) };
@@ -122,7 +124,8 @@ fn a_copy_whose_link_is_lost_is_not_waited_for() {
     assert_eq!(script.checks.iter().map(|c| c.skipped.clone()).collect::<Vec<_>>(), [vec![copy(3)]]);
 }
 
-/// The question is lost with a disk that is not open yet, the answer with a link of the copy's own.
+/// A check resends unanswered digest requests, and finally excludes a copy that never replies. A request can
+/// be lost if the copy's disk is not open yet, and a reply if the copy's outgoing link fails.
 #[test]
 fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -142,7 +145,8 @@ fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     assert_eq!(digest_request(&script, 3, 0), Some(lost));
     assert_eq!(digest_request(&script, 1, 0), None, "the first copy answered");
     script.reply_from(3, Body::DigestReply { number: lost, at: Lsn(9), blocks: Vec::new() });
-    // Nor does it answer for the next extent, however often it is asked.
+    // Copy 3 never replies for the next extent, despite the resends. After 30 seconds, the check must
+    // continue without it.
     for node in [1, 2] {
         let number = digest_request(&script, node, 1).expect("every copy is asked");
         script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });

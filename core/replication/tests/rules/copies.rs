@@ -1,4 +1,4 @@
-//! The copy against a scripted owner.
+//! Tests a real replica against a scripted owner.
 
 use crate::script::{at, copy, empty_record, key, milliseconds};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ impl Copy {
         let now = Time(1_000_000_000);
         Self { replica: Replica::new(now, key(), copy(2), state, ReplicaConfig::default()), now }
     }
-    /// One that is past the lease that a fresh process reports.
+    /// Returns an empty copy that has run for two seconds, so that any lease assumed at startup has expired.
     fn settled() -> Self {
         let mut copy = Self::with(ReplicaState::default());
         copy.now += milliseconds(2000);
@@ -71,7 +71,8 @@ fn orders(out: &[ReplicaOutput]) -> Vec<&StoreOrder> {
     orders
 }
 
-/// H4, H5. An append of an epoch below the promised one is refused: its owner can commit nothing any more.
+/// A sealed copy rejects appends from an older epoch, so the old owner can commit nothing more
+/// (replication.md H4, H5).
 #[test]
 fn a_sealed_copy_refuses_an_older_epoch() {
     let mut copy = Copy::settled();
@@ -82,7 +83,8 @@ fn a_sealed_copy_refuses_an_older_epoch() {
     assert!(orders(&out).is_empty());
 }
 
-/// H5. The promise is answered only when it is durable: one that was forgotten would be given twice.
+/// A copy acknowledges a seal only once it is durable. Otherwise a crash could make the copy forget the seal
+/// and accept an older owner again (replication.md H5).
 #[test]
 fn a_promise_is_answered_only_when_it_is_durable() {
     let mut copy = Copy::settled();
@@ -93,13 +95,14 @@ fn a_promise_is_answered_only_when_it_is_durable() {
     assert!(matches!(bodies(&out)[..], [Body::SealReply(_)]), "{out:?}");
 }
 
-/// H8. "Everything up to 3 is committed" says nothing of records that were not compared in that epoch.
+/// A copy must not apply a new owner's commit LSN to records that it has not compared with that owner's log
+/// (replication.md H8).
 #[test]
 fn a_commit_of_a_new_epoch_does_not_reach_a_tail_that_was_not_compared_in_it() {
     let mut copy = Copy::settled();
     copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1), at(8, 2), at(8, 3)], 1);
     copy.stored(1, StoreOutcome::Appended { last: at(8, 3) });
-    // The new owner has another record 2; it compares up to 1 first, and tells of its commit.
+    // The new owner has a different record 2. Its first append matches up to LSN 1 and carries commit LSN 3.
     let out = copy.append(NEW, 9, at(8, 1), &[], 3);
     let number = out.iter().find_map(|o| match o {
         ReplicaOutput::Store { number, order: StoreOrder::Seal { .. } } => Some(*number),
@@ -111,7 +114,8 @@ fn a_commit_of_a_new_epoch_does_not_reach_a_tail_that_was_not_compared_in_it() {
     assert_eq!(copy.replica.status().committed, Lsn(1));
 }
 
-/// H8. No gaps, and no append by number alone.
+/// A copy rejects an append unless it has the preceding record, with the same LSN and the same epoch
+/// (replication.md H8).
 #[test]
 fn an_append_that_follows_another_record_is_not_taken() {
     let mut copy = Copy::settled();
@@ -124,7 +128,8 @@ fn an_append_that_follows_another_record_is_not_taken() {
     }
 }
 
-/// H9. A copy that restarted has forgotten whom it granted a lease: it reports a full one.
+/// A restarted copy does not remember the lease that it granted, so it must assume that a full lease began at
+/// its start (replication.md H9).
 #[test]
 fn a_fresh_process_reports_a_full_lease() {
     let mut copy = Copy::with(ReplicaState { sealed: Epoch(8), ..ReplicaState::default() });
@@ -135,7 +140,8 @@ fn a_fresh_process_reports_a_full_lease() {
     assert!(state.lease_left >= milliseconds(900), "{:?}", state.lease_left);
 }
 
-/// H9. A seal fences writes at once and says what is left of the lease; the lease itself is not taken back.
+/// A seal stops the old owner's writes but does not revoke its read lease. The copy reports the remaining
+/// time, and grants no other lease until then (replication.md H9).
 #[test]
 fn a_seal_reports_the_lease_that_another_owner_still_has() {
     let mut copy = Copy::settled();
@@ -152,7 +158,7 @@ fn a_seal_reports_the_lease_that_another_owner_still_has() {
     assert_eq!(bodies(&out), [&Body::LeaseReply { number: 1, granted: false }], "not two at a time");
 }
 
-/// H16. The log of a learner starts anew, and it is complete only up to what its store says was in place.
+/// After a log reset, a learner is complete only up to the LSN that its store reports (replication.md H16).
 #[test]
 fn a_learner_is_complete_up_to_what_its_store_says_and_not_up_to_its_logs_end() {
     let mut copy = Copy::settled();
@@ -167,7 +173,8 @@ fn a_learner_is_complete_up_to_what_its_store_says_and_not_up_to_its_logs_end() 
     assert_eq!(bodies(&out), [&Body::LearnReply { base: at(8, 9), since: Lsn(1) }]);
 }
 
-/// H6, H8. What was applied is never cut: a copy that is told to stops, and says so.
+/// If an owner tries to truncate applied records, the copy halts and reports `Diverged` (replication.md H6,
+/// H8).
 #[test]
 fn a_copy_that_is_told_to_cut_what_it_applied_halts() {
     let mut copy = Copy::settled();
@@ -180,7 +187,7 @@ fn a_copy_that_is_told_to_cut_what_it_applied_halts() {
     assert!(copy.replica.status().halted && orders(&out).is_empty());
 }
 
-/// H19. Another incarnation of the segment, or of the disk, is none of this copy's business.
+/// A copy ignores messages for another incarnation of the segment or the disk (replication.md H19).
 #[test]
 fn a_message_for_another_incarnation_is_not_taken() {
     let mut here = Copy::settled();
@@ -194,7 +201,7 @@ fn a_message_for_another_incarnation_is_not_taken() {
     assert_eq!(here.replica.status().sealed, Epoch(0));
 }
 
-/// H21. A disk that failed a flush is failed: nothing is acknowledged after it, be later orders carried out.
+/// After a failed flush the copy acknowledges nothing, even if later operations succeed (replication.md H21).
 #[test]
 fn after_a_failed_flush_a_copy_acknowledges_nothing_any_more() {
     let mut copy = Copy::settled();
@@ -207,8 +214,8 @@ fn after_a_failed_flush_a_copy_acknowledges_nothing_any_more() {
     assert_eq!(copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1)], 0), []);
 }
 
-/// What a good copy gives for a block that another one lost: content and version belong together. A write that came in between
-/// has it look again; "I do not have it" is said of damage only, as the block counts as lost when every copy says so.
+/// A copy that supplies a block for a repair reads it again after a concurrent write, so that content and LSN
+/// match. It must not reply `None` instead, because the block counts as lost if every copy does so.
 #[test]
 fn a_block_overwritten_during_a_repair_read_is_read_again() {
     let (block, extent) = (BlockIndex(3), ExtentIndex(0));
@@ -242,7 +249,8 @@ fn a_block_overwritten_during_a_repair_read_is_read_again() {
     let found = ImageBlock { block, lsn: Lsn(5), crc: crc32c(&content(2)), data: Some(content(2)) };
     let out = copy.stored(number, listed(5, 2));
     assert_eq!(bodies(&out), [&Body::ReadReply { number: 7, block: Some(found) }]);
-    // One that was never written is in no list.
+    // A block that was never written does not appear in the digest. The copy must return it as absent, with
+    // LSN 0.
     let out = copy.deliver(NEW, 9, Body::Read { number: 8, block, min_lsn: Lsn(0) });
     let (number, _) = ordered(&out);
     let (number, _) = ordered(&copy.stored(number, StoreOutcome::Read { data: vec![content(0)] }));

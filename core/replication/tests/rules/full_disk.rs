@@ -1,19 +1,20 @@
-//! Copies whose disk has no room for a record of the past: the segment held more then than it does now, and the discard
-//! that says so stands behind that record.
+//! Tests lagging copies whose disk has no space to replay an old record. This can happen if the segment held
+//! more data at that point in the log, and a later discard freed that data.
 
 use crate::script::*;
 use holdfast_replication::{Body, SealState};
 use holdfast_types::*;
 
 const FULL: Body = Body::Refused { reason: StoreRefusal::Full };
-/// Each refusal makes the next append smaller; after so many it holds one record.
+/// Number of refusals that shrink an append to a single record.
 const UNTIL_SINGLE: usize = 4;
 
 fn learns(script: &Script, node: u16) -> bool {
     script.fakes[&node].received.iter().any(|b| matches!(b, Body::Learn { .. }))
 }
 
-/// Records cannot bring such a learner up to date, images of what is there now can.
+/// If a learner has no space for even a single record, the owner switches to copying extents. The segment's
+/// current content may fit although the log replay does not.
 #[test]
 fn a_learner_without_space_for_the_next_record_switches_to_images() {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
@@ -37,7 +38,8 @@ fn a_learner_without_space_for_the_next_record_switches_to_images() {
     assert!(learns(&script, 3), "{:?}", script.fakes[&3].received);
 }
 
-/// An owner with such a copy of its own would have every read wait for good.
+/// An owner whose local copy is too full to store committed records must request a takeover. Otherwise every
+/// read would wait forever for that copy.
 #[test]
 fn an_owner_without_space_for_committed_records_requests_a_takeover() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -57,7 +59,8 @@ fn an_owner_without_space_for_committed_records_requests_a_takeover() {
     assert_eq!((*owner, *reason, set.len()), (NodeId(3), GrantReason::Takeover, 3), "S stays as it is");
 }
 
-/// The same when it does not answer at all, after the time that any copy of S has.
+/// An owner whose local disk hangs requests a takeover after 10 seconds, the timeout for dropping any in-sync
+/// copy.
 #[test]
 fn an_owner_whose_own_disk_hangs_while_it_serves_passes_the_segment_on() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -69,7 +72,8 @@ fn an_owner_whose_own_disk_hangs_while_it_serves_passes_the_segment_on() {
     assert_eq!(script.takeover_candidates, [NodeId(2), NodeId(3)]);
 }
 
-/// Neither does ownership follow the I/O to a copy that cannot follow: it would come back at once.
+/// Ownership must not move to a node whose copy is full and lagging, because that node would have to give it
+/// up again immediately.
 #[test]
 fn ownership_does_not_follow_the_io_to_a_full_copy() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -86,7 +90,7 @@ fn ownership_does_not_follow_the_io_to_a_full_copy() {
     assert_eq!(follow(&mut script, 2), 1);
 }
 
-/// A copy that refuses what comes next makes no progress by answering that it is there: it leaves S in time.
+/// Replies from a copy that refuses the next records are not progress, so the copy is dropped on schedule.
 #[test]
 fn a_copy_that_answers_and_refuses_leaves_the_set() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -105,7 +109,8 @@ fn a_copy_that_answers_and_refuses_leaves_the_set() {
     assert_eq!(sets.collect::<Vec<_>>(), [vec![copy(1), copy(2)]]);
 }
 
-/// Copies may know of a discard by different records, or not at all: what they hold is the same.
+/// A check must treat absent blocks as equal, although copies may record a discard with different LSNs or not
+/// at all.
 #[test]
 fn a_check_finds_no_difference_between_blocks_that_hold_nothing() {
     for (content, differing) in [(BlockContent::Absent, 0), (BlockContent::Good(5), 1)] {

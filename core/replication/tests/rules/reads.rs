@@ -1,4 +1,4 @@
-//! Reads of an active owner.
+//! Tests reads at an active owner.
 
 use crate::script::*;
 use bytes::Bytes;
@@ -9,7 +9,8 @@ fn data(byte: u8) -> SegmentResult {
     SegmentResult::Ok(BlockReply::Data(vec![block(byte)]))
 }
 
-/// H9. One copy's lease is not enough: a newer owner may have sealed the two others.
+/// A read is answered only with leases from two of the three copies. A single lease is not enough, because a
+/// newer owner may have sealed the other two copies (replication.md H9).
 #[test]
 fn a_read_needs_the_leases_of_a_write_quorum() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -25,8 +26,8 @@ fn a_read_needs_the_leases_of_a_write_quorum() {
     assert_eq!(script.replies, [(1, data(7))]);
 }
 
-/// H10. A lease counts from when it was asked for, and is looked at after the data was read: an owner that stood
-/// still in between answers nothing from its past.
+/// The owner checks its leases after reading the data. If they expired during the read, it must withhold the
+/// reply, because the data may be stale (replication.md H10).
 #[test]
 fn data_that_comes_after_the_lease_has_passed_is_not_answered_under_it() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -40,7 +41,8 @@ fn data_that_comes_after_the_lease_has_passed_is_not_answered_under_it() {
     assert!(!script.answered(2), "a second after they were asked for, less the drift, the leases are void");
 }
 
-/// H10. The reply to a question that was asked long ago grants nothing now.
+/// A lease counts from the time of its request. If it is granted too late, it has already expired and must
+/// not allow a new read to be answered (replication.md H10).
 #[test]
 fn a_lease_that_is_granted_late_counts_from_when_it_was_asked_for() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -60,7 +62,8 @@ fn a_lease_that_is_granted_late_counts_from_when_it_was_asked_for() {
     assert!(!script.answered(2), "that question was asked before this read came");
 }
 
-/// H10. Where clocks may stop, a read is proved by a question that was sent after it came.
+/// With `ReadCheck::Quorum`, a read is answered only when a quorum has replied to a probe sent after the read
+/// arrived. This mode is for hosts whose clock may stop (replication.md H10).
 #[test]
 fn with_reads_quorum_an_answer_to_an_older_question_proves_nothing() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -80,7 +83,8 @@ fn with_reads_quorum_an_answer_to_an_older_question_proves_nothing() {
     assert!(script.answered(2));
 }
 
-/// H11. Two other copies made the quorum: the own one is not read before it has what was acknowledged.
+/// If the two remote copies alone acknowledged a write, a later read waits until the local copy has that
+/// write too (replication.md H11).
 #[test]
 fn a_read_waits_until_the_own_copy_has_what_is_committed() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -95,8 +99,8 @@ fn a_read_waits_until_the_own_copy_has_what_is_committed() {
     assert_eq!(script.replies.last(), Some(&(2, data(7))));
 }
 
-/// Its gateway may have known of the grant before this node, have sent the read here after that, and so have no reason to
-/// send it again.
+/// A replaced owner must answer a pending read with `NotOwner`. The gateway may have sent the read after it
+/// saw the new grant, so the grant alone does not trigger a resend.
 #[test]
 fn a_read_that_is_at_the_store_when_another_grant_comes_is_sent_back() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -109,7 +113,9 @@ fn a_read_that_is_at_the_store_when_another_grant_comes_is_sent_back() {
     assert_eq!(script.replies.len(), 1, "what comes of it after that is of an owner that has ended");
 }
 
-/// Without a quorum its gateway asks again every few seconds, for hours perhaps, and initiators hang up and come back.
+/// While the owner cannot obtain leases, it must ignore retries of pending reads and limit the read data that
+/// it holds. An outage may last for hours, during which the gateway retries every few seconds and initiators
+/// reconnect.
 #[test]
 fn unproved_reads_are_deduplicated_and_bounded() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);

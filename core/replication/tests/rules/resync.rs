@@ -1,4 +1,5 @@
-//! What a resync copies: everything of a copy that begins, and of one that was interrupted only what it lacks.
+//! Tests resyncs. A fresh resync copies all changed extents, and an interrupted resync copies only the
+//! missing extents.
 
 use crate::script::*;
 use holdfast_replication::index::LogIndex;
@@ -12,7 +13,8 @@ fn digest(extent: ExtentIndex, sum: u32) -> Vec<BlockDigest> {
     vec![BlockDigest { block, lsn: Lsn(1), content: BlockContent::Good(sum) }]
 }
 
-/// A learner on node 3 that was asked where it stands and told to learn, and whose missing extents are listed.
+/// Returns a script with a learner on node 3 that has reset its log. The listing of its missing extents is
+/// pending.
 fn learning(incomplete_since: Option<Lsn>) -> Script {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
     setting.members.push(3);
@@ -30,7 +32,7 @@ fn learning(incomplete_since: Option<Lsn>) -> Script {
     script
 }
 
-/// The same, when they are.
+/// Returns the script of `learning` after the missing extents have been listed.
 fn listed(incomplete_since: Option<Lsn>) -> Script {
     let mut script = learning(incomplete_since);
     list(&mut script);
@@ -41,7 +43,7 @@ fn list(script: &mut Script) {
     script.store(StoreOutcome::Changed { extents: EXTENTS.to_vec() });
 }
 
-/// It does what it was last told, and the own store is asked what it misses.
+/// Replies to the last `Learn`, and checks that the owner then queries its store for the changed extents.
 fn learns(script: &mut Script, since: Lsn) {
     let base = script.fakes[&3].received.iter().rev().find_map(|b| match b {
         Body::Learn { base } => Some(*base),
@@ -53,7 +55,7 @@ fn learns(script: &mut Script, since: Lsn) {
     assert_eq!(script.orders.first().map(|(_, o)| o), Some(&StoreOrder::Changed { since }));
 }
 
-/// The images that the own store was asked for, and not yet answered.
+/// Returns the extents of the pending `ReadImage` operations on the local store.
 fn read(script: &Script) -> Vec<ExtentIndex> {
     let image = |(_, o): &(u64, StoreOrder)| match o {
         StoreOrder::ReadImage { extent, .. } => Some(*extent),
@@ -62,7 +64,8 @@ fn read(script: &Script) -> Vec<ExtentIndex> {
     script.orders.iter().filter_map(image).collect()
 }
 
-/// The comparisons that both sides were asked for, answered: all extents are equal but those.
+/// Completes the pending comparisons on both sides and returns their extents. Only the extents in `lacking`
+/// differ.
 fn compare(script: &mut Script, lacking: &[ExtentIndex]) -> Vec<ExtentIndex> {
     let mut compared = Vec::new();
     let at = script.owner.status().commit;
@@ -99,7 +102,8 @@ fn a_copy_that_was_interrupted_is_compared_first_and_only_what_it_lacks_is_copie
     assert_eq!((resync.extents_done, resync.extents_total), (2, 3));
 }
 
-/// What a log that began anew forgot may be half in its place: no checksum of it is right, and none is needed.
+/// A bad checksum in a learner's outdated block is not reported as damage, because the resync replaces the
+/// block anyway. This happens when a log reset leaves a record partly applied.
 #[test]
 fn damage_in_a_block_older_than_its_image_is_ignored() {
     for (lsn, damaged) in [(0, 0), (1, 1)] {
@@ -138,8 +142,8 @@ fn a_copy_whose_answers_are_late_goes_on_from_what_it_has() {
     assert!(matches!(told.last(), Some(Body::Finish { .. })), "{told:?}");
 }
 
-/// A disk that takes seconds for an answer is waited for longer each time, or its copy would begin anew for ever; and it is
-/// said once what there is to copy.
+/// The timeout of a resync step doubles with each attempt; otherwise a resync to a very slow disk would
+/// restart forever. `ResyncStarted` is reported only once.
 #[test]
 fn a_copy_whose_answers_are_late_gets_more_time_each_time() {
     let mut script = listed(None);
@@ -159,7 +163,7 @@ fn a_copy_whose_answers_are_late_gets_more_time_each_time() {
     assert!(matches!(script.fakes[&3].received.last(), Some(Body::Finish { .. })), "it ends");
 }
 
-/// A write that the copy on node 2 acknowledges only after `latency`.
+/// Submits a write that the copy on node 2 acknowledges after `latency`.
 fn slow_write(script: &mut Script, seq: u64, latency: Duration) {
     script.request(write(seq, 7));
     script.advance(latency);
@@ -168,7 +172,7 @@ fn slow_write(script: &mut Script, seq: u64, latency: Duration) {
     assert!(script.done(seq), "write {seq} is committed");
 }
 
-/// How long after an image that moved nothing the next one is asked for, while clients write that slowly.
+/// Measures how long a resync pauses between two extents while client writes have the given latency.
 fn pause_at(latency: Duration) -> Duration {
     let mut script = learning(None);
     script.fakes.get_mut(&2).expect("a copy").silent = true;
@@ -203,7 +207,7 @@ fn learn_count(script: &Script) -> usize {
     script.fakes[&3].received.iter().filter(|b| matches!(b, Body::Learn { .. })).count()
 }
 
-/// A record that the learner acknowledges, as the others do.
+/// Submits a write that all copies acknowledge, including the learner.
 fn write_acked_by_learner(script: &mut Script, seq: u64) {
     script.request(write(seq, 7));
     let matched = script.owner.status().last;
@@ -239,7 +243,7 @@ fn a_recreated_learner_restarts_its_resync() {
     learns(&mut script, Lsn(0));
 }
 
-/// So many images and comparisons are under way at the other owners of this node.
+/// Sets the number of resync operations that the other owners on this node have in flight.
 fn set_other_resync_ops(script: &mut Script, under_way: usize) {
     script.call(|o: &mut Owner, _, _: &mut Vec<OwnerOutput>| o.note_other_resync_ops(under_way));
 }

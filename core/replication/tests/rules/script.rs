@@ -1,5 +1,5 @@
-//! An owner on node 1 with copies that do what the test's script says. By itself a copy answers like an empty,
-//! healthy one; what is sent to a silent one is kept.
+//! A test harness with a real owner on node 1 and scripted copies. By default a copy behaves like an empty,
+//! healthy replica. Messages are recorded even if the copy is silent.
 
 use bytes::Bytes;
 use holdfast_replication::index::LogIndex;
@@ -7,7 +7,7 @@ use holdfast_replication::*;
 use holdfast_types::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The gateway whose requests these are; its node is none of the copies'.
+/// The gateway that sends all test requests. Its node holds no copy.
 pub const GATEWAY: GatewayId = GatewayId { node: NodeId(9), incarnation: ProcessIncarnation(1) };
 pub const SESSION: SessionId = SessionId(5);
 
@@ -26,7 +26,7 @@ pub fn milliseconds(n: u64) -> Duration {
 pub fn block(byte: u8) -> Bytes {
     Bytes::from(vec![byte; BLOCK_BYTES])
 }
-/// A log of START records at these positions.
+/// Builds a log index from `(epoch, LSN)` pairs.
 pub fn log(positions: &[(u64, u64)]) -> LogIndex {
     let mut index = LogIndex::default();
     positions.iter().for_each(|(epoch, lsn)| index.push(at(*epoch, *lsn)));
@@ -46,25 +46,25 @@ pub fn read(seq: u64) -> SegmentRequest {
     request(seq, SegmentOp::Read { offset: 0, len: BLOCK_BYTES as u32 })
 }
 
-/// A copy as the script has it.
+/// A scripted copy.
 #[derive(Default)]
 pub struct Fake {
     pub index: LogIndex,
     pub records: BTreeMap<Lsn, Record>,
     pub lease_left: Duration,
     pub incomplete_since: Option<Lsn>,
-    /// It answers nothing.
+    /// True if the copy replies to nothing except space reservations.
     pub silent: bool,
-    /// It answers appends, and says that it applied nothing of them.
+    /// True if the copy acknowledges appends but reports none as committed.
     pub lags: bool,
-    /// It does not answer when it is asked for a lease.
+    /// True if the copy ignores lease requests.
     pub ignores_leases: bool,
-    /// What it was told.
+    /// All messages that the copy has received.
     pub received: Vec<Body>,
 }
 
 impl Fake {
-    /// What it says when it seals.
+    /// Returns the copy's reply to a seal.
     pub fn sealed(&self) -> Body {
         Body::SealReply(SealState {
             index: self.index.clone(),
@@ -76,29 +76,29 @@ impl Fake {
     }
 }
 
-/// See the module's text.
+/// An owner under test, its scripted copies, and the outputs collected so far.
 pub struct Script {
     pub owner: Owner,
     pub now: Time,
     pub epoch: u64,
     pub info: SegmentInfo,
     pub fakes: BTreeMap<u16, Fake>,
-    /// Answers to the gateway, in order, with the request's number.
+    /// Replies to the gateway in order, with their sequence numbers.
     pub replies: Vec<(u64, SegmentResult)>,
-    /// Proposals to control that were not answered yet.
+    /// Pending proposals to the control plane.
     pub proposals: Vec<(u64, SegmentCommand)>,
-    /// Orders to the own store that were not answered yet.
+    /// Pending operations on the local store.
     pub orders: Vec<(u64, StoreOrder)>,
-    /// Fences that are committed.
+    /// Numbers of the committed fences.
     pub fenced: Vec<u64>,
-    /// The nodes that the owner last said could serve in its place.
+    /// The candidate nodes of the owner's last takeover request.
     pub takeover_candidates: Vec<NodeId>,
-    /// Checks that ended.
+    /// Reports of finished checks.
     pub checks: Vec<CheckReport>,
     pub events: Vec<ReplicationEvent>,
 }
 
-/// What the owner is made with: the active S, the granted S, both by node.
+/// The initial configuration of a [`Script`]. The active and granted sets are given as node IDs.
 pub struct Setting {
     pub active: Vec<u16>,
     pub granted: Vec<u16>,
@@ -119,7 +119,7 @@ impl Setting {
     pub fn fake(&mut self, node: u16) -> &mut Fake {
         self.fakes.entry(node).or_default()
     }
-    /// Epoch 8 is active, epoch 9 is granted to node 1.
+    /// Starts the owner, with epoch 8 active and epoch 9 granted to node 1.
     pub fn start(self) -> Script {
         let refs = |nodes: &[u16]| nodes.iter().map(|n| copy(*n)).collect::<Vec<_>>();
         let granted = Grant {
@@ -153,7 +153,7 @@ impl Setting {
         script.take(out);
         script
     }
-    /// Started, and active.
+    /// Starts and activates the owner.
     pub fn active(self) -> Script {
         let mut script = self.start();
         script.activate();
@@ -190,11 +190,12 @@ impl Script {
         }
     }
 
-    /// A copy is told something; its answer, if it has one.
+    /// Delivers a message to a copy and returns its reply, if any.
     fn deliver(&mut self, to: NodeId, message: Envelope) -> Option<(u16, Body)> {
         let fake = self.fakes.get_mut(&to.0)?;
         fake.received.push(message.body.clone());
-        // There is always room: what these scripts are about comes after that.
+        // Grant every space reservation, even on a silent copy. These tests cover the steps of a write that
+        // follow the reservation.
         if let Body::ReserveSpace { number, .. } = message.body {
             return Some((to.0, Body::ReserveSpaceReply { number, refusal: None, spare: 1 << 20 }));
         }
@@ -230,19 +231,19 @@ impl Script {
         Some((to.0, answer))
     }
 
-    /// A copy says something, in the owner's epoch.
+    /// Delivers a message from a copy to the owner, in the owner's epoch.
     pub fn reply_from(&mut self, from: u16, body: Body) {
         let message = Envelope { segment: key(), epoch: Epoch(self.epoch), replica: copy(from), body };
         self.call(|o, now, out| o.receive(now, NodeId(from), message, out));
     }
 
-    /// A silent copy answers again; everything is asked again in time.
+    /// Makes a silent copy responsive again, and waits long enough for the owner's resends.
     pub fn unmute(&mut self, node: u16) {
         self.fakes.get_mut(&node).expect("a copy of the script").silent = false;
         self.advance(milliseconds(1500));
     }
 
-    /// Time goes by, with every timer on its way.
+    /// Advances the clock, firing each timer that becomes due.
     pub fn advance(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(next) = self.owner.next_timer().filter(|at| *at <= end) {
@@ -253,7 +254,7 @@ impl Script {
         self.call(|o, now, out| o.timer(now, out));
     }
 
-    /// Control records what is proposed as activated.
+    /// Accepts the pending activation proposal on behalf of the control plane.
     pub fn activate(&mut self) {
         assert!(self.asks_for_activation(), "the owner is {}", self.phase());
         let (number, _) = self.proposals.remove(0);
@@ -276,7 +277,7 @@ impl Script {
         self.call(|o, now, out| o.request(now, GATEWAY.node, request, out));
     }
 
-    /// The own store does what it was asked first.
+    /// Completes the oldest pending operation on the local store.
     pub fn store(&mut self, outcome: StoreOutcome) {
         let (number, _) = self.orders.remove(0);
         self.call(|o, now, out| o.stored(now, number, outcome, out));
@@ -287,12 +288,12 @@ impl Script {
         self.store(StoreOutcome::Read { data: vec![block(byte)] });
     }
 
-    /// Every record that a copy was given.
+    /// Returns all records that a copy has received.
     pub fn records(&self, node: u16) -> Vec<&Record> {
         self.fakes[&node].records.values().collect()
     }
 
-    /// The writes among them, by the number of their request.
+    /// Returns the sequence numbers of the writes that a copy has received.
     pub fn writes(&self, node: u16) -> Vec<u64> {
         self.records(node).iter().filter_map(|r| r.request.map(|tag| tag.seq)).collect()
     }

@@ -1,4 +1,4 @@
-//! The processes of a virtual machine, of which only the latest is served.
+//! Tests that only the latest process of a VM is served.
 
 use crate::script::*;
 use bytes::Bytes;
@@ -24,7 +24,8 @@ fn fences(script: &Script) -> Vec<Generation> {
     script.records(2).iter().filter_map(of).collect()
 }
 
-/// W1, W3. What a machine boots from is not written to any more by the process that it had before.
+/// Once a VM boots from a disk, its previous process can no longer write to that disk (replication.md W1,
+/// W3).
 #[test]
 fn with_the_first_read_of_a_later_process_the_earlier_one_is_fenced() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -43,7 +44,8 @@ fn with_the_first_read_of_a_later_process_the_earlier_one_is_fenced() {
     assert_eq!(script.writes(2), [1, 5]);
 }
 
-/// W2. What a machine that moves does not touch is closed to the process that it leaves, too.
+/// A VM migration fences the source process even in segments that the target process has not accessed
+/// (replication.md W2).
 #[test]
 fn a_segment_is_fenced_for_a_later_process_that_asks_nothing_of_it() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -54,7 +56,8 @@ fn a_segment_is_fenced_for_a_later_process_that_asks_nothing_of_it() {
     assert_eq!(script.replies.last(), Some(&superseded(2)));
 }
 
-/// W1. Before the fence is committed an owner may be replaced by one that never heard of it.
+/// The first read of a new VM process waits until its fence is committed (replication.md W1). An uncommitted
+/// fence could be lost in a takeover, which would let the old process write again.
 #[test]
 fn a_read_waits_until_the_fence_before_it_is_committed() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -70,7 +73,8 @@ fn a_read_waits_until_the_fence_before_it_is_committed() {
     assert_eq!(script.writes(2), []);
 }
 
-/// W3. A write whose blocks are being read for it when the fence comes is not ordered behind the fence.
+/// A partial-block write must be refused if its VM process is fenced while the owner reads the rest of the
+/// block (replication.md W3).
 #[test]
 fn a_write_that_is_being_merged_when_a_later_process_comes_is_refused() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -83,7 +87,7 @@ fn a_write_that_is_being_merged_when_a_later_process_comes_is_refused() {
     assert_eq!(script.writes(2), []);
 }
 
-/// Whoever looks at a disk without a name neither fences its machine nor is kept out.
+/// A client without a generation may read a VM's disk, and does not fence the VM by doing so.
 #[test]
 fn a_bystander_reads_and_fences_nobody() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();

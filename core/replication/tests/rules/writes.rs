@@ -1,4 +1,4 @@
-//! Writes of an active owner.
+//! Tests writes at an active owner.
 
 use crate::script::*;
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use holdfast_replication::index::LogIndex;
 use holdfast_replication::{Body, SegmentOp, SegmentRequest, SegmentResult};
 use holdfast_types::*;
 
-/// H6. A learner gets every write and its acknowledgement never counts.
+/// A learner gets every write and its acknowledgement never counts (replication.md H6).
 #[test]
 fn a_learners_acknowledgement_does_not_count() {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
@@ -29,7 +29,7 @@ fn a_learners_acknowledgement_does_not_count() {
     assert!(script.done(1));
 }
 
-/// H12. A repeat is answered from the log, and is no second record.
+/// A retry is answered from the log and creates no second record (replication.md H12).
 #[test]
 fn a_repeated_write_is_answered_and_not_applied_again() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -40,7 +40,8 @@ fn a_repeated_write_is_answered_and_not_applied_again() {
     assert_eq!(script.replies.iter().filter(|(seq, _)| *seq == 1).count(), 2);
 }
 
-/// A gateway's run is over with its node's first write under a later one: its repeats come late, and nothing of it is kept.
+/// The first write of a new gateway incarnation makes the owner drop the deduplication state of the earlier
+/// incarnations. Their late retries are ignored.
 #[test]
 fn only_the_last_incarnation_of_a_gateway_is_remembered() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -64,7 +65,8 @@ fn compare_and_write(seq: u64, compare: u8, data: u8) -> SegmentRequest {
     request(seq, SegmentOp::CompareAndWrite { offset: 512, compare: sector(compare), data: sector(data) })
 }
 
-/// H12. One that had succeeded finds its own data when it is repeated; it must not be told that it failed.
+/// The retry of a successful COMPARE AND WRITE must succeed without comparing again. A second comparison
+/// would find the newly written data and report a miscompare (replication.md H12).
 #[test]
 fn a_repeated_compare_and_write_that_had_succeeded_is_not_compared_again() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -77,7 +79,7 @@ fn a_repeated_compare_and_write_that_had_succeeded_is_not_compared_again() {
     assert_eq!(script.replies, [(1, SegmentResult::Ok(BlockReply::Done))]);
 }
 
-/// H18. A compare sees what is committed: one that overlaps a write under way waits for it.
+/// A compare reads committed state, so it waits for overlapping writes in flight (replication.md H18).
 #[test]
 fn a_compare_waits_for_the_write_before_it() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -93,7 +95,8 @@ fn a_compare_waits_for_the_write_before_it() {
     assert_eq!(script.orders.len(), 1, "now it is read");
 }
 
-/// H12, H18. Another content is an answer only when no newer owner can have written what was expected.
+/// A miscompare is reported only if no newer owner can have written the expected data (replication.md H12,
+/// H18).
 #[test]
 fn a_miscompare_is_answered_only_under_a_lease() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -108,8 +111,8 @@ fn a_miscompare_is_answered_only_under_a_lease() {
     assert_eq!(script.writes(1), []);
 }
 
-/// H12. Its gateway sent it twice, and the second arrives after the first was answered: what is there by then may be what it
-/// expects, and must not be written over by a command that the initiator knows has failed.
+/// A duplicate of a failed COMPARE AND WRITE must fail too, without comparing again. The content may match by
+/// then, but the initiator has been told that nothing was written (replication.md H12).
 #[test]
 fn a_repeated_compare_and_write_that_had_found_another_content_is_not_compared_again() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -127,7 +130,7 @@ fn a_repeated_compare_and_write_that_had_found_another_content_is_not_compared_a
     assert_eq!(script.writes(2), []);
 }
 
-/// H13. What comes of a session after its fence is in the log is refused, and is in no log.
+/// A write that arrives after its session's fence is refused and never logged (replication.md H13).
 #[test]
 fn a_write_that_comes_after_its_sessions_fence_is_refused() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -141,7 +144,8 @@ fn a_write_that_comes_after_its_sessions_fence_is_refused() {
     assert_eq!(script.writes(2), [2]);
 }
 
-/// Each is one that died with writes under way. The others of the gateway go on under its next run.
+/// Beyond `MAX_FENCED_SESSIONS` session fences, the owner fences the whole gateway with a single record. The
+/// gateway's other sessions then get `Fenced`, and must continue under its next incarnation.
 #[test]
 fn too_many_session_fences_fence_the_whole_gateway() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -160,7 +164,7 @@ fn too_many_session_fences_fence_the_whole_gateway() {
     assert_eq!(script.replies.last(), Some(&(2, SegmentResult::Fenced)));
 }
 
-/// H13. What waits in the owner's queue when the fence comes must not follow it in the log.
+/// A write that is queued when its gateway is fenced must be refused and never logged (replication.md H13).
 #[test]
 fn a_write_that_waits_when_its_gateway_is_fenced_is_refused() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).start();
@@ -173,7 +177,8 @@ fn a_write_that_waits_when_its_gateway_is_fenced_is_refused() {
     assert!(script.owner.unfenced(|g| g == GATEWAY).is_empty(), "once is enough");
 }
 
-/// H13. A write whose blocks are being read for it when the fence comes is not ordered behind the fence.
+/// A partial-block write must be refused if its session is fenced while the owner reads the rest of the block
+/// (replication.md H13).
 #[test]
 fn a_write_that_is_being_merged_when_its_session_is_fenced_is_refused() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -186,7 +191,8 @@ fn a_write_that_is_being_merged_when_its_session_is_fenced_is_refused() {
     assert_eq!(script.writes(2), []);
 }
 
-/// H17. What is merged was verified: a block that does not pass is replaced from another copy and read again.
+/// Before a partial write is merged into a damaged block, the block is repaired from another copy and read
+/// again (replication.md H17).
 #[test]
 fn nothing_is_merged_into_a_damaged_block_before_it_is_healed() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -211,8 +217,8 @@ fn nothing_is_merged_into_a_damaged_block_before_it_is_healed() {
     assert!(data.data[..512].iter().all(|b| *b == 3) && data.data[512..1024].iter().all(|b| *b == 7));
 }
 
-/// A copy that has not heard yet of the last commit has nothing to give at that state. That is no reason to call a block
-/// unreadable: the copy is told, then asked.
+/// A copy cannot serve a repair before it has the latest commit LSN. The owner sends the commit LSN first,
+/// instead of declaring the block unreadable.
 #[test]
 fn a_source_of_a_damaged_block_hears_of_the_commit_before_it_is_asked() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -232,7 +238,8 @@ fn a_source_of_a_damaged_block_hears_of_the_commit_before_it_is_asked() {
     assert!(min_lsn >= Lsn(2) && before.iter().any(heard), "{before:?}");
 }
 
-/// Copies that are out of reach do not make a block unreadable either: the read waits for them.
+/// If the local block is damaged and the other copy is unreachable, a read waits for that copy instead of
+/// failing.
 #[test]
 fn a_damaged_block_waits_for_a_copy_that_is_out_of_reach() {
     let mut script = Setting::new(&[1, 2], &[1, 2]).active();
@@ -247,7 +254,7 @@ fn a_damaged_block_waits_for_a_copy_that_is_out_of_reach() {
     assert!(is_asked, "{:?}", script.fakes[&2].received);
 }
 
-/// H22. With fewer copies in S than min_copies reads go on and writes wait.
+/// With fewer than `min_copies` in-sync copies, reads continue and writes wait (replication.md H22).
 #[test]
 fn below_min_copies_writes_wait_and_reads_go_on() {
     let mut setting = Setting::new(&[1, 2, 3], &[1]);
@@ -266,7 +273,7 @@ fn below_min_copies_writes_wait_and_reads_go_on() {
     assert!(script.done(1), "an operator said that one is enough");
 }
 
-/// H23. Control answers nothing: what the owner proposes stays unanswered, and writes go on.
+/// Writes continue while the control plane does not respond to the owner's proposals (replication.md H23).
 #[test]
 fn writes_go_on_while_control_says_nothing() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -279,7 +286,7 @@ fn writes_go_on_while_control_says_nothing() {
     assert!(!script.proposals.is_empty(), "it asked to drop the copy that is silent, and got no answer");
 }
 
-/// H24. Of three copies one is silent: no write waits for it, and it leaves S by a grant.
+/// No write waits for one unresponsive copy out of three, and a grant drops that copy (replication.md H24).
 #[test]
 fn one_silent_copy_of_three_stalls_nothing_and_is_dropped_by_a_grant() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
@@ -297,7 +304,9 @@ fn one_silent_copy_of_three_stalls_nothing_and_is_dropped_by_a_grant() {
     assert_eq!(*owner_incarnation, ProcessIncarnation(1), "H4: to this run of the process");
 }
 
-/// H17. Two blocks are read for the first write, and one is in no copy. What comes of the other one then may be old.
+/// A partial write must not use a block that was read for an earlier write, because it may be stale
+/// (replication.md H17). Here, the earlier write reads two blocks and fails on the first, so the second
+/// arrives late.
 #[test]
 fn a_block_that_was_read_for_an_earlier_write_is_not_merged() {
     let mut script = Setting::new(&[1], &[1]).active();

@@ -1,4 +1,4 @@
-//! Every command, with what it comes to, recorded; and CDBs of any kind.
+//! Snapshot tests of every command, and property tests with random CDBs.
 
 mod stepwise;
 
@@ -17,7 +17,7 @@ fn export() -> Export {
     Export { volume: VolumeId(1), size: SIZE, unique_id: 0xfedc_ba98_7654_3210 }
 }
 
-/// Begins a command at a unit of 131072 blocks.
+/// Starts a command on a unit of 131072 blocks.
 fn begin(cdb: &[u8], lun: Lun, attentions: &mut Attentions) -> Step {
     let mut bytes = [0; 16];
     bytes[..cdb.len()].copy_from_slice(cdb);
@@ -67,7 +67,7 @@ fn describe(step: &Step) -> String {
     }
 }
 
-/// A CDB of that length: bytes at their places.
+/// Builds a zeroed CDB of `len` bytes, with the given bytes at the given offsets.
 fn cdb(len: usize, set: &[(usize, &[u8])]) -> Vec<u8> {
     let mut bytes = alloc::vec![0; len];
     for (at, values) in set {
@@ -210,7 +210,7 @@ proptest! {
         mut cdb in any::<[u8; 16]>(), data in proptest::collection::vec(any::<u8>(), 0..4096), low in any::<bool>(),
     ) {
         if low {
-            // Addresses that often lie in the unit.
+            // Make addresses within the unit more likely.
             cdb[2..8].fill(0);
         }
         let mut step = start(&cdb);

@@ -1,4 +1,4 @@
-//! Commands that take several steps, to their end.
+//! Tests that run multi-step commands to completion.
 
 use super::*;
 use crate::SenseKey;
@@ -6,7 +6,7 @@ use alloc::vec;
 use bytes::Bytes;
 use holdfast_types::{BlockError, BlockReply, BlockResult, StatusRange};
 
-/// A blank volume's answer, after a check that the request lies in it.
+/// Asserts that `request` is aligned and in range, and returns the reply of an empty volume.
 pub(super) fn checked_answer(request: &BlockRequest) -> BlockResult {
     let (offset, bytes) = match request {
         BlockRequest::Read { offset, len } => (*offset, u64::from(*len)),
@@ -25,7 +25,7 @@ pub(super) fn checked_answer(request: &BlockRequest) -> BlockResult {
     })
 }
 
-/// Runs a command with that data; returns the requests that it made, and its end.
+/// Runs a command with `data`. Returns its volume requests and its response.
 fn run(
     cdb: &[u8],
     data: &[u8],
@@ -37,7 +37,7 @@ fn run(
         step = match step {
             Step::Respond(response) => return (requests, response),
             Step::NeedData { task, .. } => {
-                // In uneven pieces, as a transport hands them over.
+                // Deliver the data in uneven chunks, as a transport does.
                 let cut = data.len() / 3;
                 task.data(vec![Bytes::copy_from_slice(&data[..cut]), Bytes::copy_from_slice(&data[cut..])])
             }

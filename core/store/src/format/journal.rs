@@ -1,9 +1,9 @@
-//! A journal batch: what is written with one order and one flush. Header blocks with the entries, then the
-//! data blocks of the writes among them, in the same order.
+//! The format of a journal batch, which is made durable with one write and one flush. Header blocks with the
+//! entries come first. The data blocks of the write entries follow in the same order.
 //!
-//! A batch is whole when its header passes its checksum and each data block passes the one that its entry
-//! carries. It names the ring offset that it was written for, so that a copy of it in somebody's data is not
-//! taken for it.
+//! A batch is intact if its header passes its checksum and each data block matches the checksum in its entry.
+//! The header records the batch's own offset, so that a copy of a batch inside user data is not mistaken for
+//! a batch.
 
 use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use crate::ring::BatchPosition;
@@ -16,64 +16,63 @@ use holdfast_types::{
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"HFJOURNL";
-/// Version 1 lacks the last field of the header, `pages`, which counts as zero then; version 2 knows of no data outside the batch.
+/// Supported versions with their header sizes. Version 1 lacks the last header field, `pages`, which defaults
+/// to zero. Only version 3 allows a record's data to be stored outside its batch.
 const VERSIONS: [(u16, usize); 3] = [(1, 72), (2, BATCH_HEADER_BYTES), (VERSION, BATCH_HEADER_BYTES)];
 const VERSION: u16 = 3;
 /// Bytes before the entries.
 pub const BATCH_HEADER_BYTES: usize = 80;
 /// Bytes before an entry's own fields.
 pub const ENTRY_HEADER_BYTES: usize = 24;
-/// The most that the entries of one batch take.
+/// Maximum total size of the entries in one batch.
 pub const MAX_ENTRIES_BYTES: usize = 256 << 10;
-/// The longest batch, whatever the ring.
+/// Maximum size of a batch, regardless of the ring size.
 pub const MAX_BATCH_BYTES: u64 = 4 << 20;
 const MAX_RECORD_BLOCKS: u32 = (MAX_RECORD_BYTES / BLOCK_BYTES) as u32;
 
-/// What an entry says of its segment.
+/// A journal entry for one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// A record of its log. `data_block` counts the data blocks of the batch before its own; the record's data
-    /// is empty when it was read back.
+    /// A record of the segment's log. After decoding, the record's data is empty.
     Record {
-        /// The record.
         record: Record,
-        /// The commit position that was known when it was written.
+        /// The commit position known when the entry was written.
         commit: Lsn,
-        /// Where its data starts in the batch's data.
+        /// Index of the record's first block within the batch's data.
         data_block: u32,
-        /// Where its data lies on the disk, if not in the batch.
+        /// Disk offset of the record's data, if the data is outside the batch.
         direct: Option<u64>,
     },
-    /// The epoch is promised.
+    /// The copy refuses epochs older than this one.
     Seal(Epoch),
-    /// Records after this one are gone.
+    /// Records after this LSN are removed.
     Cut(Lsn),
-    /// Everything up to here is committed.
+    /// Records up to this LSN are committed.
     Mark(Lsn),
-    /// All that is not in the log.
+    /// The copy's state outside its log.
     State(SegmentState),
 }
 
-/// All that a copy keeps besides its log and its extents.
+/// The persistent state of a copy, other than its log and its extents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentState {
-    /// Distinguishes a copy from one that was dropped before.
+    /// An ID that distinguishes this copy from earlier, dropped copies of the same segment.
     pub life: u64,
-    /// The copy was given up: nothing of this life counts any more.
+    /// True if the copy was dropped. All data with this `life` is then obsolete.
     pub dropped: bool,
-    /// The log starts anew after `trim`: records before this entry are gone.
+    /// True if the log restarts after `trim`. Records journalled before this entry are then discarded.
     pub reset: bool,
-    /// The highest epoch promised.
+    /// The epoch at which the copy is sealed. Older epochs are refused.
     pub sealed: Epoch,
-    /// Records up to here are in the extents.
+    /// The position up to which records have been written to the extents and removed from the log.
     pub trim: LogPosition,
-    /// Records up to here are committed.
+    /// The LSN up to which records are committed.
     pub commit: Lsn,
     /// See [`holdfast_types::ReplicaState`].
     pub incomplete_since: Option<Lsn>,
-    /// Extents without a page count as changed here.
+    /// The LSN at which extents without a page are considered to have last changed.
     pub floor: Lsn,
-    /// Repeats as of `trim`.
+    /// The deduplication state as of `trim`.
     pub repeats: DedupState,
 }
 
@@ -89,7 +88,7 @@ const FLAG_TAGGED: u8 = 1;
 const FLAG_SESSION: u8 = 2;
 const FLAG_DIRECT: u8 = 4;
 
-/// Appends an entry; what a write's data is stays with the caller.
+/// Appends an encoded entry to `out`. The caller must store the data of a write separately.
 pub fn encode_entry(out: &mut Vec<u8>, key: SegmentKey, entry: &Entry) {
     let start = out.len();
     let (kind, flags) = kind_and_flags(entry);
@@ -106,7 +105,7 @@ pub fn encode_entry(out: &mut Vec<u8>, key: SegmentKey, entry: &Entry) {
         Entry::Cut(lsn) | Entry::Mark(lsn) => out.u64(lsn.0),
         Entry::State(state) => match postcard::to_allocvec(state) {
             Ok(bytes) => out.bytes(&bytes),
-            // Writing plain numbers and maps to a growing vector has nothing that can fail.
+            // Serialising plain numbers and maps into a vector cannot fail.
             Err(_) => unreachable!("a segment's state has no part that cannot be encoded"),
         },
     }
@@ -235,37 +234,37 @@ fn range(r: &mut Reader<'_>) -> Option<BlockRange> {
     Some(BlockRange::new(BlockIndex(r.u32()?), r.u32()?)).filter(|r| r.in_segment())
 }
 
-/// What a batch says of itself.
+/// The header of a journal batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// Counts up by one from batch to batch.
+    /// Sequence number, incremented by one for each batch.
     pub sequence: u64,
-    /// Where it lies on the disk.
+    /// Byte offset of the batch on the disk.
     pub offset: u64,
-    /// The oldest batch needed when it was written.
+    /// The oldest batch still needed when this batch was written.
     pub tail: BatchPosition,
-    /// How many blocks the header and the entries take.
+    /// Number of blocks occupied by the header and the entries.
     pub header_blocks: u32,
-    /// How many blocks of data follow.
+    /// Number of data blocks after the header blocks.
     pub data_blocks: u32,
-    /// How many entries there are.
+    /// Number of entries.
     pub entries: u32,
-    /// How many bytes the fixed header and the entries take.
+    /// Size of the fixed header plus the entries, in bytes.
     entries_end: u32,
-    /// Extent pages with a sequence up to this one were durable when it was written.
+    /// Extent pages up to this sequence number were durable when the batch was written.
     pub pages: u64,
-    /// Where the entries begin.
+    /// Byte offset of the first entry within the batch.
     entries_at: usize,
 }
 
 impl BatchHeader {
-    /// The whole batch's length.
+    /// Returns the length of the whole batch.
     pub fn bytes(&self) -> u64 {
         (u64::from(self.header_blocks) + u64::from(self.data_blocks)) * BLOCK_BYTES as u64
     }
 
-    /// The header of a block that looks like the start of a batch of this formatting. Nothing was verified yet
-    /// but that its lengths are within bounds.
+    /// Parses the header if `block` looks like the start of a batch with this format nonce. Checks that the
+    /// lengths are within bounds, but does not verify the checksum.
     pub fn peek(block: &[u8], format_nonce: u64) -> Option<Self> {
         if !has_magic(block, MAGIC) {
             return None;
@@ -297,13 +296,13 @@ impl BatchHeader {
         sound.then_some(header)
     }
 
-    /// Whether the header blocks pass their checksum.
+    /// Returns true if the header blocks pass their checksum.
     pub fn header_is_valid(&self, batch: &[u8]) -> bool {
         batch.get(..self.header_blocks as usize * BLOCK_BYTES).is_some_and(has_valid_checksum)
     }
 }
 
-/// Makes the header blocks of a batch from its encoded entries.
+/// Builds the header blocks of a batch from its encoded entries.
 pub fn encode_batch(
     format_nonce: u64,
     place: BatchPosition,
@@ -337,17 +336,16 @@ pub fn encode_batch(
     b
 }
 
-/// What a batch holds.
+/// A decoded journal batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// Its entries.
     pub entries: Vec<(SegmentKey, Entry)>,
-    /// The records whose data does not pass its checksums. None: the batch is whole.
+    /// The records whose data fails its checksums. Empty if the batch is intact.
     pub damaged: Vec<(SegmentKey, LogPosition)>,
 }
 
 impl Batch {
-    /// The writes whose data lies outside the batch, each with its first byte on the disk.
+    /// Returns the writes whose data is outside the batch, each with the disk offset of its data.
     pub fn direct_writes(&self) -> impl Iterator<Item = (u64, &WriteData)> {
         self.entries.iter().filter_map(|(_, entry)| match entry {
             Entry::Record { record: Record { body: RecordBody::Write(w), .. }, direct: Some(at), .. } => {
@@ -358,13 +356,14 @@ impl Batch {
     }
 }
 
-/// Whether these bytes are all of a write's data, and pass its checksums.
+/// Returns true if `data` has the full length of the write and matches its checksums.
 pub fn is_intact(w: &WriteData, data: &[u8]) -> bool {
     let mut blocks = data.chunks_exact(BLOCK_BYTES).zip(w.crcs.iter());
     data.len() == w.range.bytes() && blocks.all(|(block, crc)| holdfast_checksum::crc32c(block) == *crc)
 }
 
-/// Reads the entries of a batch whose bytes are all there, and checks its data. None: the entries cannot be relied on.
+/// Decodes the entries of a completely read batch and verifies its data. Returns `None` if the entries are
+/// invalid.
 pub fn decode_batch(header: &BatchHeader, batch: &[u8]) -> Option<Batch> {
     if batch.len() as u64 != header.bytes() || !header.header_is_valid(batch) {
         return None;
@@ -424,12 +423,12 @@ mod tests {
         bodies.into_iter().enumerate().map(record).collect()
     }
 
-    /// A write of one block.
+    /// Returns a write of one block.
     fn write() -> Record {
         records().swap_remove(1)
     }
 
-    /// A batch with every kind of entry, and what it decodes to.
+    /// Returns an encoded batch with every kind of entry, and the expected decoded entries.
     fn known() -> (Vec<u8>, Vec<(SegmentKey, Entry)>) {
         let state = SegmentState { life: 1, sealed: Epoch(2), commit: Lsn(3), ..SegmentState::default() };
         let control =
@@ -516,7 +515,8 @@ mod tests {
     fn no_bytes_make_it_panic() {
         let mut rng = Rng(1);
         for _ in 0..3000 {
-            // A header that passes its checksum over entries that are noise.
+            // Build a batch with a valid header checksum but random entries, so that the noise reaches the
+            // entry decoder.
             let noise: Vec<u8> = (0..rng.below(400)).map(|_| (rng.draw() % 24) as u8).collect();
             let place = BatchPosition { sequence: 1, offset: 0 };
             let mut batch = encode_batch(1, place, place, 0, &noise, rng.below(9) as u32, 1);

@@ -1,6 +1,6 @@
-//! What is on the disk, byte by byte. Each structure is defined once, in its own module, little-endian, with a
-//! magic, a checksum and a version at the same place: bytes 0..8 magic, 8..12 crc32c of all that follows,
-//! 12..14 version. A decoder takes any bytes and answers None or an error, never a panic.
+//! The on-disk format. Each structure is little-endian and is defined once, in its own module. All structures
+//! start alike: bytes 0..8 hold the magic, 8..12 the crc32c of all following bytes, and 12..14 the version.
+//! Decoders never panic; they return `None` or an error for invalid input.
 
 pub mod journal;
 pub mod page;
@@ -10,28 +10,27 @@ use alloc::vec::Vec;
 use holdfast_checksum::crc32c;
 use holdfast_types::{SegmentId, SegmentIncarnation, SegmentKey, VolumeId};
 
-/// Where the checksum lies, and where what it covers starts.
+/// Offset of the checksum. The checksummed bytes start at `CRC_COVERS_FROM`.
 const CRC_AT: usize = 8;
 const CRC_COVERS_FROM: usize = 12;
 
-/// Puts the checksum of `bytes` where it belongs.
+/// Computes the checksum of `bytes` and stores it in the checksum field.
 pub(crate) fn write_checksum(bytes: &mut [u8]) {
     let crc = crc32c(&bytes[CRC_COVERS_FROM..]);
     bytes[CRC_AT..CRC_COVERS_FROM].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Whether `bytes` start with `magic`.
+/// Returns true if `bytes` starts with `magic`.
 pub(crate) fn has_magic(bytes: &[u8], magic: &[u8; 8]) -> bool {
     bytes.len() > CRC_COVERS_FROM && bytes[..CRC_AT] == magic[..]
 }
 
-/// Whether the checksum holds.
 pub(crate) fn has_valid_checksum(bytes: &[u8]) -> bool {
     bytes.len() > CRC_COVERS_FROM
         && bytes[CRC_AT..CRC_COVERS_FROM] == crc32c(&bytes[CRC_COVERS_FROM..]).to_le_bytes()
 }
 
-/// Reads little-endian numbers off a slice.
+/// A reader of little-endian numbers from a slice.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -107,7 +106,7 @@ impl Put for Vec<u8> {
 pub(crate) mod testing {
     use std::{fmt::Write, string::String};
 
-    /// Bytes as hex, for comparison with what they once were.
+    /// Formats bytes as hex, for comparison with golden values.
     pub(crate) fn hex(bytes: &[u8]) -> String {
         bytes.iter().fold(String::new(), |mut s, b| {
             write!(s, "{b:02x}").expect("a string takes everything");

@@ -1,10 +1,11 @@
-//! An extent's page: for each of its blocks the checksum, the LSN of the record that gave it its state, and
-//! whether it is present; and where the extent lies. One page for each extent that was ever touched.
+//! The format of an extent page. A page stores the extent's location and, for each block, the checksum, the
+//! LSN of the last change and a presence bit. Each extent that was ever modified has one page.
 //!
-//! An absent block with an LSN is a tombstone: a resync ships it. Each page has two slots: both are written the first time, then one
-//! after the other, so that a torn write leaves the one before, which the journal brings up again.
+//! An absent block with an LSN is a tombstone, which a resync transfers. Each page has two slots. The first
+//! write fills both slots, and later writes alternate between them. A torn write therefore leaves the
+//! previous version, which journal replay brings up to date.
 //!
-//! Where a page says whose it is has a checksum of its own: a page that is damaged elsewhere still says so.
+//! The header has its own checksum, so a page that is damaged elsewhere still identifies its extent.
 
 use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use alloc::{boxed::Box, vec::Vec};
@@ -12,47 +13,48 @@ use holdfast_checksum::crc32c;
 use holdfast_types::{BLOCK_BYTES, EXTENT_BLOCKS, ExtentIndex, Lsn, SEGMENT_EXTENTS, SegmentKey};
 
 const MAGIC: &[u8; 8] = b"HFEXTENT";
-/// Version 1 has no checksum of the names.
+/// The page format version. Version 1 has no header checksum.
 const VERSION: u16 = 2;
-/// The names, with all that is about the page and not about its blocks, and behind them their checksum.
+/// Byte range of the header fields, which describe the page rather than its blocks. The header checksum
+/// follows this range.
 const HEADER_FIELDS: core::ops::Range<usize> = 12..76;
 const BLOCKS: usize = EXTENT_BLOCKS as usize;
-/// Where the table of blocks starts; what is before it is the header and room for later.
+/// Offset of the block table. The bytes before it hold the header and reserved space.
 const TABLE_AT: usize = 128;
 const TABLE_BYTES: usize = BLOCKS / 8 + BLOCKS * 4 + BLOCKS * 8;
 const _: () = assert!(TABLE_AT + TABLE_BYTES <= BLOCK_BYTES);
-/// On the disk, "no place".
+/// On-disk encoding of a `location` of `None`.
 const NO_LOCATION: u32 = u32::MAX;
 
-/// A page's content.
+/// A decoded extent page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Whose extent.
     pub key: SegmentKey,
-    /// Which life of the copy: a page of an earlier life is waste.
+    /// An ID that distinguishes this copy from earlier, dropped copies of the segment. Pages of those copies
+    /// are obsolete.
     pub life: u64,
-    /// Which extent.
+    /// Index of the extent within its segment.
     pub extent: ExtentIndex,
-    /// Counts up over the whole disk: of two slots the higher one counts.
+    /// Disk-wide sequence number of page writes. The slot with the higher number is current.
     pub sequence: u64,
-    /// Which extent of the disk holds the blocks that are present.
+    /// The disk extent that holds the present blocks.
     pub location: Option<u32>,
-    /// How many segments share the extent.
+    /// Number of segments that share the extent.
     pub references: u32,
-    /// Which key the blocks are encrypted with; zero: none.
+    /// ID of the encryption key, or zero if the blocks are not encrypted.
     pub key_id: u32,
-    /// How the blocks are compressed; zero: not at all.
+    /// Compression method, or zero if the blocks are not compressed.
     pub compression: u32,
-    /// One bit for each block.
+    /// Bitmap of the blocks that hold data.
     pub present: [u64; BLOCKS / 64],
     /// crc32c of each block that is present.
     pub crcs: [u32; BLOCKS],
-    /// The record that gave each block its state; zero: never touched.
+    /// LSN of the last change to each block, or zero if the block was never modified.
     pub lsns: [Lsn; BLOCKS],
 }
 
 impl Page {
-    /// The page of an extent that was never touched.
+    /// Returns the page of an extent that was never modified.
     pub fn empty(key: SegmentKey, life: u64, extent: ExtentIndex) -> Box<Self> {
         Box::new(Self {
             key,
@@ -69,19 +71,19 @@ impl Page {
         })
     }
 
-    /// Whether block `i` holds data.
+    /// Returns true if block `i` holds data.
     pub fn is_present(&self, i: u32) -> bool {
         self.present[i as usize / 64] >> (i % 64) & 1 == 1
     }
-    /// How many blocks hold data.
+    /// Returns the number of blocks that hold data.
     pub fn present_count(&self) -> u32 {
         self.present.iter().map(|w| w.count_ones()).sum()
     }
-    /// The newest LSN of any block.
+    /// Returns the highest LSN of any block.
     pub fn newest(&self) -> Lsn {
         self.lsns.iter().copied().max().unwrap_or_default()
     }
-    /// Notes block `i` as holding data with that checksum, or as absent.
+    /// Marks block `i` as present with checksum `crc`, or as absent if `crc` is `None`.
     pub fn set(&mut self, i: u32, lsn: Lsn, crc: Option<u32>) {
         let bit = 1 << (i % 64);
         let word = &mut self.present[i as usize / 64];
@@ -90,7 +92,7 @@ impl Page {
         self.lsns[i as usize] = lsn;
     }
 
-    /// The block as it is on the disk.
+    /// Encodes the page as one disk block.
     pub fn encode(&self, format_nonce: u64) -> Vec<u8> {
         let mut b = Vec::with_capacity(BLOCK_BYTES);
         b.bytes(MAGIC);
@@ -116,7 +118,7 @@ impl Page {
         b
     }
 
-    /// Reads a block; None when it is not a sound page of this formatting.
+    /// Decodes a block. Returns `None` unless it is a valid page with this format nonce.
     pub fn decode(block: &[u8], format_nonce: u64) -> Option<Box<Self>> {
         if block.len() != BLOCK_BYTES || !has_magic(block, MAGIC) || !has_valid_checksum(block) {
             return None;
@@ -155,8 +157,8 @@ impl Page {
         Some(page)
     }
 
-    /// What a block that does not decode says of itself, if it looks like a page of this formatting that was torn or
-    /// damaged, rather than one never written.
+    /// Recovers the summary of a torn or damaged page. Returns `None` if the block has no valid page header
+    /// with this format nonce, for example because it was never written.
     pub fn salvage(block: &[u8], format_nonce: u64) -> Option<PageSummary> {
         if block.len() != BLOCK_BYTES || !has_magic(block, MAGIC) {
             return None;
@@ -170,18 +172,18 @@ impl Page {
     }
 }
 
-/// What a page says of itself, also when it does not pass its checksum. All but `newest` lies in its first sector.
+/// The facts that can be recovered from a page even if it fails its checksum. All fields except `newest` come
+/// from the first sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageSummary {
-    /// Whose extent.
     pub key: SegmentKey,
-    /// Which life of the copy.
+    /// An ID that distinguishes this copy from earlier, dropped copies of the segment.
     pub life: u64,
-    /// Which extent.
+    /// Index of the extent within its segment.
     pub extent: ExtentIndex,
-    /// Which of all pages.
+    /// Disk-wide sequence number of the page write.
     pub sequence: u64,
-    /// It holds data, not only tombstones.
+    /// True if the extent holds data, not only tombstones.
     pub has_blocks: bool,
     /// The newest LSN of any block.
     pub newest: Lsn,

@@ -1,7 +1,9 @@
-//! The superblock: who the disk is, where things lie, and from which batch on the journal is to be read. Two
-//! copies, written in turn, each durable before the next; the one with the higher generation that passes its
-//! checksum counts. Either may be lost, so nothing is done that one of them does not allow: no page is written from its
-//! limit on, and nothing over the journal from its tail on.
+//! The superblock: the disk's identity, its layout and the batch at which journal replay starts.
+//!
+//! There are two superblocks. They are written alternately, and each write is durable before the next starts.
+//! The valid superblock with the higher generation is current. Either may be lost, so the store obeys the
+//! limits of both. It writes no page at or above either page limit, and overwrites no batch from either tail
+//! onwards.
 
 use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use crate::api::DiskIdentity;
@@ -11,44 +13,47 @@ use alloc::vec::Vec;
 use holdfast_types::{BLOCK_BYTES, ClusterId, DiskId, DiskIncarnation, NodeId};
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
-/// Version 1 lists no pieces. Version 3 is laid out like 2: it keeps a disk whose journal has batches of version 3 from those who
-/// would take them for the end of the log. Version 4 says whether pages are in both slots.
+/// The superblock format version.
+///
+/// - Version 2 added the list of regions that were appended when the device grew.
+/// - Version 3 changed no field. It locks out older builds, which would mistake a version 3 journal batch for
+///   the end of the log.
+/// - Version 4 added the `HAS_TWINS` flag.
 pub(crate) const VERSION: u16 = 4;
-/// The flag for that, behind how many pieces there are.
+/// The bit in the superblock's flags field that stores [`Superblock::has_twins`].
 const HAS_TWINS: u32 = 1;
 
-/// A superblock's content.
+/// A decoded superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
-    /// Counts up with each write.
+    /// A counter that is incremented with each superblock write.
     pub generation: u64,
-    /// Who the disk is.
     pub identity: DiskIdentity,
-    /// Names this formatting in every page and batch, so that what an earlier one left is not taken for ours.
+    /// A nonce stored in every page and batch, so that leftovers from an earlier formatting are ignored.
     pub format_nonce: u64,
-    /// Where things lie.
     pub layout: Layout,
-    /// Pages from here on were never written since formatting.
+    /// Pages from this number onwards have not been written since formatting.
     pub page_limit: u32,
-    /// A batch that is valid, and no later than the oldest one needed.
+    /// The journal batch at which replay starts: a valid batch at or before the oldest one that is still
+    /// needed.
     pub tail: BatchPosition,
-    /// A page is written to both of its slots the first time. Not on disks that were formatted before that was so.
+    /// True if the first write of a page fills both slots. False on disks formatted before version 4.
     pub has_twins: bool,
 }
 
-/// Why a block is not a superblock.
+/// The reason why a block is not a valid superblock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuperblockError {
-    /// Zeros throughout.
+    /// The block contains only zeros.
     Blank,
-    /// Something else, or one of ours that is damaged.
+    /// The block contains foreign data or a damaged superblock.
     Damaged,
-    /// Ours, of a version that is not known.
+    /// The block is a superblock of an unknown version.
     Version(u16),
 }
 
 impl Superblock {
-    /// The block as it is on the disk.
+    /// Encodes the superblock as one disk block.
     pub fn encode(&self) -> Vec<u8> {
         let mut b = Vec::with_capacity(BLOCK_BYTES);
         b.bytes(MAGIC);
@@ -80,7 +85,7 @@ impl Superblock {
         b
     }
 
-    /// Reads a block.
+    /// Decodes and validates a superblock.
     pub fn decode(block: &[u8]) -> Result<Self, SuperblockError> {
         if block.iter().all(|b| *b == 0) {
             return Err(SuperblockError::Blank);
@@ -211,7 +216,7 @@ mod tests {
         assert_eq!((bytes.len(), bytes[152]), (BLOCK_BYTES, GROWTHS_MAX as u8));
         assert_eq!(bytes[160..168], grown.layout.grown[0].metadata.start.to_le_bytes());
         assert_eq!(Superblock::decode(&bytes), Ok(grown.clone()));
-        // One that lists more, or none where it should, or pieces that lie on each other, is damaged.
+        // A superblock is damaged if it lists too many regions, or invalid or overlapping regions.
         for (at, byte) in [(152, GROWTHS_MAX as u8 + 1), (152, 0xff), (160, 1), (160 + 32, 0)] {
             let mut bad = bytes.clone();
             bad[at] = byte;

@@ -1,4 +1,4 @@
-//! A simulated disk, and a store on it, for tests here and elsewhere.
+//! A simulated disk and a store on top of it, for tests in this and other crates.
 
 mod rig;
 mod sim_disk;

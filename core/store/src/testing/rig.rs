@@ -1,4 +1,4 @@
-//! A store on a simulated disk, with a clock of its own, driven order by order.
+//! A test rig: a store on a simulated disk with a simulated clock, driven one request at a time.
 
 use super::{Cut, SimDisk};
 use crate::{DiskExpected, DiskIdentity, OpenError, OpenReport, Store, StoreConfig, StoreEvent, StoreOutput};
@@ -8,32 +8,28 @@ use holdfast_types::{
     StoreOutcome, Time,
 };
 
-/// The id of its disk.
+/// The ID of the rig's disk.
 pub const RIG_DISK: DiskId = DiskId(9);
 
-/// The store, its disk, and what it said.
+/// A store with its simulated disk and its collected outputs.
 #[derive(Debug)]
 pub struct Rig {
-    /// The disk.
     pub disk: SimDisk,
-    /// The store.
     pub store: Store,
-    /// The time.
     pub now: Time,
-    /// Its configuration.
     pub config: StoreConfig,
-    /// Outcomes by the order's number, until they are taken.
+    /// Outcomes by request number, until the test removes them.
     pub outcomes: BTreeMap<u64, StoreOutcome>,
-    /// What was said to operators.
+    /// Operator events that the store reported.
     pub events: Vec<StoreEvent>,
-    /// Copies that it said are gone.
+    /// Copies that the store reported as dropped.
     pub dropped: Vec<SegmentKey>,
-    /// What the last opening found.
+    /// The result of the last attempt to open the disk.
     pub opened: Option<Result<OpenReport, OpenError>>,
     next: u64,
 }
 
-/// Whose disk the rig's is.
+/// Returns the identity of the rig's disk.
 pub fn identity(boot_nonce: u64) -> DiskIdentity {
     DiskIdentity {
         cluster: ClusterId(7),
@@ -81,14 +77,14 @@ impl Rig {
         }
     }
 
-    /// Calls the store.
+    /// Calls `f` on the store and processes the outputs.
     pub fn call(&mut self, f: impl FnOnce(&mut Store, Time, &mut Vec<StoreOutput>)) {
         let mut out = Vec::new();
         f(&mut self.store, self.now, &mut out);
         self.take(out);
     }
 
-    /// Gives an order and names it.
+    /// Submits a request and returns its number.
     pub fn order(&mut self, key: SegmentKey, order: StoreOrder) -> u64 {
         self.next += 1;
         let token = OrderToken { source: OrderSource::Replica, number: self.next };
@@ -96,7 +92,7 @@ impl Rig {
         self.next
     }
 
-    /// One pump, and one disk order done. Whether there was one.
+    /// Pumps the store and completes one disk request. Returns false if there was none to complete.
     pub fn step(&mut self) -> bool {
         self.call(|s, now, out| s.pump(now, out));
         self.now += Duration::from_micros(10);
@@ -105,7 +101,7 @@ impl Rig {
         true
     }
 
-    /// Goes on until the disk has nothing to do.
+    /// Runs until the disk is idle.
     pub fn settle(&mut self) {
         let mut steps = 0;
         loop {
@@ -120,7 +116,7 @@ impl Rig {
         }
     }
 
-    /// Gives an order and waits for its outcome.
+    /// Submits a request and waits for its outcome.
     pub fn run(&mut self, key: SegmentKey, order: StoreOrder) -> StoreOutcome {
         let number = self.order(key, order);
         self.settle();
@@ -146,13 +142,13 @@ impl Rig {
         self.reopen();
     }
 
-    /// Opens the disk again as it is.
+    /// Reopens the disk without a power cut.
     pub fn reopen(&mut self) {
         self.begin_opening();
         self.settle();
     }
 
-    /// Begins to open it: step by step from here.
+    /// Starts opening the disk. The caller drives the remaining steps.
     pub fn begin_opening(&mut self) {
         let (size, config, nonce) = (self.disk.size(), self.config, self.now.0 + 1000);
         let mut out = Vec::new();

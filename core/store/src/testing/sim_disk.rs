@@ -1,6 +1,6 @@
-//! A disk in memory that forgets at a power cut what was not flushed, tears writes, and fails on request. Orders
-//! are done in an order drawn from a seed. It promises no more than a real disk does: a write that is not
-//! durable may be kept or lost, sector by sector.
+//! An in-memory disk that loses unflushed data at a power cut, tears writes and injects failures. Requests
+//! complete in a seeded random order. As on a real disk, each sector of a non-durable write may be kept or
+//! lost.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{vec, vec::Vec};
@@ -8,12 +8,12 @@ use bytes::Bytes;
 use core::ops::Range;
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskFault, DiskOrder, DiskOrderKind, SECTOR_BYTES};
 
-/// Numbers that look random and are the same for the same seed (splitmix64).
+/// A deterministic pseudo-random number generator (splitmix64).
 #[derive(Clone, Debug)]
 pub struct Rng(pub u64);
 
 impl Rng {
-    /// The next number.
+    /// Returns the next random number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -21,56 +21,55 @@ impl Rng {
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         z ^ (z >> 31)
     }
-    /// A number below `n`.
+    /// Returns a random number below `n`.
     pub fn below(&mut self, n: u64) -> u64 {
         self.draw() % n.max(1)
     }
-    /// True once in `n` times.
+    /// Returns true with probability `1 / n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 }
 
-/// What a power cut does to what was not flushed.
+/// The effect of a power cut on unflushed writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// All of it is lost.
+    /// All unflushed writes are lost.
     LoseAll,
-    /// Each sector is kept or lost by chance.
+    /// Each sector is kept or lost at random.
     Torn,
-    /// All of it is kept, as when only the process dies.
+    /// All unflushed writes are kept, as when only the process dies.
     KeepAll,
 }
 
-/// What is to fail.
+/// The faults to inject into a simulated disk.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// Reads of these blocks (by number on the disk).
+    /// Numbers of the disk blocks whose reads fail.
     pub reads: BTreeSet<u64>,
-    /// Every write.
+    /// True if every write fails.
     pub writes: bool,
-    /// Every flush, and durable writes with it.
+    /// True if every flush and every durable write fails.
     pub flushes: bool,
-    /// Orders to these bytes are not done, and do not fail either.
+    /// Byte range in which requests hang: they neither complete nor fail.
     pub held: Range<u64>,
 }
 
 const SECTORS: usize = BLOCK_BYTES / SECTOR_BYTES;
 type Block = [u8; BLOCK_BYTES];
 
-/// The disk.
+/// A simulated disk.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     size: u64,
-    /// What survives a power cut.
+    /// The blocks that survive a power cut.
     durable: BTreeMap<u64, Block>,
-    /// What was written since, oldest first.
+    /// Unflushed writes, oldest first.
     volatile: Vec<(u64, Block)>,
-    /// What a reader sees.
+    /// The blocks that reads return.
     current: BTreeMap<u64, Block>,
     waiting: Vec<DiskOrder>,
     rng: Rng,
-    /// What is to fail.
     pub faults: Faults,
     /// Bytes written so far.
     pub bytes_written: u64,
@@ -79,7 +78,7 @@ pub struct SimDisk {
 }
 
 impl SimDisk {
-    /// A blank disk.
+    /// Creates a blank disk.
     pub fn new(size: u64, seed: u64) -> Self {
         Self {
             size,
@@ -94,24 +93,24 @@ impl SimDisk {
         }
     }
 
-    /// Its size in bytes.
+    /// Returns the size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
-    /// Takes an order.
+    /// Queues a request.
     pub fn order(&mut self, order: DiskOrder) {
         self.waiting.push(order);
     }
-    /// The orders that wait.
+    /// Returns the queued requests.
     pub fn orders(&self) -> &[DiskOrder] {
         &self.waiting
     }
-    /// How many orders wait.
+    /// Returns the number of queued requests.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Does one of the waiting orders, any of them.
+    /// Executes one queued request, chosen at random.
     pub fn step(&mut self) -> Option<DiskDone> {
         let is_held = |order: &DiskOrder| match &order.kind {
             DiskOrderKind::Read { offset, .. } | DiskOrderKind::Write { offset, .. } => {
@@ -204,14 +203,14 @@ impl SimDisk {
         Ok(touched)
     }
 
-    /// The power fails: orders that wait are done in part or not at all, and what was not flushed is lost as
-    /// `cut` says.
+    /// Simulates a power cut. Queued writes may be partly executed, and `cut` decides which unflushed data is
+    /// lost.
     pub fn power_cut(&mut self, cut: Cut) {
         for order in core::mem::take(&mut self.waiting) {
             if let (DiskOrderKind::Write { offset, data, .. }, false) = (order.kind, cut == Cut::LoseAll)
                 && !self.faults.writes
             {
-                // It lies past the end: nothing of it is written.
+                // A write past the end of the disk fails without writing anything; ignore the error.
                 let _ = self.write(offset, &data);
             }
         }
@@ -242,12 +241,12 @@ impl SimDisk {
         }
     }
 
-    /// What is there, as a reader sees it.
+    /// Returns the content of a block as a read would see it.
     pub fn peek(&self, block: u64) -> [u8; BLOCK_BYTES] {
         self.current.get(&block).copied().unwrap_or([0; BLOCK_BYTES])
     }
 
-    /// Makes the device shorter or larger.
+    /// Shrinks or grows the device.
     pub fn resize(&mut self, size: u64) {
         self.size = size;
         let keep = |n: &u64| *n < size / BLOCK_BYTES as u64;

@@ -1,4 +1,4 @@
-//! Shorthands for orders and records.
+//! Test helpers for building store requests and records.
 #![allow(dead_code, reason = "each test file uses some of them")]
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ pub fn key(n: u32) -> SegmentKey {
     SegmentKey { segment: SegmentId { volume: VolumeId(1), index: n }, incarnation: SegmentIncarnation(1) }
 }
 
-/// Content that names its block and LSN.
+/// Returns data in which each block encodes its index and the LSN.
 pub fn content(block: u32, count: u32, lsn: u64) -> Bytes {
     let mut data = Vec::with_capacity(count as usize * BLOCK_BYTES);
     for b in block..block + count {
@@ -65,7 +65,7 @@ pub fn joined(outcome: StoreOutcome) -> Vec<u8> {
     }
 }
 
-/// A formatted disk with segment 0.
+/// Returns a formatted disk with a copy of segment 0.
 pub fn rig() -> Rig {
     let mut rig = Rig::format(48 * MIB, small(), 1);
     assert!(matches!(rig.opened, Some(Ok(_))), "{:?}", rig.opened);
@@ -73,19 +73,19 @@ pub fn rig() -> Rig {
     rig
 }
 
-/// Appends and commits.
+/// Appends a record to segment 0 and commits it.
 pub fn put(rig: &mut Rig, record: Record) {
     let lsn = record.position.lsn;
     assert!(matches!(rig.run(key(0), append(vec![record])), StoreOutcome::Appended { .. }));
     rig.order(key(0), StoreOrder::Commit { lsn });
 }
 
-/// The blocks of the disk that hold this content.
+/// Returns the numbers of the disk blocks that hold `content`.
 pub fn places_of(rig: &Rig, content: &[u8]) -> Vec<u64> {
     (0..rig.disk.size() / BLOCK_BYTES as u64).filter(|n| rig.disk.peek(*n)[..] == *content).collect()
 }
 
-/// Makes a superblock one of another version.
+/// Rewrites a superblock with a different format version and a valid checksum.
 pub fn as_version(rig: &mut Rig, superblock: u64, version: u8) {
     let mut block = rig.disk.peek(superblock);
     block[12] = version;

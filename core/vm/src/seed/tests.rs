@@ -1,4 +1,4 @@
-//! Golden files, what is refused and how that reads, and garbage.
+//! Tests of seeds: golden files, error messages and random input.
 
 use super::*;
 use alloc::{string::ToString, vec};
@@ -27,7 +27,7 @@ fn fixed(address: impl Into<IpAddr>, prefix: u8, gateway: Option<IpAddr>) -> See
     SeedInterface { mac: [0x52, 0x54, 0, 0xab, 0xcd, 0xef], address, nameservers: vec![] }
 }
 
-/// The files one after the other, each under its name.
+/// Concatenates the seed's files, each under a heading with its name.
 fn shown(seed: &Seed) -> String {
     let files = seed.files().unwrap();
     files.iter().map(|(name, text)| format!("=== {name}\n{text}")).collect()

@@ -1,4 +1,4 @@
-//! The files of the event log: writing lines, turning to a new file, dropping the oldest, reading back.
+//! The files of the event log: appending, rotation, retention and reading.
 
 use super::EventLogError;
 use crate::events::{Event, EventLevel};
@@ -8,11 +8,11 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// A file that has reached this is followed by a new one.
+/// File size at which the log is rotated.
 pub const MAX_FILE_BYTES: u64 = 1 << 20;
-/// How many files are kept.
+/// Number of log files to keep.
 pub const KEPT_FILES: usize = 8;
-/// No file of ours is longer; more of a longer one is not read.
+/// Maximum number of bytes read from a file. A valid log file is never this large.
 const MAX_READ_BYTES: u64 = 4 * MAX_FILE_BYTES;
 const SUFFIX: &str = ".jsonl";
 
@@ -23,16 +23,16 @@ pub(super) struct Files {
     damaged: u64,
 }
 
-/// What is in the files, for who reads them while they are written.
+/// A handle for reading the log files while they are being written.
 #[derive(Clone)]
 pub(super) struct LogReader {
     folder: PathBuf,
-    /// First event number of each file, rising; the last one is written to.
+    /// First sequence number of each file, in ascending order. The last file is the one being written.
     starts: Arc<Mutex<Vec<u64>>>,
 }
 
 impl Files {
-    /// Opens the folder; also returns the newest `keep` events.
+    /// Opens the log directory and also returns the newest `keep` events.
     pub(super) fn open(folder: &Path, keep: usize) -> Result<(Self, VecDeque<Event>), EventLogError> {
         fs::create_dir_all(folder).map_err(|e| error(folder, e))?;
         let starts = starts(folder)?;
@@ -68,7 +68,7 @@ impl Files {
         self.written.clone()
     }
 
-    /// Goes on with the last file, cutting a torn line at its end.
+    /// Reopens the last file for appending and truncates a torn final line.
     fn reopen_last(&mut self) -> Result<(), EventLogError> {
         let Some(start) = self.written.starts().last().copied() else { return Ok(()) };
         let path = self.written.path(start);
@@ -88,7 +88,7 @@ impl Files {
         let line = line(event).map_err(|e| error(&path, e))?;
         let Some((file, len)) = &mut self.current else { return Ok(()) };
         if let Err(e) = file.write_all(line.as_bytes()) {
-            // Part of the line may be there: cut it, so that the next one starts at the start of a line.
+            // Remove any partial line, so that the next event starts on a line boundary.
             let _ = file.set_len(*len);
             return Err(error(&path, e));
         }
@@ -99,16 +99,16 @@ impl Files {
         Ok(())
     }
 
-    /// What was appended is on stable storage from here on.
+    /// Makes all appended events durable.
     pub(super) fn flush(&mut self) -> Result<(), EventLogError> {
         let flushed = self.current.as_ref().map_or(Ok(()), |(file, _)| file.sync_data());
         flushed.map_err(|e| error(self.folder(), e))
     }
 
-    /// Starts a new file and drops the oldest.
+    /// Starts a new file and deletes the oldest files beyond `KEPT_FILES`.
     fn rotate(&mut self, seq: u64) -> Result<(), EventLogError> {
         let flushed = self.flush();
-        // One that cannot be flushed is not gone on with.
+        // Stop using the current file even if the flush failed.
         self.current = None;
         flushed?;
         let path = self.written.path(seq);
@@ -129,21 +129,21 @@ impl Files {
 
 impl LogReader {
     fn starts(&self) -> MutexGuard<'_, Vec<u64>> {
-        // Nothing panics while it is held.
+        // Ignore poisoning, because no code panics while holding this lock.
         self.starts.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Every good event with a number above `since`.
+    /// Returns all valid events with a sequence number above `since`.
     pub(super) fn read(&self, since: u64) -> Result<Vec<Event>, EventLogError> {
         let mut out = Vec::new();
         let starts = self.starts().clone();
         for (i, start) in starts.iter().enumerate() {
-            // The file after it starts below or at what is asked for: nothing in this one is.
+            // Skip this file if the next one starts at or before the first requested event.
             if starts.get(i + 1).is_some_and(|next| *next <= since + 1) {
                 continue;
             }
             let content = match self.read_file(*start) {
-                // It was the oldest, and is gone by now.
+                // Skip a file that log rotation has deleted since `starts` was copied.
                 Err(e) if e.source.kind() == io::ErrorKind::NotFound => continue,
                 content => content?,
             };
@@ -181,7 +181,7 @@ fn line(event: &Event) -> io::Result<String> {
     Ok(format!("{:08x} {json}\n", holdfast_checksum::crc32c(json.as_bytes())))
 }
 
-/// The good events of a file, and how many whole lines are not.
+/// Returns the valid events of a file and the number of complete but corrupt lines.
 fn parse(content: &[u8]) -> (Vec<Event>, u64) {
     let mut events = Vec::new();
     let mut damaged = 0;
@@ -189,7 +189,8 @@ fn parse(content: &[u8]) -> (Vec<Event>, u64) {
         match line.strip_suffix(b"\n").map(parse_line) {
             Some(Some(event)) => events.push(event),
             Some(None) => damaged += 1,
-            // Torn: it never counted as written.
+            // Ignore a last line without a newline. It is an unfinished write, so it does not count as
+            // damaged.
             None => {}
         }
     }

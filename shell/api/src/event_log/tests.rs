@@ -66,7 +66,7 @@ fn a_line_with_a_flipped_bit_is_counted_and_never_shown() {
     assert_eq!(log.damaged_lines(), 1);
 }
 
-/// A busy disk may take longer than whoever stops a daemon waits.
+/// Flushes with retries, because a busy disk may exceed the flush timeout meant for daemon shutdown.
 fn flush(log: &EventLog) {
     assert!((0..100).any(|_| log.flush()), "the log is not written");
 }

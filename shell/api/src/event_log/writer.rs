@@ -1,4 +1,4 @@
-//! The thread that writes the event log's files. Whoever logs something has more to do than to wait for a disk.
+//! The background thread that writes the event log files, so that callers never wait for the disk.
 
 use super::EventLogError;
 use super::files::Files;
@@ -8,32 +8,35 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// Events that wait for the disk. More are only in memory.
+/// Maximum number of events queued for writing. Further events are kept only in memory.
 pub(super) const MAX_QUEUED: usize = 4096;
-/// How long the end of a log, and whoever flushes it, waits for the rest to be written.
+/// Maximum time that flushing or closing the log waits for queued events to be written.
 pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 enum WriterCommand {
     Write(Event),
-    /// Everything before it is to be on stable storage. Dropped without a word if it cannot be.
+    /// A request to make all earlier events durable. The writer thread replies on the enclosed channel, or
+    /// closes it without a reply if the flush fails.
     Flush(SyncSender<()>),
 }
 
-/// Gives events to the thread.
+/// Handle for sending events to the writer thread.
 pub(super) struct Writer {
-    /// None: the log ends.
+    /// Command queue of the writer thread. `drop` sets it to `None`, which tells the thread to exit.
     orders: Option<SyncSender<WriterCommand>>,
     ended: Receiver<()>,
-    /// The number of the last event that is in the files.
+    /// Sequence number of the last event written to a file.
     written: Arc<AtomicU64>,
-    /// It was said that more came than the disk takes.
+    /// True if the last event did not fit in the queue. Ensures that an overflow is logged once, not for
+    /// every event.
     is_behind: bool,
 }
 
 impl Writer {
     pub(super) fn start(files: Files) -> Result<Self, EventLogError> {
         let (orders, queue) = sync_channel(MAX_QUEUED);
-        // Closed when the thread ends.
+        // The writer thread drops `alive` when it exits, so `Writer::drop` can wait on `ended` with a
+        // timeout.
         let (alive, ended) = sync_channel(0);
         let folder = files.folder().to_owned();
         let thread = std::thread::Builder::new().name("events".into());
@@ -60,11 +63,12 @@ impl Writer {
         self.written.load(Ordering::Acquire)
     }
 
-    /// Closed without a word: it could not be done.
+    /// Requests a flush. On failure, the returned channel closes without a message.
     pub(super) fn flush(&self) -> Receiver<()> {
         let (done, flushed) = sync_channel(1);
         if let Some(orders) = &self.orders {
-            // A queue that is full is not written soon either.
+            // If the queue is full, let the flush fail immediately. A full queue is too long to drain within
+            // `FLUSH_TIMEOUT` anyway.
             let _ = orders.try_send(WriterCommand::Flush(done));
         }
         flushed
@@ -86,7 +90,8 @@ fn run(mut files: Files, queue: &Receiver<WriterCommand>, written: &AtomicU64) {
                 files.append(&event).map(|()| written.store(event.seq, Ordering::Release))
             }
             WriterCommand::Flush(done) => files.flush().map(|()| {
-                // Who waited may have given up.
+                // Ignore a send error, because the caller of `flush` may have timed out and dropped the
+                // receiver.
                 let _ = done.send(());
             }),
         };

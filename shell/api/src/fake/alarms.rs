@@ -1,4 +1,4 @@
-//! The made-up cluster's alarms: one that nobody has taken up.
+//! Alarms of the fake cluster: a single unacknowledged alarm.
 
 use super::{FIXED_TIME_MS, Fake, answer};
 use crate::alarms::{Acknowledged, Alarm, AlarmTarget, Alarms, CreateMute, Mute, SetTarget};

@@ -1,4 +1,4 @@
-//! The made-up cluster's networks: one that two of its hosts have.
+//! Networks of the fake cluster: a single network that is available on two hosts.
 
 use super::{FIXED_TIME_MS, Fake, answer};
 use crate::backend::Answer;

@@ -1,4 +1,5 @@
-//! The made-up cluster's virtual machines: one that runs, one that waits; what is asked of them is remembered in their state.
+//! VMs of the fake cluster: one running and one pending. An action such as stop returns the VM in its new
+//! state, but the change is not stored.
 
 use super::{CHECK, FIXED_TIME_MS, Fake, answer};
 use crate::backend::Answer;
@@ -88,7 +89,7 @@ impl Vms for Fake {
                 .map(|vm| a_task(format!("migrate virtual machine {} from node 2 to node 3", vm.name))),
         )
     }
-    /// Whatever is typed is shown.
+    /// Returns a console that echoes its input.
     fn vm_console(&self, name: String) -> Answer<'_, Console> {
         answer(find(&name).map(|_| {
             let (near, far) = tokio::io::duplex(1024);
@@ -110,7 +111,7 @@ impl Vms for Fake {
     }
 }
 
-/// Nothing changes: what is asked for is checked by whoever is really asked.
+/// Stub implementation that checks only that the VM exists. Changes are neither validated nor stored.
 impl VmDevices for Fake {
     fn change_vm(&self, name: String, request: ChangeVm) -> Answer<'_, Vm> {
         answer(find(&name).map(|vm| Vm { cpus: request.cpus.unwrap_or(vm.cpus), ..vm }))

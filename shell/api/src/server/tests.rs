@@ -1,4 +1,4 @@
-//! Tests of the server and the client against each other, over both kinds of socket.
+//! Tests of the client against the server, over both the Unix socket and TLS.
 
 use super::*;
 use crate::Client;
@@ -27,7 +27,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinHandle;
 
-/// A served fake cluster.
+/// An API server backed by the fake cluster.
 struct TestServer {
     folder: TempDir,
     fake: Arc<Fake>,
@@ -80,7 +80,7 @@ async fn every_call_answers_the_same_over_both_sockets() {
         assert_eq!(client.nodes().await.unwrap().len(), 2);
         assert_eq!(client.node("beta").await.unwrap().node.id, 2);
         assert_eq!(client.disks().await.unwrap().len(), 1);
-        // A path holds slashes, which are escaped on the way.
+        // Look up a disk by path, to check that the client escapes the slashes in the URL.
         assert_eq!(client.disk("/dev/sdb").await.unwrap().path, "/dev/sdb");
         assert_eq!(client.pools().await.unwrap()[0].name, "default");
         let volume = client.create_volume(&create(name, 4096)).await.unwrap();
@@ -202,12 +202,12 @@ async fn the_socket_is_private_and_replaced_only_when_stale() {
     bind_unix(&dead).await.unwrap();
 }
 
-/// Sends bytes as they are and returns what comes back.
+/// Sends raw bytes and returns the raw response.
 async fn raw(served: &TestServer, bytes: &[u8]) -> String {
     let mut stream = UnixStream::connect(served.folder.path().join("api.sock")).await.unwrap();
     stream.write_all(bytes).await.unwrap();
     let mut answer = Vec::new();
-    // The server may end it early; what it said counts.
+    // The server may close the connection early; keep the data received so far.
     let _ = stream.read_to_end(&mut answer).await;
     String::from_utf8_lossy(&answer).into_owned()
 }
@@ -342,7 +342,7 @@ async fn roles_limit_the_permitted_operations() {
     assert!(made.token.parse::<AdminToken>().is_ok() && made.about.role == Role::Viewer);
 }
 
-/// A request as a script makes it; the head of the answer and its body.
+/// Sends a hand-written HTTP request. Returns the response head in lower case, and the body.
 async fn http_request(
     served: &TestServer,
     method: &str,
@@ -427,7 +427,7 @@ async fn a_browser_gets_events_and_many_requests_over_one_connection() {
     let (head, body) = http_request(&served, "GET", "/v1/watch", "accept: text/event-stream\r\n", "").await;
     assert!(head.contains("content-type: text/event-stream"), "{head}");
     assert!(body.contains("data: {\"set\":"), "{body}");
-    // As a browser does it: HTTP/2, chosen while TLS begins.
+    // Negotiate HTTP/2 through ALPN, as a browser does.
     let mut config = (*served.fake.admin_token.pin.client().unwrap()).clone();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let tcp = TcpStream::connect(served.address).await.unwrap();
@@ -443,7 +443,7 @@ async fn a_browser_gets_events_and_many_requests_over_one_connection() {
         let request = request.body(http_body_util::Empty::<bytes::Bytes>::new()).unwrap();
         sender.clone().send_request(request)
     };
-    // One that never ends holds nothing up.
+    // An endless stream must not block other requests.
     let endless = ask("/v1/events/follow").await.unwrap();
     let answers = futures::future::join_all((0..20).map(|_| ask("/v1/nodes"))).await;
     assert!(answers.into_iter().all(|answer| answer.unwrap().status() == 200));

@@ -1,4 +1,4 @@
-//! openraft's log storage over the writer thread and the log in memory.
+//! Implements openraft's log storage with an in-memory log and the writer thread.
 
 use super::writer::{Loaded, Writer};
 use crate::codec;
@@ -19,7 +19,7 @@ struct Memory {
     committed: Option<LogId>,
 }
 
-/// The log. Clones share it.
+/// The Raft log. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     writer: Writer,
@@ -27,14 +27,15 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// The log as it was loaded; its snapshot is the state machine's.
+    /// Creates the log store from the loaded database. The state machine handles the snapshot.
     pub(crate) fn new(writer: Writer, loaded: Loaded) -> Self {
         let Loaded { vote, committed, purged, log, snapshot: _, generation: _ } = loaded;
         Self { writer, memory: Arc::new(Mutex::new(Memory { log, purged, vote, committed })) }
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        // Nothing panics while it is held, and a map is whole in any case.
+        // Ignore poisoning. No code panics while holding this lock, and the in-memory log would stay valid
+        // even after a panic.
         self.memory.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }

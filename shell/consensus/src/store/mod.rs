@@ -1,7 +1,8 @@
-//! Control's durable state: vote, log, snapshot. One redb database per node, in two files, written by one thread.
+//! The control plane's durable state: vote, log and snapshot. Each node has one redb database, mirrored in
+//! two files and written by one thread.
 //!
-//! The log that is not yet purged is held in memory as well (snapshots keep it short), so that reading it never
-//! waits for the disk and an appended entry can be read before it is flushed, as openraft requires.
+//! The unpurged log, which snapshots keep short, is also held in memory. Reads therefore never wait for the
+//! disk, and an entry is readable before it is flushed, as openraft requires.
 
 mod log;
 mod pair;
@@ -17,63 +18,52 @@ use holdfast_types::NodeId;
 use std::path::PathBuf;
 use thiserror::Error;
 
-/// What became of a database file that could not be used.
+/// A report of a damaged database file that was moved aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatabaseDamage {
-    /// What was found.
+    /// Description of the damage.
     pub what: String,
-    /// Where it is kept.
+    /// The path to which the damaged file was moved.
     pub kept: PathBuf,
 }
 
-/// Why control's database could not be opened.
+/// The reason why the control plane's database could not be opened.
 #[derive(Debug, Error)]
 pub enum StoreError {
-    /// The operating system refused.
+    /// The operating system returned an error.
     #[error("control's database {path}: {source}")]
-    Io {
-        /// Where.
-        path: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// Another process has it open.
+    Io { path: PathBuf, source: std::io::Error },
+    /// Another process has the database open.
     #[error("control's database {path} is in use: another daemon runs with this directory")]
-    InUse {
-        /// Where.
-        path: PathBuf,
-    },
-    /// The bytes are not what was written.
+    InUse { path: PathBuf },
+    /// The database's content is damaged.
     #[error(
         "control's database {path} is damaged ({what}); where other nodes are members, the daemon puts it aside when it \
          starts, and they let it in again"
     )]
     Corrupt {
-        /// Where.
         path: PathBuf,
-        /// What was found.
+        /// Description of the damage.
         what: String,
     },
-    /// It was written by another version of this program.
+    /// The database has a format version that this build does not support.
     #[error(
         "control's database {path} has format version {found}, this program knows {known}: use the version that wrote it"
     )]
     UnknownVersion {
-        /// Where.
         path: PathBuf,
-        /// Its version.
+        /// The version found in the database.
         found: u32,
-        /// Ours.
+        /// The version that this build supports.
         known: u32,
     },
-    /// It belongs to another node.
+    /// The database belongs to another node.
     #[error("control's database {path} belongs to node {found}, not to node {expected}")]
     OtherNode {
-        /// Where.
         path: PathBuf,
-        /// Whose it is.
+        /// The node recorded in the database.
         found: NodeId,
-        /// Who opens it.
+        /// The node that tried to open the database.
         expected: NodeId,
     },
 }

@@ -1,7 +1,10 @@
-//! Control's database twice. Each transaction is flushed in `control.redb` and in `control.copy.redb` before anything of it
-//! is answered, so that when one of the files cannot be read the other has all that this node promised, to the last vote:
-//! nothing is forgotten, and nobody is asked. Each transaction has a number; of two good files the one with the higher
-//! number counts (a crash fell between the two flushes, or somebody put an older file back).
+//! Mirrors the control plane's database in `control.redb` and `control.copy.redb`.
+//!
+//! Each transaction is flushed to both files before it is acknowledged. If one file is unreadable, the other
+//! has the complete Raft state, so the node recovers without help from its peers.
+//!
+//! Transactions are numbered, and if both files are readable, the higher number wins. The numbers differ
+//! after a crash between the two flushes, or after an older file was restored.
 
 use super::rewrite::{put_aside, replace};
 use super::writer::{Loaded, LoadedFile, read_file};
@@ -15,37 +18,38 @@ use std::path::{Path, PathBuf};
 pub(super) const FILE: &str = "control.redb";
 pub(super) const COPY: &str = "control.copy.redb";
 
-/// Both files, open, with the same content. The main one is closed last: who gets its lock can have both.
+/// The two mirrored database files, open and identical. The field order closes `main` last, so a process that
+/// acquires the lock on `main` can open both.
 pub(crate) struct Pair {
     pub(super) copy: Database,
     pub(super) main: Database,
-    /// The number of the last transaction.
+    /// Sequence number of the last transaction.
     pub(super) number: u64,
 }
 
-/// What was found.
+/// The result of opening the database.
 pub(crate) struct Opened {
     pub(crate) pair: Pair,
     pub(crate) loaded: Loaded,
-    /// One file was damaged, and was replaced by a copy of the other one.
+    /// The damage found, if one file was damaged and has been restored from the other.
     pub(crate) repaired: Option<DatabaseDamage>,
 }
 
-/// One of the files, as it was found.
+/// The state in which one database file was found.
 enum FileState {
-    /// There is none, or an empty one.
+    /// The file is missing or empty.
     Nothing,
-    /// It was read, and is open.
+    /// The file was read successfully and is open.
     Good(Box<LoadedFile>),
     Damaged(String),
 }
 
-/// Opens, or creates, the database of that node in `dir`, and reads all of it.
+/// Opens or creates the node's database in `dir`, and reads all of it.
 pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
     let (main, copy) = (dir.join(FILE), dir.join(COPY));
     std::fs::create_dir_all(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
     let mut mended = None;
-    // Which file is made anew, and from which.
+    // Choose the file to recreate (`to`) and its source (`from`).
     let (from, to) = match (inspect_file(&main, node)?, inspect_file(&copy, node)?) {
         (FileState::Good(a), FileState::Good(b)) if a.number == b.number => return Ok(opened(*a, *b, None)),
         (FileState::Good(a), FileState::Good(b)) if a.number < b.number => (&copy, &main),
@@ -66,18 +70,20 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
         (FileState::Damaged(what), _) => return Err(StoreError::Corrupt { path: main, what }),
         (_, FileState::Damaged(what)) => return Err(StoreError::Corrupt { path: copy, what }),
     };
-    // Both files are closed by now.
+    // Move a damaged file aside, then recreate it from the good file. This is safe because the `match` above
+    // has closed both files.
     let mended = mended.map(|what| put_aside(to).map(|kept| DatabaseDamage { what, kept })).transpose()?;
     replace(to, from)?;
-    // A new file is there after a power cut only when its directory is flushed.
+    // A new file survives a power cut only after its directory is flushed.
     let flushed = File::open(dir).and_then(|d| d.sync_all());
     flushed.map_err(|source| StoreError::Io { path: dir.into(), source })?;
     Ok(opened(read_file(&main, node)?, read_file(&copy, node)?, mended))
 }
 
-/// Opens the database after a write or a flush of it failed. What the kernel holds of its files need not be on the disk,
-/// although a flush may say so from now on: both are made anew of what can be read, and are whole before they take the place
-/// of the old ones.
+/// Reopens the database after a failed write or flush.
+///
+/// Cached pages may never have reached the disk, even if later flushes succeed. Both files are therefore
+/// rewritten from their readable content and replaced atomically.
 pub(crate) fn reopen_after_failure(dir: &Path, node: NodeId) -> Result<Pair, StoreError> {
     drop(open(dir, node)?);
     let (main, copy) = (dir.join(FILE), dir.join(COPY));
@@ -91,7 +97,7 @@ fn opened(main: LoadedFile, copy: LoadedFile, mended: Option<DatabaseDamage>) ->
     Opened { pair: Pair { copy: copy.database, main: database, number }, loaded, repaired: mended }
 }
 
-/// Puts what is there of the database out of the way: both files are of no use. Where the first is kept.
+/// Moves both unusable database files aside. Returns the new path of the first file.
 pub(crate) fn put_both_aside(dir: &Path) -> Result<PathBuf, StoreError> {
     let there: Vec<PathBuf> = [FILE, COPY].map(|f| dir.join(f)).into_iter().filter(|p| p.exists()).collect();
     let kept = there.iter().map(|path| put_aside(path)).collect::<Result<Vec<_>, _>>()?;
@@ -102,11 +108,11 @@ fn inspect_file(path: &Path, node: NodeId) -> Result<FileState, StoreError> {
     if path.metadata().map_or(true, |m| m.len() == 0) {
         return Ok(FileState::Nothing);
     }
-    // The library panics on some kinds of damage.
+    // Treat a panic as a damaged file, because redb panics on some kinds of damage.
     match catch_unwind(AssertUnwindSafe(|| read_file(path, node))) {
         Ok(Ok(read)) => Ok(FileState::Good(Box::new(read))),
         Ok(Err(StoreError::Corrupt { what, .. })) => Ok(FileState::Damaged(what)),
-        // What is of another node, of another version or in use is not mended.
+        // Do not repair a file that belongs to another node, has an unknown version, or is in use.
         Ok(Err(error)) => Err(error),
         Err(_) => Ok(FileState::Damaged("the database library gave up on it".into())),
     }

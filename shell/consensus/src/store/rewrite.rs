@@ -1,5 +1,5 @@
-//! A stopped node's database gets another content in one transaction. The file as it was is kept beside it first, so
-//! that what an operator did by mistake can be undone.
+//! Replaces the content of a stopped node's database in one transaction. A backup is made first, so that an
+//! operator's mistake can be undone.
 
 use super::StoreError;
 use super::pair::{FILE, Pair, open};
@@ -15,18 +15,19 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// What a file is copied by.
+/// Chunk size for copying a file. All-zero chunks become holes.
 const PIECE_BYTES: usize = 4096;
 
-/// What a database holds from now on.
+/// The new content of a rewritten database.
 pub(crate) enum Rewritten {
-    /// This snapshot, up to `last`, and no log after it. What was promised to candidates stays.
+    /// The state of the only member of a new Raft group: a snapshot up to `last` and an empty log. The stored
+    /// vote is preserved.
     Alone { last: LogId, snapshot: StoredSnapshot, generation: GroupGeneration },
-    /// Nothing but whose group it waits for.
+    /// No state except the generation of the group to join.
     Empty { generation: GroupGeneration },
 }
 
-/// Does it, and says where the file as it was is kept.
+/// Replaces the database's content with `state`. Returns the path of the backup.
 pub(crate) fn rewrite(dir: &Path, pair: Pair, node: NodeId, state: Rewritten) -> Result<PathBuf, StoreError> {
     drop(pair);
     let path = &dir.join(FILE);
@@ -41,12 +42,11 @@ pub(crate) fn rewrite(dir: &Path, pair: Pair, node: NodeId, state: Rewritten) ->
     let rows = rows(state).map_err(|e| bad(e.to_string()))?;
     write(&database, rows).map_err(|e| e.at(path))?;
     drop(database);
-    // What the daemon will find is what was meant, and the other file has it too.
+    // Reopen the database to verify the result and to update the mirror file.
     open(dir, node).map(|_| kept)
 }
 
-/// Puts a file that cannot be used out of the way. Where it is kept is said; it is renamed, so that there is one file or
-/// the other at any moment.
+/// Moves an unusable file aside with an atomic rename. Returns its new path.
 pub(super) fn put_aside(path: &Path) -> Result<PathBuf, StoreError> {
     let io = |source| StoreError::Io { path: path.into(), source };
     let (dir, name) = (parent_dir(path), path.file_name().unwrap_or_default().to_string_lossy());
@@ -57,19 +57,20 @@ pub(super) fn put_aside(path: &Path) -> Result<PathBuf, StoreError> {
     Ok(kept)
 }
 
-/// Gives a file the content of a closed one, which may be itself: written anew then.
+/// Replaces `path` with a copy of the closed file `by`. If both are the same, the file is rewritten.
 pub(super) fn replace(path: &Path, by: &Path) -> Result<(), StoreError> {
     copy(by, path).map_err(|source| StoreError::Io { path: path.into(), source })
 }
 
-/// The copy is there as a whole or not at all. It is written, and not shared with the original as a copy of the file system's
-/// may be: what that lost is not lost in both. Where there is nothing there is none in the copy either, for the library
-/// makes its files much longer than what is in them.
+/// Copies a file atomically.
+///
+/// The data is written explicitly, because a reflink would share blocks, and damage would then affect both
+/// files. The copy is sparse, because redb makes its files much larger than their content.
 fn copy(path: &Path, to: &Path) -> io::Result<()> {
     let unfinished = to.with_extension("unfinished");
     let done = write_copy(&fs::read(path)?, &unfinished).and_then(|()| fs::rename(&unfinished, to));
     if done.is_err() {
-        // It may be what takes the last of the room.
+        // Remove the partial copy, because it may occupy the file system's last free space.
         let _ = fs::remove_file(&unfinished);
     }
     done?;

@@ -1,4 +1,4 @@
-//! The database: openraft's own test suite for stores, and what damage is answered with.
+//! Tests for the database: openraft's storage test suite, and the handling of damaged files.
 
 use super::*;
 use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
@@ -27,7 +27,7 @@ fn the_store_passes_the_librarys_own_suite() {
 }
 
 fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
-    // The thread of an earlier writer closes the database when its last handle is gone.
+    // Retry until the thread of the previous writer has closed the database.
     for _ in 0..500 {
         match Writer::open(dir.path(), NodeId(node)) {
             Err(StoreError::InUse { .. }) => std::thread::sleep(std::time::Duration::from_millis(10)),
@@ -37,7 +37,7 @@ fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<DatabaseDa
     panic!("the database stays in use");
 }
 
-/// The vote that is there, and what was mended.
+/// Opens the database. Returns the stored vote and any repaired damage.
 fn open(dir: &TempDir, node: u16) -> Result<(Option<Vote>, Option<DatabaseDamage>), StoreError> {
     writer(dir, node).map(|(_, loaded, mended)| (loaded.vote, mended))
 }
@@ -116,7 +116,7 @@ fn a_file_that_is_garbage_or_cut_is_damage_and_no_panic() {
     }
 }
 
-/// A database in which the node voted once.
+/// Creates a database that contains one vote.
 fn voted() -> TempDir {
     let dir = tempfile::tempdir().expect("a temporary directory");
     vote(&dir, 3);
@@ -128,7 +128,7 @@ fn vote(dir: &TempDir, term: u64) {
     let vote = crate::codec::encode(&Vote::new(term, 1)).expect("it can be written");
     futures::executor::block_on(writer.put_vote(vote)).expect("it is written");
     drop(writer);
-    // Its thread closes the files, the first one last.
+    // Wait for the writer thread to close the files. It closes the main file last.
     std::fs::File::open(dir.path().join(FILES[0])).and_then(|f| f.lock()).expect("it can be waited for");
 }
 
@@ -163,7 +163,7 @@ fn a_damaged_or_missing_file_is_repaired_from_its_mirror() {
                 }
                 None => assert!(["empty", "gone"].contains(&what), "{file}, {what}"),
             }
-            // Both are good again: each can do without the other.
+            // The repaired file must be usable without the other file.
             let other = FILES.iter().find(|f| **f != file).expect("two files");
             std::fs::remove_file(dir.path().join(other)).expect("removed");
             assert_eq!(open(&dir, 1).expect("it opens"), (Some(Vote::new(3, 1)), None), "{file}, {what}");
@@ -196,7 +196,7 @@ fn a_log_purged_beyond_the_snapshot_is_damage() {
     assert!(matches!(&error, StoreError::Corrupt { what, .. } if what == said), "{error}");
 }
 
-/// Wherever a crash falls, what the log has lost is in the snapshot.
+/// After a crash at any point, the snapshot must cover all purged log entries.
 #[test]
 fn the_log_is_purged_on_the_disk_with_the_snapshot_that_replaces_it_and_not_before() {
     let dir = voted();
@@ -220,7 +220,7 @@ fn the_log_is_purged_on_the_disk_with_the_snapshot_that_replaces_it_and_not_befo
     let (thread, ..) = writer(&dir, 1).expect("it opens");
     futures::executor::block_on(async {
         thread.put_snapshot(Some(log_id(9)), snapshot(9), true).await.expect("written");
-        // One that was being built meanwhile.
+        // An older snapshot that was being built concurrently must be ignored.
         thread.put_snapshot(Some(log_id(3)), snapshot(3), false).await.expect("it is not needed");
     });
     drop(thread);
@@ -229,7 +229,8 @@ fn the_log_is_purged_on_the_disk_with_the_snapshot_that_replaces_it_and_not_befo
 
 #[test]
 fn a_panic_of_the_library_is_a_write_that_failed_and_is_tried_again() {
-    // In one of the files, in both, and when it is tried again.
+    // The write must succeed in the end, whether redb panics for one file (`times` is 1), for both files (2),
+    // or also during the retry (3).
     for times in 1..=3 {
         let dir = voted();
         let (thread, ..) = writer(&dir, 1).expect("it opens");

@@ -1,11 +1,14 @@
-//! The thread that writes control's database. Jobs that wait together go down in one transaction with one
-//! flush, and are completed in the order in which they came: openraft counts an entry as stored when the
-//! callback of a later one was called.
+//! The thread that writes the control plane's database.
 //!
-//! A file system that is full, or a disk that fails, is no reason to end: what could not be written waits, and everything
-//! after it, until it can be. To the group this node is slow meanwhile; as a leader it sends no heartbeats, and another one is
-//! elected. What a failed write or flush left behind is not built upon, since the kernel may have taken pages for written
-//! that are not: both files are made anew before it is tried again.
+//! Queued jobs are written in one transaction with one flush. They complete in arrival order, because
+//! openraft treats an entry as stored once a later entry's callback has run.
+//!
+//! A full file system or a failing disk does not terminate the daemon. The failed job and all later jobs wait
+//! until a retry succeeds. Meanwhile the node looks slow to its peers. If it is the leader, it sends no Raft
+//! heartbeats, and another node is elected.
+//!
+//! After a failed write or flush, the kernel may have marked unwritten pages as clean. Both files are
+//! therefore rewritten before the retry.
 
 use super::pair::{Pair, open, reopen_after_failure};
 use super::{DatabaseDamage, StoreError};
@@ -33,24 +36,26 @@ pub(super) const COMMITTED: &str = "committed";
 pub(super) const PURGED: &str = "purged";
 pub(super) const SNAPSHOT: &str = "snapshot";
 pub(super) const GENERATION: &str = "generation";
-/// The number of the last transaction: which of the two files is newer.
+/// Key of the last transaction's sequence number, which shows which of the two files is newer.
 const NUMBER: &str = "number";
-/// The layout of the tables. Their values have versions of their own (codec.rs).
+/// Version of the table layout. The stored values are versioned separately (codec.rs).
 const LAYOUT_VERSION: u32 = 1;
-/// How many jobs wait at most; the raft core waits for each flush, so that there are few.
+/// Capacity of the job queue. A small queue suffices, because openraft waits for each flush before it submits
+/// more writes.
 const QUEUE: usize = 64;
 
-/// A disk on which half of the last ten writes took so long is slow: an idle hard disk flushes in a tenth of it.
+/// Duration from which a write counts as slow, about ten times the flush time of an idle hard disk. The disk
+/// is slow if half of the last ten writes were.
 const SLOW_WRITE: Duration = Duration::from_millis(200);
 const SLOW_WRITES: u32 = 5;
 const WRITE_WINDOW: u32 = 10;
-/// How long a slow disk is left alone.
+/// Idle time after which the writer flushes a slow disk, to measure whether it is still slow.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 
-/// After a failure.
+/// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A snapshot as it is stored.
+/// The stored form of a snapshot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StoredSnapshot {
     pub(crate) meta: SnapshotMeta,
@@ -58,13 +63,13 @@ pub(crate) struct StoredSnapshot {
 }
 
 impl StoredSnapshot {
-    /// As it is stored: readable by the builds that can read its map.
+    /// Encodes the snapshot with the same version byte as the map inside it.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, codec::CodecError> {
         codec::encode_around(&self.data, self)
     }
 }
 
-/// What the database held when it was opened.
+/// The content of the database at the time it was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
     pub(crate) vote: Option<Vote>,
@@ -72,18 +77,19 @@ pub(crate) struct Loaded {
     pub(crate) purged: Option<LogId>,
     pub(crate) log: BTreeMap<u64, Entry>,
     pub(crate) snapshot: Option<StoredSnapshot>,
-    /// The group that this is of. None: it is of none yet, and will be of the first that speaks to it.
+    /// The generation of this node's Raft group. `None` means that the node joins the first group that
+    /// contacts it.
     pub(crate) generation: Option<GroupGeneration>,
 }
 
 impl Loaded {
-    /// Whether nothing was ever promised by what it holds.
+    /// Returns true if the database has never held a vote, log entry or snapshot.
     pub(crate) fn is_empty(&self) -> bool {
         self.vote.is_none() && self.snapshot.is_none() && self.log.is_empty() && self.purged.is_none()
     }
 }
 
-/// Who is told that a job is done.
+/// The party to notify when a job completes.
 enum JobCallback {
     Appended(LogFlushed<TypeConfig>),
     Waiter(oneshot::Sender<io::Result<()>>),
@@ -94,11 +100,11 @@ enum WriteOp {
     Append(Vec<(u64, Vec<u8>)>),
     Put(&'static str, Vec<u8>),
     Truncate(u64),
-    /// With the snapshot that takes the place of what is removed, if that is new.
+    /// Purges the log up to an index, and optionally stores the new snapshot that replaces these entries.
     Purge(u64, Vec<u8>, Option<Vec<u8>>),
-    /// Only the flush, to see how long it takes.
+    /// Only flushes, as a barrier or to measure the disk's latency.
     Flush,
-    /// Panics, as the library may, that many times.
+    /// Panics the given number of times, to simulate a panic in redb.
     #[cfg(test)]
     Panic(std::sync::atomic::AtomicU32),
 }
@@ -108,16 +114,17 @@ struct Job {
     done: JobCallback,
 }
 
-/// Gives jobs to the thread. The thread ends, and closes the database, when the last of these is dropped.
+/// A handle that submits jobs to the writer thread. The thread exits and closes the database when the last
+/// handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Writer {
     jobs: SyncSender<Job>,
     progress: WriteMonitor,
-    /// Up to where the newest snapshot goes that the thread was given.
+    /// The last log entry covered by the newest snapshot submitted to the thread.
     snapshot: Arc<Mutex<Option<LogId>>>,
 }
 
-/// How the writing goes. Clones are the same.
+/// A monitor of the latency and failures of database writes. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteMonitor {
     progress: Arc<Mutex<Progress>>,
@@ -126,17 +133,17 @@ pub(crate) struct WriteMonitor {
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// Since when something is being written.
+    /// Start time of the write in progress.
     since: Option<Instant>,
-    /// Why it failed last.
+    /// The latest error of the write in progress.
     failed: Option<String>,
-    /// A bit for each of the last writes that were flushed, the newest lowest: whether it was slow.
+    /// Bitmap of recent flushed writes, with the newest in the lowest bit. A set bit marks a slow write.
     slow: u32,
 }
 
 impl WriteMonitor {
     fn lock(&self) -> MutexGuard<'_, Progress> {
-        // Nothing panics while it is held.
+        // Ignore poisoning, because no code panics while holding this lock.
         self.progress.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
@@ -153,12 +160,12 @@ impl WriteMonitor {
         }
     }
 
-    /// Whether it takes long.
+    /// Returns true if at least half of the recent writes were slow.
     pub(crate) fn is_slow(&self) -> bool {
         self.lock().slow.count_ones() >= SLOW_WRITES
     }
 
-    /// Why what is to be written is not: it failed, or takes longer than that.
+    /// Returns a description of the problem if the current write has failed or has taken at least `patience`.
     pub(crate) fn stall_reason(&self, patience: Duration) -> Option<String> {
         let progress = self.lock();
         let is_slow = progress.since.is_some_and(|since| since.elapsed() >= patience);
@@ -166,7 +173,8 @@ impl WriteMonitor {
         progress.failed.clone().or_else(silent)
     }
 
-    /// Returns once there is that trouble. A write that has not begun yet cannot have taken that long before that time is over.
+    /// Waits until `stall_reason` reports a problem. While no write is in progress, checks only once per
+    /// `patience`, because a new write cannot time out sooner.
     pub(crate) async fn until_stalled(&self, patience: Duration) {
         loop {
             let fails = self.fails.notified();
@@ -179,7 +187,7 @@ impl WriteMonitor {
         }
     }
 
-    /// Whether that is another reason than the last one.
+    /// Records a write failure. Returns true if the error differs from the previous one.
     fn failed(&self, error: &str) -> bool {
         let before = self.lock().failed.replace(error.to_owned());
         self.fails.notify_waiters();
@@ -188,7 +196,8 @@ impl WriteMonitor {
 }
 
 impl Writer {
-    /// Opens, or creates, the database of that node in `dir`; says what was mended.
+    /// Opens or creates the node's database in `dir` and starts the writer thread. Also returns any repaired
+    /// damage.
     pub(crate) fn open(
         dir: &Path,
         node: NodeId,
@@ -208,19 +217,19 @@ impl Writer {
                 }
             }
             Err(error) => {
-                // Nobody waits only when the opener is gone.
+                // Sending fails only if the caller has stopped waiting.
                 let _ = ready.send(Err(error));
             }
         });
         spawned.map_err(|source| StoreError::Io { path: path.clone(), source })?;
         let gave_up = || StoreError::Corrupt { path, what: "the database library gave up on it".into() };
-        // The library panics on some kinds of damage; the thread is gone then, and says nothing.
+        // Report a damaged database if the writer thread exits without sending a result. This happens when
+        // redb panics, which it does on some kinds of damage.
         let (loaded, mended) = opened.recv().unwrap_or_else(|_| Err(gave_up()))?;
         let last = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.meta.last_log_id);
         Ok((Writer { jobs, progress, snapshot: Arc::new(Mutex::new(last)) }, loaded, mended))
     }
 
-    /// How the writing goes.
     pub(crate) fn monitor(&self) -> WriteMonitor {
         self.progress.clone()
     }
@@ -237,8 +246,8 @@ impl Writer {
         self.wait(WriteOp::Put(VOTE, bytes)).await
     }
 
-    /// Stores a snapshot that goes up to `last`, unless a later one is on its way. One that this node did not make itself
-    /// takes the place of the log up to there, in the same transaction.
+    /// Stores a snapshot that covers the log up to `last`, unless a newer snapshot was already submitted. A
+    /// snapshot received from the leader (`replaces_log`) also purges that log in the same transaction.
     pub(crate) async fn put_snapshot(
         &self,
         last: Option<LogId>,
@@ -265,7 +274,7 @@ impl Writer {
     }
 
     fn newest_snapshot(&self) -> MutexGuard<'_, Option<LogId>> {
-        // Nothing panics while it is held.
+        // Ignore poisoning, because no code panics while holding this lock.
         self.snapshot.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
@@ -273,20 +282,23 @@ impl Writer {
         self.wait(WriteOp::Put(GENERATION, bytes)).await
     }
 
-    /// Goes down with the next flush: it only saves the wait for a leader after a restart.
+    /// Stores the commit position without forcing a flush. Losing it is harmless: it only lets a restarted
+    /// node apply its log without waiting for a leader.
     pub(crate) fn put_committed(&self, bytes: Vec<u8>) -> io::Result<()> {
         let job = Job { change: WriteOp::Put(COMMITTED, bytes), done: JobCallback::Nobody };
         self.jobs.send(job).map_err(|_| writer_gone())
     }
 
-    /// Removes entries from `from` on.
+    /// Removes the log entries with index `from` and above.
     pub(crate) async fn truncate(&self, from: u64) -> io::Result<()> {
         self.wait(WriteOp::Truncate(from)).await
     }
 
-    /// Removes entries up to `upto`, itself included. openraft also asks for that while the snapshot that has them is still
-    /// being installed. They stay until it comes, and go with it: after a crash between the two they would be in neither. A
-    /// flush is waited for all the same, so that what openraft appends next comes after that snapshot.
+    /// Removes the log entries up to and including `upto`.
+    ///
+    /// openraft may call this before the snapshot that covers the entries is stored. Purging them at that
+    /// point would lose them in a crash, so they are kept until `put_snapshot` purges them. The call still
+    /// waits for a flush, so that openraft's next append is ordered after the snapshot.
     pub(crate) async fn purge(&self, upto: LogId, purged: Vec<u8>) -> io::Result<()> {
         let is_covered = *self.newest_snapshot() >= Some(upto);
         self.wait(if is_covered { WriteOp::Purge(upto.index, purged, None) } else { WriteOp::Flush }).await
@@ -307,7 +319,7 @@ impl Writer {
         self.wait(WriteOp::Append(entries)).await
     }
 
-    /// A write in which the library panics that many times.
+    /// Submits a write that simulates `times` panics in redb.
     #[cfg(test)]
     pub(super) async fn panic(&self, times: u32) -> io::Result<()> {
         self.wait(WriteOp::Panic(times.into())).await
@@ -322,18 +334,18 @@ fn finish(done: JobCallback, result: io::Result<()>) {
     match done {
         JobCallback::Appended(flushed) => flushed.log_io_completed(result),
         JobCallback::Waiter(waiter) => {
-            // The one who waited may have been dropped with its runtime.
+            // Ignore the error: the waiting task may have been dropped when its runtime shut down.
             let _ = waiter.send(result);
         }
         JobCallback::Nobody => {}
     }
 }
 
-/// The database, and where it is.
+/// The database files, and the information needed to reopen them.
 struct Files {
     dir: PathBuf,
     node: NodeId,
-    /// None: something failed, and it is to be opened anew.
+    /// The open files. `None` after a failure, until they are reopened.
     pair: Option<Pair>,
 }
 
@@ -351,7 +363,9 @@ fn run(mut files: Files, queue: &Receiver<Job>, progress: &WriteMonitor) {
     }
 }
 
-/// The next job. A disk that was slow is tried now and then, or it would stay so where nothing changes. None: there are no more.
+/// Waits for the next job. Returns `None` when all senders have been dropped.
+///
+/// A slow disk is probed periodically, because it would otherwise stay marked as slow on an idle cluster.
 fn next(queue: &Receiver<Job>, progress: &WriteMonitor) -> Option<Job> {
     if !progress.is_slow() {
         return queue.recv().ok();
@@ -363,8 +377,11 @@ fn next(queue: &Receiver<Job>, progress: &WriteMonitor) -> Option<Job> {
     }
 }
 
-/// Writes the jobs, and, once that has failed, what comes meanwhile, until it works or nobody waits for it any more. They
-/// may be found written in part or as a whole: each may be done again after those behind it.
+/// Writes the jobs, retrying until the write succeeds or all senders are dropped. Jobs that arrive between
+/// retries join the batch.
+///
+/// A failed attempt may have been partly or fully stored. Each job must therefore be safe to replay after the
+/// jobs that follow it.
 fn write(
     files: &mut Files,
     jobs: &mut Vec<Job>,
@@ -393,9 +410,9 @@ fn write(
 
 fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
     let (dir, node, pair) = (&files.dir, files.node, files.pair.take());
-    // The library panics on some kinds of damage: a write that failed, like others. The files are closed by the unwinding
-    // itself, since the library writes to them when they are closed at any other time, and would wait for the transaction
-    // that was cut short.
+    // Treat a panic as a failed write, because redb panics on some kinds of damage. Move `pair` into the
+    // closure, so that a panic closes the files during unwinding. If they were closed later, redb would write
+    // on close and block on the interrupted transaction.
     let written = catch_unwind(AssertUnwindSafe(move || {
         let mut pair = pair.map_or_else(|| reopen_after_failure(dir, node), Ok)?;
         commit_to_both(&mut pair, jobs).map_err(|failure| failure.at(dir))?;
@@ -407,11 +424,12 @@ fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// What the database library says, boxed: its errors are large.
+/// A redb error, boxed because it is large.
 pub(super) struct Failure(pub(super) Box<redb::Error>);
 
 impl Failure {
-    /// That the operating system refuses says nothing of what is in the file.
+    /// Converts to a `StoreError` for `path`. An operating system error does not imply that the file is
+    /// corrupt.
     pub(super) fn at(self, path: &Path) -> StoreError {
         let path = PathBuf::from(path);
         match *self.0 {
@@ -429,12 +447,12 @@ impl<E: Into<redb::Error>> From<E> for Failure {
     }
 }
 
-/// Whether somebody waits for these.
+/// Returns true if the batch must be flushed, because a job has a waiter or requests a flush.
 fn needs_flush(jobs: &[Job]) -> bool {
     jobs.iter().any(|j| !matches!(j.done, JobCallback::Nobody) || matches!(j.change, WriteOp::Flush))
 }
 
-/// Neither file waits for the other's flush.
+/// Commits the jobs to both files in parallel.
 fn commit_to_both(pair: &mut Pair, jobs: &[Job]) -> Result<(), Failure> {
     pair.number += 1;
     let (main, copy, number) = (&pair.main, &pair.copy, pair.number);
@@ -486,7 +504,8 @@ fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure>
     Ok(())
 }
 
-/// The number of the last transaction. A database that has none is of a time when there was one file.
+/// Returns the last transaction's sequence number. Returns zero if none is stored, as in a database from a
+/// build that did not mirror it in two files.
 pub(super) fn number_in(meta: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<u64, Failure> {
     let found = meta.get(NUMBER)?.map(|v| v.value().first_chunk::<8>().copied().unwrap_or_default());
     Ok(found.map_or(0, u64::from_le_bytes))
@@ -500,19 +519,19 @@ pub(super) fn put_number(
     Ok(())
 }
 
-/// One file, open, and what it held.
+/// An open database file and its content.
 pub(super) struct LoadedFile {
     pub(super) database: Database,
-    /// The number of its last transaction.
+    /// Sequence number of the file's last transaction.
     pub(super) number: u64,
     pub(super) loaded: Loaded,
 }
 
-/// Opens, or creates, one file and reads all of it.
+/// Opens or creates one database file, and reads all of it.
 pub(super) fn read_file(path: &Path, node: NodeId) -> Result<LoadedFile, StoreError> {
     let mut database =
         Database::builder().create_with_file_format_v3(true).create(path).map_err(|e| open_error(path, e))?;
-    // One of an earlier build: the library's next version does not read its format any more.
+    // Upgrade files from older builds, because the next redb version cannot read their format.
     database.upgrade().map_err(|e| Failure::from(e).at(path))?;
     check_identity(&database, path, node)?;
     let (number, loaded) = read_all(&database).map_err(|e| match e {
@@ -544,7 +563,8 @@ pub(super) fn open_error(path: &Path, error: redb::DatabaseError) -> StoreError 
     }
 }
 
-/// Layout version and node, as eight and two bytes that every version can read.
+/// Verifies the database's identity record, or writes it for a new database. The record has a fixed format:
+/// the layout version (4 bytes) and the node ID (2 bytes).
 fn check_identity(database: &Database, path: &Path, node: NodeId) -> Result<(), StoreError> {
     let bad = |what: String| StoreError::Corrupt { path: path.into(), what };
     let Some(found) = read_identity(database).map_err(|e| e.at(path))? else {
@@ -565,7 +585,7 @@ fn check_identity(database: &Database, path: &Path, node: NodeId) -> Result<(), 
     }
 }
 
-/// None: the database is new.
+/// Reads the identity record. Returns `None` for a new database.
 fn read_identity(database: &Database) -> Result<Option<Vec<u8>>, Failure> {
     match database.begin_read()?.open_table(META) {
         Ok(meta) => Ok(meta.get(IDENTITY)?.map(|v| v.value().to_vec())),
@@ -608,7 +628,8 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
         generation: read_one(&meta, GENERATION)?.map(GroupGeneration),
         log: BTreeMap::new(),
     };
-    // An earlier version could be cut short between the two. What is in neither was acknowledged, and is forgotten.
+    // Report damage if the log was purged beyond the snapshot, because acknowledged entries are then missing.
+    // An older build could leave this state by crashing between the purge and storing the snapshot.
     let covered = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.meta.last_log_id);
     if let Some(purged) = loaded.purged
         && Some(purged) > covered
@@ -631,7 +652,7 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
             entry.map_err(|source| ReadError::Codec { what: format!("log entry {index}"), source })?;
         loaded.log.insert(index, entry);
     }
-    // Until there was more than one group, none was named.
+    // A non-empty database without a stored generation belongs to the initial group.
     loaded.generation = loaded.generation.or((!loaded.is_empty()).then_some(GroupGeneration::default()));
     let number = number_in(&meta).map_err(|e| ReadError::Database(e.0))?;
     Ok((number, loaded))

@@ -1,5 +1,6 @@
-//! A group of control nodes in one process: each in a runtime of its own, so that dropping the runtime is a
-//! kill; a network in memory that can be cut; a clock for the directors.
+//! A test harness that runs a Raft group in one process. Each node has its own runtime, so dropping the
+//! runtime kills the node. The harness also provides an in-memory network that can be partitioned, and a
+//! clock for the directors.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use bytes::Bytes;
@@ -24,12 +25,12 @@ struct Line {
     beats: Beats,
 }
 
-/// Who can be reached, and which pairs are cut.
+/// The in-memory network: the running nodes, and the links that are cut.
 #[derive(Default)]
 pub struct Net {
     lines: Mutex<BTreeMap<NodeId, Line>>,
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    /// Nodes that receive only the answers to their own requests.
+    /// Nodes that receive only the responses to their own requests.
     deaf: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -45,7 +46,7 @@ struct Wire {
     me: NodeId,
     heard: tokio::sync::Mutex<mpsc::UnboundedReceiver<HeartbeatEvent>>,
     beats: Beats,
-    /// The nodes of which a beat was believed since this was last emptied.
+    /// Nodes whose heartbeat was accepted since this set was last cleared.
     believed: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -60,14 +61,14 @@ impl Transport for Wire {
         async move {
             let fault = |why: &str| TransportFault::NotSent { why: why.into() };
             if !net.open(me, to) {
-                // A cut line swallows what is sent.
+                // A cut link drops requests silently.
                 std::future::pending::<()>().await;
             }
             let line = net.lines.lock().unwrap().get(&to).map(|l| (l.control.clone(), l.handle.clone()));
             let Some((control, handle)) = line else {
                 return Err(TransportError { node: to, fault: fault("refused") });
             };
-            // Served in the other node's runtime: it dies with that.
+            // Serve the request in the receiver's runtime, so that killing the receiver aborts it.
             let served = handle.spawn(async move { control.serve(me, request).await }).await;
             let lost = TransportFault::NoAnswer { why: "connection lost".into() };
             served.map_err(|_| TransportError { node: to, fault: lost })
@@ -78,7 +79,7 @@ impl Transport for Wire {
 
 impl HeartbeatNetwork for Wire {
     fn send(&self, to: NodeId, _: &str, path: PeerPath, beat: Bytes) {
-        // Nobody relays here.
+        // The test network has no relays.
         if path == PeerPath::Relayed || !self.net.open(self.me, to) {
             return;
         }
@@ -117,11 +118,11 @@ pub struct Cluster {
     pub dir: tempfile::TempDir,
     pub nodes: BTreeMap<NodeId, Node>,
     pub timings: Timings,
-    /// Nodes that ran before.
+    /// Nodes that have been started before.
     ran: BTreeSet<u16>,
 }
 
-/// The machine that runs the tests may be busy: the terms are longer than by default.
+/// Returns timeouts longer than the defaults, because the test host may be busy.
 pub fn timings() -> Timings {
     Timings {
         heartbeat: Duration::from_millis(100),
@@ -137,13 +138,12 @@ fn now() -> Time {
     Time(START.get_or_init(Instant::now).elapsed().as_nanos() as u64 + 1)
 }
 
-/// What is said of a node when it is admitted.
 pub fn new_node(n: u16) -> NewNode {
     NewNode { name: format!("n{n}"), address: format!("10.0.0.{n}"), key: KeyHash([n as u8; 32]) }
 }
 
 impl Cluster {
-    /// `count` nodes, all voters, with a disk each; node 1 was bootstrapped.
+    /// Starts `count` nodes, bootstraps node 1, and adds the others to its Raft group.
     pub fn new(count: u16, timings: Timings) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster =
@@ -181,30 +181,30 @@ impl Cluster {
         self.nodes.insert(node, Node { control, runtime, wire });
     }
 
-    /// Where a node keeps its database.
+    /// Returns the directory of a node's database.
     pub fn node_dir(&self, n: u16) -> PathBuf {
         self.dir.path().join(format!("node{n}"))
     }
 
-    /// The two files of its database, the one that is closed last first.
+    /// Returns the paths of a node's two database files. The first is the main file, which is closed last.
     pub fn database(&self, n: u16) -> [PathBuf; 2] {
         ["control.redb", "control.copy.redb"].map(|file| self.node_dir(n).join(file))
     }
 
-    /// Ends the node's run without a word. Its database is closed then.
+    /// Kills the node without notifying its peers, and waits until its database is closed.
     pub fn kill(&mut self, n: u16) {
         self.net.lines.lock().unwrap().remove(&NodeId(n));
         let node = self.nodes.remove(&NodeId(n)).unwrap();
         drop(node.control);
         drop(node.wire);
         node.runtime.shutdown_timeout(Duration::from_secs(2));
-        // The thread that writes it holds its lock until the last task of the run is dropped.
+        // The writer thread holds the file lock until the node's last task is dropped.
         File::open(&self.database(n)[0])
             .and_then(|file| file.lock())
             .expect("the database can be waited for");
     }
 
-    /// Waits until node `n` has believed another beat of that one.
+    /// Waits until node `n` accepts a new heartbeat from node `from`.
     pub fn wait_beat(&self, n: u16, from: u16) {
         let believed = &self.nodes[&NodeId(n)].wire.believed;
         believed.lock().unwrap().clear();
@@ -233,7 +233,7 @@ impl Cluster {
         self.nodes[&NodeId(n)].control.map().borrow().clone()
     }
 
-    /// Looks until `seen` says something.
+    /// Polls `seen` until it returns `Some`. Panics on timeout.
     pub fn wait<T>(&self, what: &str, mut seen: impl FnMut(&Self) -> Option<T>) -> T {
         let deadline = Instant::now() + Duration::from_secs(120);
         loop {
@@ -248,7 +248,7 @@ impl Cluster {
         }
     }
 
-    /// The leader that most nodes agree on, once there is one that is itself sure.
+    /// Waits for a node that considers itself the leader and is recognised by a majority. Returns its ID.
     pub fn leader(&self) -> u16 {
         self.wait("a leader", |c| {
             let sure = c.nodes.values().find(|n| n.control.is_leader())?;
@@ -258,12 +258,12 @@ impl Cluster {
         })
     }
 
-    /// A run of node `n` starts: with a director, and its disk.
+    /// Registers a new daemon incarnation and a disk for node `n`, and starts its director.
     pub fn run_node(&mut self, n: u16, nonce: u64) -> mpsc::Receiver<DirectorEvent> {
         self.run_build(n, nonce, Format::KNOWN)
     }
 
-    /// The same with a build that knows only the formats up to this one.
+    /// Works like `run_node`, but simulates a build that supports formats only up to `knows`.
     pub fn run_build(&mut self, n: u16, nonce: u64, knows: Format) -> mpsc::Receiver<DirectorEvent> {
         let node = NodeId(n);
         let started = Command::NodeStarted { node, boot_nonce: nonce, address: format!("10.0.0.{n}") };

@@ -1,7 +1,7 @@
 use super::*;
 
 fn block_pieces(count: usize) -> Vec<Bytes> {
-    // One allocation, cut at odd places of memory: some pieces are aligned by luck at most.
+    // Slice one allocation at odd offsets, so that the pieces are aligned only by chance.
     let all = Bytes::from((0..count * BLOCK_BYTES + 1).map(|i| (i / 7) as u8).collect::<Vec<u8>>());
     (0..count).map(|i| all.slice(i * BLOCK_BYTES + 1..(i + 1) * BLOCK_BYTES + 1)).collect()
 }

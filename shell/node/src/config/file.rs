@@ -1,4 +1,4 @@
-//! The grammar of `holdfast.toml`: its keys, what is allowed for each, and the text that `init` writes.
+//! Parses, validates and renders `holdfast.toml`.
 
 use super::{BUSY_POLL, Config, MAX_NAME, Ports, is_valid_name, local_address};
 use holdfast_data::MAX_BUSY_POLL;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use std::net::IpAddr;
 use toml::Spanned;
 
-/// Every key with its meaning: what `holdfast config explain` prints.
+/// Description of every configuration key, printed by `holdfast config explain`.
 pub const EXPLANATION: &str = "\
 # holdfast.toml, in the data folder of each node. Read when the daemon starts.
 
@@ -74,10 +74,10 @@ struct FileListen {
     nbd: Option<Spanned<String>>,
 }
 
-/// A line and what is wrong there.
+/// A line number and an error message.
 type LineError = (usize, String);
 
-/// Reads the configuration.
+/// Parses and validates the text of `holdfast.toml`.
 pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     let file: FileConfig = toml::from_str(text).map_err(|e| {
         let line = e.span().map_or(1, |span| line_of(text, span.start));
@@ -149,7 +149,8 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
             *slot = port.ok_or_else(wrong)?;
         }
         if let Some((port, other, at)) = taken.iter().find(|(port, ..)| port == slot) {
-            // At most one of the two is a default, which has no line.
+            // Report the line of either conflicting port. A port left at its default has no line, but two
+            // defaults never conflict.
             let line = line.or(*at).unwrap_or(1);
             return Err((line, format!("{key} is {port}, and so is {other}: each needs its own")));
         }
@@ -168,7 +169,7 @@ fn line_of(text: &str, at: usize) -> usize {
     1 + text.bytes().take(at).filter(|b| *b == b'\n').count()
 }
 
-/// The configuration as text, for `init` and `join`: only what differs from the defaults.
+/// Renders the configuration as TOML for `init` and `join`, omitting default values.
 pub fn render(config: &Config) -> String {
     let mut text = String::from("# `holdfast config explain` says what can be set here.\n");
     text.push_str(&format!("name = \"{}\"\naddress = \"{}\"\n", config.name, config.address));

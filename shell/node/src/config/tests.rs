@@ -1,4 +1,4 @@
-//! Tests of the data folder and the configuration.
+//! Tests of the data directory and the configuration.
 
 use super::*;
 use holdfast_net::Member;

@@ -1,5 +1,6 @@
-//! Fences and ends the sessions that nobody holds any more (`holdfast_cluster::abandoned_sessions`). There is no hurry: whoever
-//! logs in again under the same name does it by itself.
+//! Fences and ends sessions that no gateway holds any more (`holdfast_cluster::abandoned_sessions`).
+//!
+//! This cleanup is not urgent, because a new login under the same name fences the old session anyway.
 
 use super::{Shared, sessions};
 use holdfast_cluster::{FenceTarget, SessionKey, abandoned_sessions};
@@ -7,12 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it looks. What it finds twice is abandoned.
+/// Interval between scans for abandoned sessions. A session is ended only if two consecutive scans find it
+/// abandoned.
 const SCAN_INTERVAL: Duration = Duration::from_secs(30);
-/// A segment that does not serve is left for the next time.
+/// Timeout for fencing a session in one segment. After a timeout, the next scan for abandoned sessions tries
+/// again.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs for as long as the daemon.
+/// Periodically ends abandoned sessions. Never returns.
 pub async fn end_abandoned_sessions(shared: Arc<Shared>) {
     let mut before = BTreeMap::new();
     loop {
@@ -31,7 +34,9 @@ pub async fn end_abandoned_sessions(shared: Arc<Shared>) {
     }
 }
 
-/// One segment after the other, since each fence is a record in three journals. With it goes what it had still to fence itself.
+/// Fences a session and any earlier sessions that it replaced and that are still unfenced. Then ends the
+/// session in the cluster map. Segments are fenced one at a time, because each fence writes a record to the
+/// journal of every copy.
 async fn fence_and_forget(shared: &Arc<Shared>, key: &SessionKey, target: FenceTarget) {
     let map = shared.map();
     let unfenced = map.sessions.get(key).map(|s| s.unfenced.clone()).unwrap_or_default();

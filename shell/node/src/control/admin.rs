@@ -1,5 +1,8 @@
-//! The admin token of the API. Once it was replaced, the map has the hash of the one that counts, and each node takes
-//! that one at once; the token itself goes from node to node, for the file that operators use, and is in no log.
+//! Keeps the API tokens of this node in sync with the cluster map.
+//!
+//! After the admin token is rotated, the map holds the hash of the new token, and every node accepts it
+//! immediately. Nodes fetch the token itself from each other to update the file that operators use. The token
+//! never appears in a log.
 
 use super::Shared;
 use super::api::NodeBackend;
@@ -12,21 +15,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Between looks at which tokens were used.
+/// Interval between checks for recently used tokens.
 const USAGE_POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Control hears of a token's use so often, in seconds.
+/// Minimum interval between reports of a token's use to the control plane, in seconds.
 const USAGE_REPORT_SECONDS: u64 = 3600;
-/// Between questions for a token that this node does not have yet.
+/// Delay between attempts to fetch a new admin token from other nodes.
 const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// This node's token, if it is the one that counts.
+/// Returns the admin token stored on this node, unless it is outdated or unreadable.
 pub fn current(shared: &Shared) -> Option<AdminToken> {
     let token = shared.dir.load_admin_token().ok()?;
     let counts = shared.map().admin_token;
     counts.is_none_or(|hash| TokenHash(token.secret.hash()) == hash).then_some(token)
 }
 
-/// Has the API take the tokens with a name that the map has, and tells control when they are used, for as long as this node runs.
+/// Makes the API accept the named tokens in the cluster map, and reports their use to the control plane. Runs
+/// until the node stops.
 pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let mut known = None;
@@ -56,7 +60,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Follows the map for as long as this node runs.
+/// Keeps the accepted admin token and its file in sync with the cluster map. Runs until the node stops.
 pub async fn sync_admin_token(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let mut settled = None;
@@ -76,7 +80,7 @@ pub async fn sync_admin_token(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Asks the others for the token that counts. Whether this node has it now.
+/// Fetches the current admin token from other nodes. Returns true if the token was saved.
 async fn fetch(shared: &Arc<Shared>) -> bool {
     let others: Vec<_> = shared.map().nodes.keys().copied().filter(|n| *n != shared.node).collect();
     for node in others {

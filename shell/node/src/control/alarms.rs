@@ -1,8 +1,10 @@
-//! Alarms reach somebody: the leader looks each second at what is wrong, keeps the book of alarms, and tells who is to be told. Without a majority a
-//! node that hears none does it by itself, of those who hear each other the one with the lowest number: that is the night in which it is
-//! needed.
+//! Raises alarms and sends notifications.
 //!
-//! When what begins and ends, and what is told together, is decided in core/alarm.
+//! The leader checks for problems every second, updates the alarm registry and notifies the targets. Alarms
+//! matter most when quorum is lost. In that case, the node with the lowest ID in each partition sends
+//! notifications on its own.
+//!
+//! `core/alarm` decides when alarms begin and end, and how they are grouped into messages.
 
 mod answers;
 mod send;
@@ -23,29 +25,30 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// While the map is the same, what is wrong is looked at anew so often: where each machine would go if a host died takes its time.
+/// Time for which the list of problems is cached while the cluster map is unchanged. Computing the list is
+/// expensive, because it simulates a VM failover for every host.
 const PROBLEM_CACHE_TTL: Duration = Duration::from_secs(5);
-/// A node without a majority waits so long for one before it speaks for itself.
+/// Time without quorum after which a node sends notifications on its own.
 const NO_QUORUM_GRACE: Duration = Duration::from_secs(20);
-/// What only hosts know of themselves is asked for so often.
+/// Interval between queries for each host's clock and certificate expiry.
 const HOST_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const HOST_POLL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A target that did not take a message is tried again after so long, and twice that each time.
+/// Initial retry delay for an undelivered message. The delay doubles after each failure.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
-/// What this node knows of alarms that the map does not tell.
+/// Alarm state of this node that is not in the cluster map.
 #[derive(Default)]
 pub struct LocalAlarmState {
-    /// What hosts said of themselves when this node led.
+    /// The clock offset and certificate expiry of each host. Only the leader polls the hosts for them.
     pub hosts: Mutex<Vec<HostFacts>>,
-    /// How much room disks had.
+    /// History of the free space on each disk.
     pub space_history: Mutex<SpaceHistory>,
-    /// Targets that did not take a message, and why.
+    /// The last delivery error of each failing notification target, by target name.
     pub delivery_errors: Mutex<BTreeMap<String, String>>,
 }
 
-/// A message that a target did not take.
+/// An undelivered message that is queued for retry.
 struct Undelivered {
     target: String,
     message: Message,
@@ -53,19 +56,20 @@ struct Undelivered {
     next: Instant,
 }
 
-/// Somebody who looks and tells.
+/// State of the task that raises alarms and sends notifications.
 struct Notifier {
     shared: Arc<Shared>,
     debouncer: Debouncer,
     undelivered: Vec<Undelivered>,
-    /// The book as this node keeps it while it hears no majority, and until what it told then is over.
+    /// Private alarm registry, used while there is no quorum to update the registry in the cluster map. It is
+    /// kept until the notification targets have been told that the alarms sent to them have ended.
     local_registry: Option<AlarmRegistry>,
     hosts_polled_at: Option<Instant>,
-    /// What was wrong by that map, and when.
+    /// Cached problems, with the map they were computed from and the time of computation.
     cached_problems: Option<(Arc<ClusterMap>, Instant, Vec<Problem>)>,
 }
 
-/// Runs for as long as this node does.
+/// Raises alarms and sends notifications until the node stops.
 pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let (watchman, late, own, asked, wrong) = (Debouncer::default(), Vec::new(), None, None, None);
     let mut speaker = Notifier {
@@ -100,7 +104,8 @@ impl Notifier {
             return;
         }
         if let Some(own) = &self.local_registry {
-            // Those who were told while it was alone hear that it is over.
+            // Quorum is back. Keep the local registry until the notification targets have been told that the
+            // alarms sent during the outage have ended.
             let is_owed = own.alarms.values().any(|alarm| alarm.notified.0 > 0 && !alarm.end_notified);
             let problems = health::problems(&shared, &map, None, Vec::new());
             self.tick_local(&problems, now).await;
@@ -148,7 +153,7 @@ impl Notifier {
         let mut book = self.local_registry.take().unwrap_or_else(known);
         if let Some(change) = self.debouncer.evaluate(now, problems, &book) {
             log(&shared, &book, &change);
-            // It names what the book has.
+            // The change was derived from this registry, so applying it cannot fail.
             let _ = book.apply(change);
         }
         self.retry_undelivered().await;
@@ -161,13 +166,14 @@ impl Notifier {
     }
 
     async fn propose(&self, change: AlarmChange) {
-        // Without an answer the next look comes to the same.
+        // Do not retry a failed proposal here, because the next tick produces the same change.
         if let Err(error) = self.shared.control.propose(Command::Alarm(change.into())).await {
             tracing::debug!(%error, "the book of alarms is not changed yet");
         }
     }
 
-    /// Tells all that are to be told. What that changes in the book; None: nobody was told.
+    /// Sends `message` to all matching targets. Returns the change that records the delivery, or `None` if no
+    /// target received the message.
     async fn notify_targets(&mut self, book: &AlarmRegistry, message: &Message) -> Option<AlarmChange> {
         let mut is_told = false;
         for target in book.targets.values() {
@@ -195,7 +201,7 @@ impl Notifier {
     async fn retry_undelivered(&mut self) {
         let map = self.shared.map();
         let targets = map.alarms.as_ref().map(|book| book.targets.clone()).unwrap_or_default();
-        // Who is not to be told any more is owed nothing.
+        // Drop messages for deleted targets.
         self.undelivered.retain(|late| targets.contains_key(&late.target));
         let (due, rest) = std::mem::take(&mut self.undelivered)
             .into_iter()
@@ -223,7 +229,7 @@ impl Notifier {
         sent.is_ok()
     }
 
-    /// Asks hosts for what only they know.
+    /// Queries each host's clock and certificate expiry, at most once per `HOST_POLL_INTERVAL`.
     async fn poll_hosts(&mut self) {
         if self.hosts_polled_at.is_some_and(|asked| asked.elapsed() < HOST_POLL_INTERVAL) {
             return;
@@ -237,7 +243,8 @@ impl Notifier {
     }
 }
 
-/// The part of a message that is for somebody who is told only of what is so grave.
+/// Filters `message` to the alarms with severity `least` or higher. Returns `None` if nothing remains to be
+/// sent.
 fn for_target(message: &Message, least: holdfast_alarm::Severity) -> Option<Message> {
     let alarms: Vec<_> = message.alarms.iter().filter(|alarm| alarm.severity >= least).cloned().collect();
     (!alarms.is_empty() || message.kind == MessageKind::Test).then(|| Message { alarms, ..message.clone() })
@@ -247,7 +254,7 @@ async fn poll_host(backend: &NodeBackend, node: NodeId) -> Option<HostFacts> {
     let begun = unix_ms();
     let answer = timeout(HOST_POLL_TIMEOUT, backend.call_node(node, &NodeRequest::Host)).await;
     let Ok(Ok(NodeAnswer::Host { clock_ms, certificate_ends })) = answer else { return None };
-    // It was asked at some moment between.
+    // Assume that the host read its clock halfway through the round trip.
     let between = begun.midpoint(unix_ms());
     let clock_ms = i64::try_from(clock_ms).ok()?.checked_sub(i64::try_from(between).ok()?)?;
     Some(HostFacts { node, clock_ms, certificate_ends: UnixSeconds(certificate_ends) })

@@ -1,5 +1,7 @@
-//! What the API can be asked, answered: from the map, by proposals, and by asking the nodes concerned. Any node
-//! answers; proposals go to the leader by themselves. Each noun has a file.
+//! Implements the API backend by reading the cluster map, proposing commands and querying other nodes.
+//!
+//! Any node can serve a request, because proposals are forwarded to the leader automatically. Each resource
+//! type has its own file.
 
 mod access;
 mod cluster;
@@ -24,21 +26,22 @@ use holdfast_consensus::ProposeError;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
-/// So often a change of what was seen is proposed anew when something else changed meanwhile.
+/// Maximum number of attempts for a request with `If-Match`. An attempt fails if anything in the cluster map
+/// changes between the revision check and the proposal.
 const MAX_ATTEMPTS: usize = 50;
 
-/// The API's answers on this node, to one who asks.
+/// This node's API backend, bound to one caller.
 #[derive(Clone)]
 pub struct NodeBackend(pub(super) Arc<Shared>, Arc<RequestContext>);
 
-/// Who asks, and the cluster as it would be by now if only that is asked for.
+/// The caller of a request and, in a dry run, the simulated cluster map.
 #[derive(Default)]
 struct RequestContext {
     caller: Caller,
     dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
 }
 
-/// Serves the API on its socket and over TLS, and the metrics page.
+/// Serves the API on the Unix socket and over TLS, and serves the metrics page.
 pub async fn serve(shared: Arc<Shared>) -> anyhow::Result<()> {
     let backend: Arc<dyn Backend> = Arc::new(NodeBackend::new(&shared));
     let unix = server::bind_unix(&shared.dir.api_socket()).await?;
@@ -60,17 +63,16 @@ pub async fn serve(shared: Arc<Shared>) -> anyhow::Result<()> {
 pub(super) static NEXT_REQUEST_ID: AtomicU64 = AtomicU64::new(1);
 
 impl NodeBackend {
-    /// As the node itself asks others.
+    /// Creates a backend for requests that the node itself makes.
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
         Self(shared.clone(), Arc::default())
     }
 
-    /// Who asks.
     pub(super) fn caller(&self) -> &Caller {
         &self.1.caller
     }
 
-    /// The newest map there is, or, in a dry run, the one that there would be.
+    /// Returns the latest cluster map. In a dry run, the map includes the simulated changes.
     pub(super) async fn newest_map(&self) -> Arc<ClusterMap> {
         let tried = self.1.dry_run_map.lock().unwrap_or_else(|e| e.into_inner()).clone();
         match tried {
@@ -79,18 +81,19 @@ impl NodeBackend {
         }
     }
 
-    /// Returns the newest map, or an error without a majority. Checks before a destructive step use it.
+    /// Returns the latest cluster map. Without quorum, fails instead of returning a possibly stale map, so
+    /// the result is safe for checks before a destructive step.
     async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, ApiError> {
         self.check_membership()?;
         self.0.control.linearizable_map().await.ok_or_else(|| api_error(ProposeError::Unavailable))
     }
 
-    /// Logs what whoever asks has done.
+    /// Records an action of the caller in the event log. Does nothing in a dry run.
     pub(super) fn audit(&self, kind: &'static str, what: String) {
         self.audit_with(kind, what, []);
     }
 
-    /// The same, with what it is about, for programs.
+    /// Records an action like `audit`, adding machine-readable attributes.
     pub(super) fn audit_with<const N: usize>(
         &self,
         kind: &'static str,
@@ -110,7 +113,7 @@ impl NodeBackend {
         }
     }
 
-    /// Does it to a copy of the map.
+    /// Simulates `command` for a dry run, by applying it to this request's private copy of the cluster map.
     pub(super) async fn simulate(&self, command: Command) -> Result<CommandResult, ApiError> {
         let mut map = ClusterMap::clone(&*self.newest_map().await);
         let result = apply(&mut map, command)?;
@@ -118,7 +121,8 @@ impl NodeBackend {
         Ok(result)
     }
 
-    /// Proposes a change of something that has a revision: only if it has the one that whoever asks has seen, if that was said.
+    /// Proposes a change to an object that has a revision. If the caller sent `If-Match`, the change is
+    /// applied only if the revision matches.
     pub(super) async fn propose_if_match(
         &self,
         revision: impl Fn(&ClusterMap) -> Option<String>,
@@ -141,7 +145,7 @@ impl NodeBackend {
             let result = match self.caller().dry_run {
                 true => self.simulate(command).await?,
                 false => match self.0.control.propose(command).await {
-                    // Something in the cluster has; perhaps not this.
+                    // The map changed, but perhaps not this object. Check the revision again.
                     Err(ProposeError::Rejected(CommandError::MapChanged)) => continue,
                     result => result.map_err(api_error)?,
                 },
@@ -153,8 +157,8 @@ impl NodeBackend {
             .hint("try again in a moment"))
     }
 
-    /// A node that has no place in the cluster any more changes nothing, and says why; and what an earlier build cannot read is
-    /// proposed only once no node runs one any more.
+    /// Fails if this node is no longer a member, or if some node may run a version that cannot read
+    /// `command`.
     pub(super) fn may_propose(&self, command: &Command) -> Result<(), ApiError> {
         self.check_membership()?;
         if command.format() <= self.0.map().format {
@@ -165,7 +169,7 @@ impl NodeBackend {
             .hint("try again in a moment; if hosts still run an earlier version, upgrade them, and remove those that are gone"))
     }
 
-    /// A node that has no place in the cluster any more changes nothing, and says why.
+    /// Fails with an explanation if this node is no longer a cluster member.
     fn check_membership(&self) -> Result<(), ApiError> {
         match group::exclusion(*self.0.control.membership_status().borrow()) {
             Some(cast_out) => Err(ApiError::new(ErrorKind::Refused, cast_out.why)),
@@ -180,12 +184,13 @@ impl Backend for NodeBackend {
     }
 }
 
-/// For the event log: whether it was accepted that acknowledged writes are lost.
+/// Returns the words to append to an audit event if the caller accepted the loss of acknowledged writes, or
+/// else an empty string.
 fn accept_loss_suffix(request: &holdfast_api::nodes::Lose) -> &'static str {
     if request.accept_loss { ", acknowledged writes or not" } else { "" }
 }
 
-/// How many copies a volume has when nobody says: 3, or as many as there are nodes.
+/// Returns the default number of copies for a volume: 3, or the number of nodes if that is lower.
 pub(super) fn default_copies(map: &ClusterMap) -> u8 {
     map.nodes.len().clamp(1, 3) as u8
 }

@@ -1,6 +1,7 @@
-//! `volume check` over all segments of a volume: each is checked where it is owned. A copy that takes no part because
-//! its node has only just come back is waited for; one that takes none in the end is
-//! named, with what to do about it.
+//! Implements `volume check` by checking each segment of the volume on its owner.
+//!
+//! The check waits for copies whose node has only just restarted. The report lists any copy that was still
+//! skipped, with advice for the operator.
 
 use super::Shared;
 use super::api::{NEXT_REQUEST_ID, NodeBackend};
@@ -21,32 +22,34 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-/// So many findings a report lists: the others are counted.
+/// Maximum number of findings listed in a report. Further findings are only counted.
 const MAX_FINDINGS: usize = 200;
-/// How long one check waits, in all, for copies that take no part although their nodes are up.
+/// Total time that a volume check spends retrying copies that could not be compared although their nodes are
+/// up.
 const WAIT_FOR_COPIES: Duration = Duration::from_secs(30);
-/// Between attempts.
+/// Delay before a segment is checked again because some of its copies could not be compared.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How often an owner that moves is followed, and how long between.
+/// Maximum number of attempts to reach a segment's owner while ownership is changing.
 const MAX_OWNER_ATTEMPTS: u32 = 5;
 const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// What the check of a segment found.
+/// The result of checking one segment.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SegmentCheckResult {
     pub(super) bytes: u64,
-    /// Nodes whose copies took no part.
+    /// Nodes whose copies were not compared.
     skipped: BTreeSet<NodeId>,
-    /// Blocks that were written too often to be compared.
+    /// Number of blocks that could not be compared because writes kept changing them.
     #[serde(default)]
     unsettled: u64,
     pub(super) findings: Vec<CheckFinding>,
-    /// Blocks that differ, too, and are too many to be listed.
+    /// Number of further differing blocks that did not fit into `findings`.
     #[serde(default)]
     pub(super) unlisted: u64,
 }
 
-/// Checks a segment that this node owns, with at least that time between extents. None: it does not own it.
+/// Compares the copies of a segment, pausing for at least `pace` between extents. Returns `None` if this node
+/// does not own the segment.
 pub(super) async fn check_local(
     shared: &Shared,
     segment: SegmentKey,
@@ -84,7 +87,7 @@ pub(super) async fn check_local(
     Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
 }
 
-/// Compares every segment of a volume, one after the other. The report as JSON, or why there is none.
+/// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
 pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> Result<String, String> {
     let (backend, map) = (NodeBackend::new(shared), shared.map());
     let volume = map.volumes.get(&id).ok_or("the volume was deleted meanwhile")?;
@@ -97,7 +100,8 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
             return Err("cancelled".into());
         }
         let checked = check_segment(&backend, info).await.map_err(|e| e.to_string())?;
-        // Of a node that is skipped for the first time: whoever asks may know from another one that it is up again.
+        // Fetch the latest map the first time that a node's copy is skipped, to decide whether to wait for
+        // it. The local map may still show the node as down, although the user has already seen it come back.
         let map = match checked.skipped.is_subset(&skipped) {
             true => shared.map(),
             false => shared.newest_map().await,
@@ -126,7 +130,7 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
     serde_json::to_string(&report).map_err(|e| e.to_string())
 }
 
-/// Checks one segment where it is owned. An owner that moves meanwhile is followed a few times.
+/// Checks one segment on its owner, retrying a few times if the owner changes.
 async fn check_segment(backend: &NodeBackend, info: &SegmentInfo) -> Result<SegmentCheckResult, ApiError> {
     for _ in 0..MAX_OWNER_ATTEMPTS {
         let owner = backend.0.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
@@ -141,7 +145,8 @@ async fn check_segment(backend: &NodeBackend, info: &SegmentInfo) -> Result<Segm
     Err(ApiError::new(ErrorKind::Unavailable, what).hint("`holdfast status` says what is missing"))
 }
 
-/// Those of the nodes that are up: their copies will be there in a moment.
+/// Returns the nodes in `skipped` that are up. A check waits for these nodes, because their copies should be
+/// available soon.
 fn worth_waiting(map: &ClusterMap, skipped: &BTreeSet<NodeId>) -> Vec<u16> {
     let up = |n: &&NodeId| map.nodes.get(n).is_some_and(|node| node.state == NodeState::Up);
     skipped.iter().filter(up).map(|n| n.0).collect()

@@ -1,6 +1,9 @@
-//! Tells control how this node's disks do, for placement, for `holdfast status` and for the event log: whether they answer and keep up,
-//! as soon as that changes, and how much room they have for new data. That often enough to be useful, seldom enough not to fill the log of consensus: when a disk becomes full
-//! or stops being so, and when a hundredth of it was taken or given back.
+//! Reports the health and free space of this node's disks to the control plane, for placement,
+//! `holdfast status` and the event log.
+//!
+//! A disk that hangs, becomes slow or recovers is reported immediately. Free space is reported less often, to
+//! keep the Raft log small. A report is sent when a disk becomes full, stops being full, or its free space
+//! changes by 1% of its size.
 
 use super::Shared;
 use holdfast_cluster::{Command, Disk, DiskState};
@@ -10,10 +13,10 @@ use holdfast_types::EXTENT_BYTES;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between looks at the disks.
+/// Interval between polls of the disks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs until the data thread has ended.
+/// Reports disk changes until the data thread exits.
 pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let _ = tokio::time::timeout(POLL_INTERVAL, shared.disk_health_changed.notified()).await;
@@ -22,7 +25,7 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
         for (id, phase, usage) in &status.disks {
             let Some(disk) = map.disks.get(id).filter(|d| in_use(d, *phase)) else { continue };
             let incarnation = disk.incarnation;
-            // That it answers is worth something once it is open.
+            // Report a disk as responsive only after it has been opened.
             let is_open = *phase != DiskPhase::Opening;
             if usage.is_silent != (disk.state == DiskState::Silent) && (is_open || usage.is_silent) {
                 let command = Command::DiskSilent { disk: *id, incarnation, silent: usage.is_silent };
@@ -40,7 +43,8 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Without a majority it is told later, as it is then.
+/// Proposes a disk update without retrying. If the proposal fails, the next poll of the disks proposes their
+/// current state.
 async fn try_propose(shared: &Shared, command: Command) {
     if let Err(error) = shared.control.propose(command).await {
         tracing::debug!(%error, "control does not know how a disk does");
@@ -56,7 +60,7 @@ fn in_use(disk: &Disk, phase: DiskPhase) -> bool {
     is_there && (disk.serves() || disk.state == DiskState::Silent)
 }
 
-/// What a disk has free now, if control should hear of it.
+/// Returns the disk's free bytes if they changed enough to be reported.
 fn free_space_to_report(disk: &Disk, usage: &Usage) -> Option<u64> {
     let free = (usage.extents_for_new_data * EXTENT_BYTES as u64).min(disk.size);
     disk.should_report_free(free).then_some(free)

@@ -1,9 +1,12 @@
-//! Opening this node's disks, in agreement with control: every opening has a random nonce that control swaps in
-//! by compare-and-set, thus an older copy of a disk is found out (replication.md H20). What was swapped last and
-//! what is about to be is kept in the data folder, so that a crash between the two is not taken for an old copy.
+//! Opens this node's disks in agreement with the control plane.
 //!
-//! A disk that cannot be opened is tried again for as long as the daemon runs: devices come late at boot, a full data folder
-//! is given room, and a failed disk may start anew once nobody needs what is on it.
+//! Every opening has a random nonce, which the control plane stores by compare-and-set. This detects a disk
+//! that was rolled back to an older state (replication.md H20). The data directory stores the last accepted
+//! nonce and the pending ones, so that a crash during an opening is not mistaken for a rollback.
+//!
+//! A disk that cannot be opened is retried for as long as the daemon runs. A device may appear late at boot,
+//! or space may be freed in a full data directory. A failed disk may be reformatted once its data is no
+//! longer needed.
 
 use super::{Shared, refuse_disk};
 use crate::config::LocalDisk;
@@ -22,44 +25,48 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-/// Between looks whether a disk that could not be opened can be.
+/// Delay between attempts to open an unavailable disk.
 const OPEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The nonces of a disk's openings.
+/// The nonces with which a disk was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OpenNonces {
-    /// The last one that control is known to have taken.
+    /// The last nonce that the control plane is known to have accepted.
     accepted: u64,
-    /// Those since, that a store may have written; control may have taken one of them or none. No copy was used
-    /// under them, so the disk's content is the same under each.
+    /// Nonces of opening attempts after `accepted`. Each may have been written to the disk, and the control
+    /// plane may have accepted one of them. No copy was used during these attempts, so the disk's data is the
+    /// same under all these nonces.
     tried: Vec<u64>,
 }
 
-/// Openings in a row without an answer of control's that are remembered.
+/// Maximum number of unconfirmed nonces stored per disk.
 const MAX_TRIED_NONCES: usize = 1024;
 
 impl OpenNonces {
-    /// The nonce that control is asked to swap for the new one: the one before on the disk, unless this node's own
-    /// unfinished openings explain why control knows another.
+    /// Returns the nonce that the control plane must hold for an opening of the disk to be accepted. A
+    /// mismatch means that the disk was rolled back.
+    ///
+    /// The result is normally `on_disk`. If this node's own interrupted openings explain a mismatch, the
+    /// result is `at_control`, so that the comparison succeeds.
     fn expected(&self, on_disk: u64, at_control: u64) -> u64 {
         let ours = |nonce| nonce == self.accepted || self.tried.contains(&nonce);
         if self.tried.contains(&on_disk) && ours(at_control) { at_control } else { on_disk }
     }
 }
 
-/// The disks of this node as the control thread knows them.
+/// The control thread's state for this node's disks.
 #[derive(Default)]
 pub struct LocalDisks {
     disks: BTreeMap<DiskId, PathBuf>,
     openings: BTreeMap<String, OpenNonces>,
 }
 
-/// A number that cannot be guessed, for an opening or a run.
+/// Returns an unpredictable, non-zero nonce for a disk opening or a daemon incarnation.
 pub(crate) fn fresh_nonce() -> u64 {
     let mut bytes = [0; 8];
     holdfast_net::pin::random(&mut bytes);
-    // Zero means none.
+    // Zero is reserved for "no nonce".
     u64::from_le_bytes(bytes).max(1)
 }
 
@@ -68,18 +75,20 @@ fn disk_size(path: &Path) -> anyhow::Result<u64> {
     Ok(file.seek(std::io::SeekFrom::End(0))?)
 }
 
-/// The file of openings cannot be written: the disk itself may be well.
+/// Failure to write `openings.json`. The disk itself may be healthy.
 #[derive(Debug, thiserror::Error)]
 #[error("{} cannot be replaced", .0.display())]
 struct NonceFileError(PathBuf);
 
-/// Whether a disk has failed and acknowledged writes may be nowhere else.
+/// Returns true if `error` means that a failed disk may hold the only copy of acknowledged writes.
 pub(super) fn would_lose_data(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(CommandError::WouldLose { .. }))
 }
 
-/// Refuses to open a failed disk, for which control would have it start anew, while it is needed. Control itself does not
-/// refuse it: what it decided before there was this rule has to come to the same when its log is read again.
+/// Refuses to open a failed disk whose data is still needed, because opening would reformat the disk.
+///
+/// The check cannot be added to the control plane's state machine. Raft log entries that older versions
+/// accepted must still give the same result when they are replayed.
 fn check_needed(map: &ClusterMap, disk: DiskId) -> Result<(), CommandError> {
     let has_failed = map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
     match if has_failed { segments_needing_disk(map, disk) } else { 0 } {
@@ -93,7 +102,7 @@ fn openings_file(shared: &Shared) -> PathBuf {
 }
 
 impl LocalDisks {
-    /// Reads what is known of earlier openings.
+    /// Loads the nonces of earlier openings from `openings.json`.
     pub fn load(shared: &Shared) -> anyhow::Result<Self> {
         let openings = match holdfast_net::atomic::read_checked(&openings_file(shared)) {
             Ok(checked) => serde_json::from_str(&checked.content)?,
@@ -103,7 +112,8 @@ impl LocalDisks {
         Ok(Self { disks: BTreeMap::new(), openings })
     }
 
-    /// What cannot be written is not known either, so that a repeat writes it.
+    /// Persists a disk's nonces. Updates the in-memory state only on success, so that a retry writes the file
+    /// again.
     fn save_nonces(&mut self, shared: &Shared, disk: DiskId, openings: OpenNonces) -> anyhow::Result<()> {
         let mut all = self.openings.clone();
         all.insert(disk.to_string(), openings);
@@ -119,8 +129,8 @@ impl LocalDisks {
         self.openings.get(&disk.to_string()).cloned().unwrap_or_default()
     }
 
-    /// Opens a disk that was formatted earlier. One that hangs is waited for elsewhere: it holds up no other disk, nor this
-    /// node.
+    /// Opens an already formatted disk. If the disk hangs, a background task waits for it, so that it blocks
+    /// neither other disks nor the node.
     pub async fn attach(&mut self, shared: &Arc<Shared>, disk: &LocalDisk) -> anyhow::Result<()> {
         let nonce = fresh_nonce();
         check_needed(&shared.map(), disk.id)?;
@@ -138,7 +148,8 @@ impl LocalDisks {
         match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut opening).await {
             Ok(opened) => {
                 let opened = opened.map_err(anyhow::Error::from).flatten();
-                // No store had this nonce. Remembered, those of many attempts would push out one that a store wrote.
+                // If the opening failed, its nonce never reached the disk, so remove it from `tried`. The
+                // list is bounded, and repeated failures would otherwise evict a nonce that is on the disk.
                 if opened.is_err()
                     && let Some(openings) = self.openings.get_mut(&id.to_string())
                 {
@@ -153,7 +164,7 @@ impl LocalDisks {
         }
     }
 
-    /// Formats a disk in the incarnation that control gave it, and opens it.
+    /// Formats a disk with the incarnation that the control plane assigned, and opens it.
     pub async fn format(
         &mut self,
         shared: &Shared,
@@ -170,7 +181,9 @@ impl LocalDisks {
         data.attach(disk.id, disk.path.clone(), DiskOpen::Format(identity)).await
     }
 
-    /// What takes long of adding a new disk, and what fails for want of room: before control knows of the disk, and counts on it.
+    /// Fills parts of a new file-backed disk with zeros, so that later writes there change no file system
+    /// metadata. This step is slow and can run out of space, so call it before registering the disk with the
+    /// control plane.
     pub async fn prewrite(&self, shared: &Shared, disk: &LocalDisk) -> anyhow::Result<()> {
         let layout = holdfast_store::layout(disk_size(&disk.path)?, &shared.engine.store)?;
         let (path, ranges) = (disk.path.clone(), layout.prewrite());
@@ -178,7 +191,7 @@ impl LocalDisks {
             .await??)
     }
 
-    /// Adds a new disk to the cluster: control names its incarnation, then it is formatted.
+    /// Registers a new disk with the control plane and formats it with the assigned incarnation.
     pub async fn add(
         &mut self,
         shared: &Shared,
@@ -200,13 +213,14 @@ impl LocalDisks {
         let CommandResult::DiskIncarnation(incarnation) = shared.propose_until_done(command).await? else {
             anyhow::bail!("control answered something else than an incarnation");
         };
-        // A repeat after a crash finds the disk added under an earlier nonce: that one is what control knows.
+        // After a crash, the disk may already be registered with an earlier nonce. Use the nonce from the
+        // map.
         let known =
             shared.control.linearizable_map().await.and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
         self.format(shared, data, disk, incarnation, known.unwrap_or(nonce)).await
     }
 
-    /// A new disk was not added to the end: nothing is to count on it.
+    /// Detaches and unregisters a disk after adding it has failed.
     pub async fn abort_add(&mut self, shared: &Shared, disk: &LocalDisk, why: &str) {
         self.disks.remove(&disk.id);
         shared.data.detach(disk.id).await;
@@ -214,13 +228,14 @@ impl LocalDisks {
             return;
         }
         refuse_disk(shared, disk.id, why).await;
-        // Refused where copies were placed on it meanwhile: they get other places, and an operator removes it.
+        // Removal is rejected if copies were already placed on the disk. They are rebuilt elsewhere, and an
+        // operator must remove the disk.
         if let Err(error) = shared.propose_until_done(Command::RemoveDisk { disk: disk.id }).await {
             tracing::warn!(%error, disk = %disk.id, "a disk that was not added to the end is not removed");
         }
     }
 
-    /// A disk was added where others of this node were before: those are lost, and control is to know.
+    /// Reports this node's earlier disks at the path of `new` as missing.
     pub async fn supersede(&mut self, shared: &Shared, new: &LocalDisk) {
         let path = new.path.display().to_string();
         let map = shared.map();
@@ -231,7 +246,8 @@ impl LocalDisks {
         }
     }
 
-    /// A store has opened its disk: control decides whether it is the one that it was.
+    /// Validates a newly opened disk with the control plane, and reformats the disk if its incarnation is
+    /// outdated.
     pub async fn confirm_open(
         &mut self,
         shared: &Shared,
@@ -260,14 +276,15 @@ impl LocalDisks {
         let local = LocalDisk { path, id: disk };
         let known =
             shared.control.linearizable_map().await.and_then(|m| m.disks.get(&disk).map(|d| d.boot_nonce));
-        // What it was opened as gives way to what it is made.
+        // Close the old incarnation before formatting the new one.
         data.detach(disk).await;
         self.format(shared, data, &local, incarnation, known.unwrap_or(identity.boot_nonce)).await?;
         Ok(OpenOutcome::Regressed)
     }
 }
 
-/// A disk does not come to being opened: control is to know, as of one that hangs later.
+/// Reports a disk that hangs during opening as unresponsive (`DiskSilent`), and waits for the opening to
+/// finish.
 async fn await_hung_open(
     shared: Arc<Shared>,
     disk: LocalDisk,
@@ -290,7 +307,7 @@ async fn report_silent(shared: &Shared, disk: DiskId) {
     }
 }
 
-/// A disk cannot be opened now: says so, and opens it when it can be, unless it is none of this node's any more by then.
+/// Reports that a disk cannot be opened, and retries in the background until the disk opens or is removed.
 pub(super) fn open_later(shared: Arc<Shared>, disk: LocalDisk, mut error: anyhow::Error) {
     tokio::spawn(async move {
         let mut said = String::new();
@@ -304,13 +321,15 @@ pub(super) fn open_later(shared: Arc<Shared>, disk: LocalDisk, mut error: anyhow
             if !shared.map().disks.contains_key(&disk.id) {
                 return;
             }
-            // Before the other disks have to wait for it: it may hang.
+            // Probe the disk before locking `shared.disks`. If this disk hung while the lock is held, no
+            // other disk could be opened.
             let path = disk.path.clone();
             if !matches!(spawn_blocking(move || disk_size(&path)).await, Ok(Ok(_))) {
                 continue;
             }
             let mut disks = shared.disks.lock().await;
-            // Another one may have been added at its path.
+            // Give up if `disks.json` no longer lists this disk, which happens when another disk is added at
+            // the same path.
             if shared.dir.load_disks().is_ok_and(|listed| listed.iter().all(|d| d.id != disk.id)) {
                 return;
             }
@@ -326,7 +345,8 @@ async fn report_open_failure(shared: &Shared, disk: DiskId, error: &anyhow::Erro
     if !error.is::<NonceFileError>() {
         return refuse_disk(shared, disk, why).await;
     }
-    // The disk may be well: its copies are not placed anew at once, as those of a missing one are.
+    // Only writing `openings.json` failed, so the disk itself may be healthy. Report it as silent
+    // (unresponsive) rather than missing, so that its copies are not rebuilt immediately.
     tracing::error!(%disk, why, "a disk is not used yet");
     shared.events.disk_refused(disk, why);
     report_silent(shared, disk).await;
@@ -342,7 +362,7 @@ fn describe_open_failure(error: &anyhow::Error) -> String {
     }
 }
 
-/// A store has opened its disk: asks control what that comes to, again for as long as the answer may change.
+/// Validates a newly opened disk with the control plane, retrying after temporary errors.
 pub(super) async fn disk_opened(shared: Arc<Shared>, disk: DiskId, report: OpenReport) {
     let mut said = false;
     loop {
@@ -358,7 +378,8 @@ pub(super) async fn disk_opened(shared: Arc<Shared>, disk: DiskId, report: OpenR
             return refuse_disk(&shared, disk, &format!("{error:#}")).await;
         }
         if !said && is_unnoted {
-            // Control has accepted it, so that it is in use.
+            // The nonce could not be saved to `openings.json`. Only warn, because the control plane has
+            // accepted the disk and it is in use.
             tracing::warn!(%disk, "the opening of a disk is not noted down yet: {error:#}");
         } else if !said {
             refuse_disk(&shared, disk, &describe_open_failure(&error)).await;
@@ -368,12 +389,12 @@ pub(super) async fn disk_opened(shared: Arc<Shared>, disk: DiskId, report: OpenR
     }
 }
 
-/// What control made of an opening.
+/// The control plane's decision about an opened disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenOutcome {
-    /// The disk is the one that it was.
+    /// The disk has the expected state.
     Accepted,
-    /// It is an older copy: it starts empty, in a new incarnation.
+    /// The disk was rolled back to an older state. It starts empty, with a new incarnation.
     Regressed,
 }
 

@@ -1,4 +1,4 @@
-//! What goes into this node's event log: in the words of an operator, with who, what, when and why.
+//! Writes this node's event log. Events are worded for operators and state who did what, when and why.
 
 use super::group::{Exclusion, RAFT_STATE_LOST};
 use crate::config::LocalDisk;
@@ -23,29 +23,28 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// What an event is about, for programs: `vm` and its name, `node` and its number.
+/// Machine-readable key-value attributes of an event, such as `vm` with a name or `node` with an ID.
 pub type EventAttributes<'a, const N: usize> = [(&'static str, &'a dyn Display); N];
 
-/// So many volumes one event says it is about at most.
+/// Maximum number of volumes listed in one event's attributes.
 const MAX_LISTED_VOLUMES: usize = 100;
 
-/// Writes the event log of this node. Cheap to clone.
+/// Writer for this node's event log. Cheap to clone.
 #[derive(Clone)]
 pub struct Events {
     log: EventLog,
 }
 
 impl Events {
-    /// Over an open log.
     pub fn new(log: EventLog) -> Self {
         Self { log }
     }
-    /// The log itself, for queries.
+    /// Returns the underlying log, for queries.
     pub fn log(&self) -> &EventLog {
         &self.log
     }
 
-    /// Logs what somebody did through the API.
+    /// Logs an action that a caller performed through the API.
     pub fn audit<const N: usize>(
         &self,
         caller: &Caller,
@@ -77,7 +76,6 @@ impl Events {
         self.log.append(NewEvent { level, who: who.into(), kind, what, why, about });
     }
 
-    /// The daemon runs.
     pub fn started(&self, incarnation: ProcessIncarnation) {
         let what = format!("daemon started, run {}", incarnation.0);
         let about = [("run", &incarnation.0 as &dyn Display)];
@@ -98,7 +96,7 @@ impl Events {
             }
         }
     }
-    /// A process of a virtual machine has ended here.
+    /// Logs that a VM process on this host has exited.
     pub fn vm_ended(&self, name: &str, ending: VmExitKind, why: &str, pid: Option<u32>) {
         let level = match ending {
             VmExitKind::Stopped | VmExitKind::ShutDown => EventLevel::Info,
@@ -117,14 +115,14 @@ impl Events {
         let about: EventAttributes<3> = [("vm", &name), ("how", &how), ("pid", &pid)];
         self.append_about(level, "agent", "vm-ended", what, why.into(), about);
     }
-    /// A virtual machine stands still here, as another host may run it by now.
+    /// Logs that a VM was paused because another host may already be running it.
     pub fn vm_paused(&self, name: &str) {
         let what = format!("virtual machine {name} is paused here");
         let why = "this host hears no majority of the others, which may start it elsewhere";
         let about: EventAttributes<1> = [("vm", &name)];
         self.append_about(EventLevel::Warning, "agent", "vm-paused", what, why.into(), about);
     }
-    /// A virtual machine that ran here runs on another node.
+    /// Logs that a VM migrated from this node to `to`. `still` is the guest's downtime.
     pub fn vm_migrated(&self, name: &str, to: NodeId, took: Duration, still: Duration) {
         let what = format!("virtual machine {name} moved to node {to}");
         let why =
@@ -132,7 +130,6 @@ impl Events {
         let about: EventAttributes<2> = [("vm", &name), ("node", &to)];
         self.append_about(EventLevel::Info, "agent", "vm-migrated", what, why, about);
     }
-    /// Something is wrong for so long that it is an alarm.
     pub fn alarm_raised(&self, problem: &Problem) {
         let level = match problem.severity {
             Severity::Critical => EventLevel::Error,
@@ -150,23 +147,21 @@ impl Events {
             about,
         );
     }
-    /// It is over.
     pub fn alarm_ended(&self, alarm: &Alarm) {
         let (what, word) = (format!("over: {}", alarm.summary), alarm.code.entry().word);
         let about: EventAttributes<2> = [("code", &word), ("subject", &alarm.subject)];
         self.append_about(EventLevel::Info, "alarms", "alarm-ended", what, String::new(), about);
     }
-    /// A task of this node's has failed.
     pub fn task_failed(&self, task: TaskId, why: &str) {
         self.append(EventLevel::Error, "node", "task-failed", format!("task {} failed", task.0), why.into());
     }
-    /// The daemon is about to end in good order.
+    /// Logs a clean shutdown of the daemon and flushes the log.
     pub fn stopped(&self) {
         let (what, why) = ("daemon stops".into(), "asked to".into());
         self.append_about(EventLevel::Info, "node", "node-stopped", what, why, [("why", &"asked")]);
         self.log.flush();
     }
-    /// A disk is in use.
+    /// Logs that a disk was opened, with the results of its recovery.
     pub fn disk_opened(&self, disk: DiskId, report: &OpenReport, regressed: bool) {
         let mut what = format!("disk {disk} opened, {} records replayed", report.records_replayed);
         if report.torn_tail_cut {
@@ -191,7 +186,7 @@ impl Events {
         }
         self.append(level, "disk", "disk-opened", what, why.into());
     }
-    /// A disk is not in use.
+    /// Logs the reason why a disk cannot be used.
     pub fn disk_refused(&self, disk: DiskId, why: &str) {
         self.append(
             EventLevel::Error,
@@ -202,19 +197,19 @@ impl Events {
         );
     }
 
-    /// A disk of this node's list is not opened, as it was removed from the cluster.
+    /// Logs that a disk in `disks.json` is not opened because it was removed from the cluster.
     pub fn disk_skipped(&self, disk: &LocalDisk) {
         let what = format!("disk {} at {} is not opened", disk.id, disk.path.display());
         let why = "it was removed from the cluster; `disk add --wipe-disk` makes a new one of it".into();
         self.append(EventLevel::Info, "disk", "disk-left-out", what, why);
     }
-    /// This node is no part of the cluster any more.
+    /// Logs that this node is no longer a cluster member.
     pub fn excluded(&self, cast_out: &Exclusion) {
         let why = "another node said so".into();
         self.append(EventLevel::Error, "node", cast_out.event, cast_out.why.into(), why);
     }
 
-    /// This node has forgotten its part in control.
+    /// Logs that this node lost its Raft state.
     pub fn raft_state_lost(&self, damage: Option<&DatabaseDamage>) {
         let why = match damage {
             Some(damage) => {
@@ -225,7 +220,8 @@ impl Events {
         self.append(EventLevel::Error, "control", "control-forgotten", RAFT_STATE_LOST.into(), why);
     }
 
-    /// One file of control's database was damaged, and the other one was not.
+    /// Logs that one of the two files of the control plane's database was damaged, and was repaired from the
+    /// other.
     pub fn raft_state_repaired(&self, damage: &DatabaseDamage) {
         let what =
             "the record of the control plane was mended from its second file, nothing of it is missing";
@@ -233,27 +229,27 @@ impl Events {
         self.append(EventLevel::Warning, "control", "control-mended", what.into(), why);
     }
 
-    /// The others let this node in again, which had forgotten its part in control.
+    /// Logs that this node was readmitted after losing its Raft state.
     pub fn readmitted(&self) {
         let why = "a majority of the others took it out of the group and let it in anew";
         let what = "this node takes part in control again";
         self.append(EventLevel::Info, "control", "let-in-again", what.into(), why.into());
     }
 
-    /// What control decides cannot be written.
+    /// Logs that this node cannot write its Raft state.
     pub fn raft_write_failed(&self, why: &str) {
         let what =
             "what control decides cannot be written here; this node goes on with what it knows".to_owned();
         self.append(EventLevel::Error, "control", "control-unwritten", what, why.to_owned());
     }
 
-    /// It can again.
+    /// Logs that this node can write its Raft state again.
     pub fn raft_write_recovered(&self, after: Duration) {
         let what = format!("what control decides is written here again, after {} ms", after.as_millis());
         self.append(EventLevel::Info, "control", "control-written", what, String::new());
     }
 
-    /// A node's control has less than it had acknowledged.
+    /// Logs that `node` has lost Raft log entries that it had acknowledged.
     pub fn raft_state_reverted(&self, node: NodeId) {
         let what = format!(
             "node {node}'s record of the control plane is older than what that node had acknowledged"
@@ -263,7 +259,7 @@ impl Events {
         self.append(EventLevel::Error, "control", "control-reverted", what, why.into());
     }
 
-    /// A node that runs was taken for lost when control was recovered.
+    /// Logs that `node` is running although the operator declared it lost in `holdfast recover`.
     pub fn superseded_node_running(&self, node: NodeId) {
         let what = format!("node {node} runs, with a control plane that was given up");
         let why = "it was taken for lost when control was recovered; stop its daemon, let it follow with the line that \
@@ -271,19 +267,22 @@ impl Events {
         self.append(EventLevel::Error, "control", "node-taken-for-lost", what, why.into());
     }
 
-    /// Control is made anew of a stopped node, or a stopped node is to follow one.
+    /// Logs a step of `holdfast recover`. This node either forms a new control plane, or prepares to join the
+    /// control plane that another node formed.
     pub fn recovery(&self, what: String) {
         self.append(EventLevel::Warning, "operator", "control-recovery", what, "its majority is lost".into());
     }
 
-    /// What was due in so many seconds is not scrubbed before it is due again.
+    /// Logs that the scrub has fallen behind and skips `seconds` of its schedule. Segments that were due in
+    /// that time are scrubbed in the next period.
     pub fn scrub_behind(&self, seconds: u64) {
         let what = format!("the scrub leaves out what became due in {} hours", seconds.div_ceil(3600));
         let why = "this node was away, or owns more than it can read in time".into();
         self.append(EventLevel::Warning, "scrub", "scrub-behind", what, why);
     }
 
-    /// A segment of the volume was scrubbed. So many blocks more than the findings tell are not as they should be.
+    /// Logs the findings from scrubbing one segment, if any. `unlisted` counts the bad blocks that are not in
+    /// `findings`.
     pub fn scrubbed(&self, volume: &str, findings: &[CheckFinding], unlisted: u64) {
         let Some(first) = findings.first() else { return };
         let healed = findings.iter().filter(|f| f.healed).count();
@@ -306,7 +305,7 @@ impl Events {
         );
     }
 
-    /// So many requests of browsers were refused; the last one came from there.
+    /// Logs `count` refused browser requests. `from` is the source of the last request.
     pub fn browser_refused(&self, stranger: SessionRejection, count: u64, from: Option<IpAddr>) {
         let (what, why) = match stranger {
             SessionRejection::ForgedSession => (
@@ -329,7 +328,7 @@ impl Events {
         );
     }
 
-    /// So many connections to this node were refused; the last one came from there.
+    /// Logs `count` refused incoming connections. `from` is the source of the last connection.
     pub fn refused(&self, refusal: RefusalReason, count: u64, from: IpAddr) {
         let times = if count == 1 { String::new() } else { format!(", {count} times") };
         let what = format!("a connection from {from} was refused{times}: {refusal}");
@@ -363,13 +362,14 @@ impl Events {
         self.append(EventLevel::Warning, "network", "connection-refused", what, why.into());
     }
 
-    /// This node reaches another one, and is not let in; or what answers is not that node.
+    /// Logs that `node` rejected this node's connection, or that a different peer replied at its address.
     pub fn connect_failed(&self, node: NodeId, error: &ConnectError) {
         let what = format!("no connection to node {node}");
         self.append(EventLevel::Warning, "network", "no-connection", what, error.to_string());
     }
 
-    /// A disk has that much room for new data now. Only what crosses a line is an event.
+    /// Logs an event if the disk has become full or nearly full, or is no longer full. `free` is the new free
+    /// space in bytes, and `disk.free` the previous value.
     pub fn disk_space_changed(&self, disk: &holdfast_cluster::Disk, free: u64) {
         let who = format!("disk {}", disk.path);
         if free == 0 && disk.free > 0 {
@@ -419,7 +419,7 @@ impl Events {
         }
     }
 
-    /// What the director noticed or did.
+    /// Logs an event from the director.
     pub fn director(&self, event: &DirectorEvent) {
         match event {
             DirectorEvent::Liveness { node, liveness } => {
@@ -499,7 +499,7 @@ impl Events {
         }
     }
 
-    /// What the engine noticed.
+    /// Logs an event from the engine.
     pub fn engine(&self, event: &EngineEvent) {
         match event {
             EngineEvent::Replication { segment, event } => {

@@ -1,6 +1,9 @@
-//! Fences against sessions, in the logs of segments that this node owns (replication.md H13). A segment without a quorum commits
-//! its fence when that is back, hours later perhaps. Whoever asks is answered soon all the same, and asks again: the connection
-//! that carries the answer carries consensus as well.
+//! Writes session fences to the logs of segments that this node owns. A session fence is a log record after
+//! which an old initiator session can no longer write (replication.md H13).
+//!
+//! A segment without quorum commits its fence only when quorum returns, which may take hours. Requests that
+//! stayed open so long could fill the connection that consensus also uses. The caller therefore promptly gets
+//! the reply "not yet", and must retry.
 
 use super::Shared;
 use super::api::NEXT_REQUEST_ID;
@@ -12,16 +15,17 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Then the answer is: not yet.
+/// Time to wait for a fence to commit before replying "not yet".
 const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Whose session is fenced, and where.
+/// The segment and the session to fence.
 type Target = (SegmentKey, GatewayId, SessionId);
 
-/// A fence, and what came of it once that is known.
+/// A fence and the channel for its result.
 type PendingFence = (Target, watch::Sender<Option<bool>>);
 
-/// Those that the engine has under way, by number. Asked for again, one is waited for, and no second one begun.
+/// Fences in progress in the engine, by request ID. A retry waits for the existing fence instead of starting
+/// a second one.
 #[derive(Default)]
 pub struct Fences(Mutex<BTreeMap<u64, PendingFence>>);
 
@@ -30,7 +34,7 @@ impl Fences {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// The engine says what came of one. False: this node does not own the segment any more.
+    /// Delivers the engine's result for a fence. `done` is false if this node no longer owns the segment.
     pub fn complete(&self, number: u64, done: bool) {
         if let Some((_, told)) = self.lock().remove(&number) {
             told.send_replace(Some(done));
@@ -38,7 +42,8 @@ impl Fences {
     }
 }
 
-/// Whether the session is fenced there; asked for again until it is.
+/// Starts a fence or joins the one in progress. Returns true once it is committed; otherwise the caller must
+/// retry.
 pub async fn fence(shared: &Shared, target: Target) -> bool {
     let mut wait = {
         let mut under_way = shared.fences.lock();

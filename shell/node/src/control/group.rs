@@ -1,6 +1,8 @@
-//! The consensus group follows the map: the leader lets in nodes that joined, takes out those that were removed, lets
-//! in anew those that have forgotten, and gives a vote that became free to one that only followed. A node that was
-//! removed, or whose group was given up, finds out and says so, and so does one that cannot write what is decided.
+//! Keeps the Raft group's membership in sync with the cluster map.
+//!
+//! The leader admits new nodes, drops removed nodes and readmits nodes that lost their Raft state. It also
+//! promotes a learner when a voter slot becomes free. Each node reports if it was removed, if a recovery
+//! superseded its group, or if it cannot write its Raft state.
 
 use super::{Shared, node_requests};
 use anyhow::Context;
@@ -12,14 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Between looks at the group, and how often changes that could not be made are tried again.
+/// Interval between membership checks, and between retries of failed changes.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
-/// Between looks at what this node cannot write.
+/// Interval between checks whether this node can write its Raft state.
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Between questions of a node that hears nobody, whether it is a member still.
+/// Interval at which a node that receives no heartbeats queries whether it is still a member.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What has to change so that the group is as the map says.
+/// The membership changes needed to make the Raft group match the cluster map.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Changes {
     admit: Vec<NodeId>,
@@ -28,11 +30,13 @@ struct Changes {
 
 fn changes(map: &ClusterMap, group: &ControlMetrics, forgetful: &BTreeSet<NodeId>) -> Changes {
     let joined = |node: &NodeId| !group.voters.contains(node) && !group.learners.contains(node);
-    // All that follow: the first of them may be away. Who comes when no vote is left goes on following.
+    // While there are fewer than `MAX_VOTERS` voters, try to promote every Raft learner, because some may be
+    // down. Once the limit is reached, the rest remain learners.
     let may_vote = |node: &&NodeId| group.voters.len() < MAX_VOTERS && group.learners.contains(*node);
     let outside = map.nodes.keys().filter(|n| joined(n));
     let to_vote = map.nodes.keys().filter(may_vote);
-    // Members still, and of no use as such.
+    // Readmit nodes that lost their Raft state. They are still listed as members, but cannot take part until
+    // then.
     let again = forgetful.iter().filter(|n| map.nodes.contains_key(n) && !joined(n));
     let members = group.voters.iter().chain(&group.learners);
     Changes {
@@ -41,18 +45,20 @@ fn changes(map: &ClusterMap, group: &ControlMetrics, forgetful: &BTreeSet<NodeId
     }
 }
 
-/// The leader keeps the group as the map says, for as long as this node runs.
+/// Reconciles the Raft group with the cluster map whenever this node is the leader. Runs until the node
+/// stops.
 pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let mut forgetful = shared.control.peers_with_lost_state();
-    // Nodes that run with the control of a group that was given up.
+    // Nodes that still run with Raft state from before `holdfast recover`. The set ensures that each is
+    // logged only once.
     let mut strangers = BTreeSet::new();
     loop {
         let map = maps.borrow_and_update().clone();
         let group = shared.control.metrics();
         let changes = changes(&map, &group, &forgetful.borrow_and_update());
         if group.is_leader {
-            // First: a dead member's vote is what a majority lacks.
+            // Remove voters before adding any, because a dead voter makes a majority harder to reach.
             for node in &changes.remove {
                 match shared.control.remove_voter(*node).await {
                     Ok(()) => tracing::info!(node = node.0, "a removed node has no vote any more"),
@@ -63,7 +69,8 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
             }
             for node in &changes.admit {
                 let Some(entry) = map.nodes.get(node) else { continue };
-                // A voter that never ran would cost the others their majority.
+                // Skip nodes that do not reply, because adding a voter that is not running could cost the
+                // group its quorum.
                 if !node_requests::is_responsive(&shared, *node).await {
                     continue;
                 }
@@ -77,7 +84,9 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                     Err(error) => tracing::debug!(node = node.0, %error, "not in the group yet"),
                 }
             }
-            // Last: each change of who votes ends the one before it, and may take back what that one began.
+            // Complete an interrupted voter change, which leaves Raft in joint consensus. Do this last,
+            // because each voter change above also ends an interrupted change, and may revert it instead of
+            // completing it.
             if shared.control.metrics().joint {
                 let ended = shared.control.end_joint().await;
                 tracing::info!(ended, "a change of the group's voters had been interrupted");
@@ -89,14 +98,15 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                 memory = forgetful.changed() => memory,
             }
         };
-        // Also when there is nothing to do: the map does not tell that a leader left a change half done.
+        // Wake up periodically even when idle, because the map does not show a membership change that a
+        // leader left unfinished.
         if let Ok(goes_on) = timeout(RECONCILE_INTERVAL, other).await {
             goes_on.context("consensus has ended")?;
         }
     }
 }
 
-/// Tells when this node cannot write what control decides, and when it can again.
+/// Logs an event when this node cannot write its Raft state, and when it can write again.
 pub async fn report_write_failures(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut since: Option<Instant> = None;
     loop {
@@ -115,7 +125,7 @@ pub async fn report_write_failures(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Tells of nodes whose control knows less than it said that it does.
+/// Logs an event when a node has lost Raft log entries that it had acknowledged.
 pub async fn report_reversions(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut reversions = shared.control.reversions();
     let mut told = BTreeMap::new();
@@ -129,8 +139,8 @@ pub async fn report_reversions(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Notices that this node has no place in the cluster any more, and says so once. The daemon goes on: its initiators' I/O waits for as long as
-/// the operator lets it.
+/// Detects that this node is no longer a cluster member, and logs it once. The daemon keeps running, and its
+/// initiators' I/O waits until the operator intervenes.
 pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut standing = shared.control.membership_status();
     let asking = async {
@@ -157,15 +167,15 @@ pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a node that has no place in the cluster any more has to say of itself.
+/// The reason why this node is no longer a cluster member.
 pub struct Exclusion {
-    /// The kind of the event.
+    /// The event kind under which the exclusion is logged, such as `node-was-removed`.
     pub event: &'static str,
-    /// Why, and what to do.
+    /// Explanation and advice for the operator.
     pub why: &'static str,
 }
 
-/// What that is, if it has none.
+/// Returns the reason why the node is excluded, or `None` if it is a member.
 pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
     match standing {
         MembershipStatus::Member => None,
@@ -174,11 +184,11 @@ pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
     }
 }
 
-/// What a node has to say whose control was taken for lost.
+/// Message for a node whose Raft group was replaced by running `holdfast recover` on another node.
 const SUPERSEDED: &str = "the control plane that this node is of was given up and made anew on another one: stop \
                               this daemon, then run here the `holdfast recover --follow` line that was printed there \
                               (event control-recovery of that node)";
-/// What a node has to say whose control's database is gone.
+/// Message for a node that lost its Raft state.
 pub const RAFT_STATE_LOST: &str = "this node's own record of the control plane was damaged or is gone: it takes no part until the \
                           others, a majority without it, have let it in again; its disks and their copies are untouched \
                           (of two nodes: `holdfast recover --help` on the other one)";
@@ -239,7 +249,8 @@ mod tests {
     fn joined_nodes_are_admitted_and_removed_nodes_are_dropped() {
         assert_eq!(wanted(&map(3, &[]), &group(&[1, 2, 3], &[])), (vec![], vec![]));
         assert_eq!(wanted(&map(4, &[2]), &group(&[1, 2, 3], &[])), (vec![4], vec![2]));
-        // One that the map does not have yet, as this node's map may be late, was not removed.
+        // Voter 3 is not in the map yet, but must not be removed from the group, because the local map may be
+        // stale.
         assert_eq!(wanted(&map(2, &[]), &group(&[1, 2, 3], &[])), (vec![], vec![]));
     }
 
@@ -247,7 +258,7 @@ mod tests {
     fn a_member_that_lost_its_raft_state_is_readmitted_unless_removed() {
         assert_eq!(wanted_with(&map(3, &[]), &group(&[1, 2, 3], &[]), &[3]), (vec![3], vec![]));
         assert_eq!(wanted_with(&map(3, &[3]), &group(&[1, 2, 3], &[]), &[3]), (vec![], vec![3]));
-        // Once it is out, it is one that joins.
+        // Node 3 lost its Raft state and has already left the group, so it is admitted like a new node.
         assert_eq!(wanted_with(&map(3, &[]), &group(&[1, 2], &[]), &[3]), (vec![3], vec![]));
     }
 

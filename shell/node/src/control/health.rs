@@ -1,4 +1,4 @@
-//! What is wrong with the cluster, as this node sees it, and since when.
+//! Collects the cluster's problems as seen from this node, and tracks when each began.
 
 use super::{Shared, group, unix_seconds, view::Connectivity};
 use holdfast_alarm::{Alarm, Code, Noun, Problem, Subject};
@@ -8,12 +8,12 @@ use holdfast_types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// Since when there are problems, in milliseconds since 1970.
+/// The time when each current problem was first seen, in Unix milliseconds.
 #[derive(Default)]
 pub struct FirstSeen(Mutex<BTreeMap<(Code, Subject), u64>>);
 
 impl FirstSeen {
-    /// Takes note of what there is now, and says since when.
+    /// Records the current problems, drops resolved ones, and sets `since_ms` on each problem.
     fn update(&self, problems: &mut [Problem]) {
         let now = unix_seconds().as_millis();
         let mut known = self.0.lock().unwrap_or_else(|e| e.into_inner());
@@ -27,8 +27,8 @@ impl FirstSeen {
     }
 }
 
-/// Everything that is wrong. `alone`: this node has no newer word of control than that map. `preparing`: disks that nodes without any
-/// prepare.
+/// Returns all current problems. `alone` is set if this node cannot confirm that `map` is current.
+/// `preparing` lists the disks being prepared on nodes that have no disk yet.
 pub fn problems(
     shared: &Shared,
     map: &ClusterMap,
@@ -66,7 +66,7 @@ pub fn problems(
     shared.problems_since.update(&mut problems);
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
     for problem in &mut problems {
-        // The same time everywhere.
+        // Prefer the alarm's start time, so that all nodes report the same time.
         let known = alarms().find(|alarm| alarm.key() == problem.key());
         problem.since_ms = known.map(|alarm| alarm.since.as_millis()).or(problem.since_ms);
     }
@@ -79,7 +79,8 @@ pub fn problems(
     problems
 }
 
-/// What only the leader finds out: the others know it from the book of alarms. The leader itself must not, or these alarms never ended.
+/// Returns true for problems that only the leader detects. Other nodes derive these problems from the active
+/// alarms. If the leader did that too, each alarm would keep itself active forever.
 const fn is_leader_only(code: Code) -> bool {
     matches!(code, Code::ClockOff | Code::CertificateEnds | Code::DiskFillsUp | Code::AlarmsUntold)
 }

@@ -1,5 +1,7 @@
-//! Heartbeats over connections that nothing else uses, so that no bulk data can delay them: each node dials each
-//! other one and sends its own beats there; through a third node as well when the director says so.
+//! Sends heartbeats over dedicated connections, so that bulk data cannot delay them.
+//!
+//! Each node connects to every other node and sends its own heartbeats on that connection. At the director's
+//! request, it also sends them through a relay node.
 
 use super::events::Events;
 use super::refusals::ConnectFailureLog;
@@ -17,37 +19,36 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-/// Facts that may wait for the director.
+/// Maximum number of `HeartbeatEvent`s queued for the director.
 const FACT_QUEUE_LEN: usize = 1024;
-/// Beats that may wait for a peer: an older one is worth nothing.
+/// Maximum number of heartbeats queued for a peer. Stale heartbeats are useless, so the queue is short.
 const SEND_QUEUE_LEN: usize = 2;
-/// A connection without a beat for so long is not needed any more.
+/// Time without an outgoing heartbeat after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// What a node said of its paths counts as long as it is heard.
+/// Time for which a node's reported status stays valid after its last heartbeat.
 const STATUS_TTL: Duration = Duration::from_secs(2);
 
-/// See the module's text.
+/// The heartbeat connections of this node, and the latest status received from each peer.
 pub struct Heartbeats {
     identity: Identity,
     unreachable: Arc<ConnectFailureLog>,
     peers: Mutex<BTreeMap<(NodeId, PeerPath), Peer>>,
     facts: mpsc::Sender<HeartbeatEvent>,
     received: tokio::sync::Mutex<mpsc::Receiver<HeartbeatEvent>>,
-    /// When each node's last beat came.
+    /// Arrival time of each node's last heartbeat.
     last_received: Mutex<BTreeMap<NodeId, Instant>>,
-    /// What the nodes say of themselves, this one too.
+    /// The status that each node last reported, including this node.
     statuses: Mutex<BTreeMap<NodeId, HeartbeatStatus>>,
     packets: Arc<Mutex<PacketTotals>>,
 }
 
-/// The packets that were sent directly to each node since the daemon started, and those of them that got lost.
+/// Numbers of packets `(sent, lost)` on the direct path to each node since the daemon started.
 pub type PacketTotals = BTreeMap<NodeId, (u64, u64)>;
 
-/// Where a peer is, and the beats that go there.
+/// A peer's address and its queue of outgoing heartbeats.
 type Peer = (SocketAddr, mpsc::Sender<Bytes>);
 
 impl Heartbeats {
-    /// No connections yet.
     pub fn new(identity: Identity, events: Events) -> Arc<Self> {
         let (facts, received) = mpsc::channel(FACT_QUEUE_LEN);
         Arc::new(Self {
@@ -62,12 +63,13 @@ impl Heartbeats {
         })
     }
 
-    /// When each node was heard last, of those that were in this run.
+    /// Returns the arrival time of each node's last heartbeat. Omits nodes that have sent none since the
+    /// daemon started.
     pub fn last_received(&self) -> BTreeMap<NodeId, Instant> {
         self.last_received.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
-    /// What this node and those that are heard say of themselves.
+    /// Returns the reported status of this node and of all nodes with a recent heartbeat.
     pub fn statuses(&self) -> BTreeMap<NodeId, HeartbeatStatus> {
         let (heard, now, me) = (self.last_received(), Instant::now(), self.identity.node());
         let is_current =
@@ -76,31 +78,31 @@ impl Heartbeats {
         said.iter().filter(|(node, _)| is_current(node)).map(|(node, said)| (*node, said.clone())).collect()
     }
 
-    /// The pairs of nodes that do not reach one another directly, as far as this node hears: the lower number first.
+    /// Returns the pairs of nodes whose direct path is reported as broken, with the lower ID first.
     pub fn broken_paths(&self) -> BTreeSet<(NodeId, NodeId)> {
         let said = self.statuses();
         let pairs = said.iter().flat_map(|(from, said)| said.broken.iter().map(|to| (*from, *to)));
         pairs.map(|(a, b)| (a.min(b), a.max(b))).collect()
     }
 
-    /// Between which nodes packets get lost, as far as this node hears: from, to, and how many of those lately sent.
+    /// Returns the paths with reported packet loss as `(from, to, recent packet counts)`.
     pub fn lossy_paths(&self) -> Vec<(NodeId, NodeId, Packets)> {
         let said = self.statuses();
         let lossy = said.iter().flat_map(|(from, said)| said.lossy.iter().map(move |l| (*from, l)));
         lossy.map(|(from, (to, packets))| (from, *to, *packets)).collect()
     }
 
-    /// The packets of heartbeats so far.
+    /// Returns the packet totals of the heartbeat connections.
     pub fn packets(&self) -> PacketTotals {
         self.packets.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
-    /// Takes the beats of a peer that dialled, until its connection ends.
+    /// Receives heartbeats on an incoming connection until it closes.
     pub async fn serve(self: Arc<Self>, from: NodeId, path: PeerPath, stream: NodeStream) {
         let mut reader = FrameReader::new(stream);
         while let Ok(Some(frame)) = reader.read().await {
             self.last_received.lock().unwrap_or_else(|e| e.into_inner()).insert(from, Instant::now());
-            // With the director behind by so much, a beat more or less says nothing.
+            // If the queue is full, the director is so far behind that a dropped heartbeat does not matter.
             let _ = self.facts.try_send(HeartbeatEvent::Beat { from, path, beat: frame.payload });
         }
     }
@@ -159,14 +161,14 @@ impl HeartbeatNetwork for Heartbeats {
         Box::pin(async move {
             match self.received.lock().await.recv().await {
                 Some(fact) => fact,
-                // `self` holds a sender.
+                // The channel never closes, because `self` holds a sender.
                 None => std::future::pending().await,
             }
         })
     }
 }
 
-/// To whom a connection's beats go, and who is told what becomes of it.
+/// Reporter for the packet counts and failures of the heartbeat connection to node `to`.
 struct ConnectionReporter {
     to: NodeId,
     facts: mpsc::Sender<HeartbeatEvent>,
@@ -180,12 +182,13 @@ impl ConnectionReporter {
         let (sent, lost) = totals.entry(self.to).or_default();
         *sent += u64::from(packets.sent);
         *lost += u64::from(packets.lost);
-        // With the director behind by so much, a few packets more or less say nothing.
+        // If the queue is full, the director is so far behind that a dropped count does not matter.
         let _ = self.facts.try_send(HeartbeatEvent::Sent { to: self.to, packets });
     }
 }
 
-/// One attempt to connect, and beats for as long as it lasts. The next beat makes the next attempt.
+/// Connects once and sends heartbeats until the connection ends. The next heartbeat then triggers a new
+/// attempt.
 async fn send_direct(
     identity: Identity,
     address: SocketAddr,
@@ -206,7 +209,7 @@ async fn send_direct(
     send_beats(stream, &mut beats, |packets| tell.sent(packets)).await;
 }
 
-/// The same through a third node; ends when no beat has to go that way any more.
+/// Sends heartbeats through a relay node. Returns when the relayed connection is idle or lost.
 async fn send_relayed(identity: Identity, to: NodeId, address: SocketAddr, mut beats: mpsc::Receiver<Bytes>) {
     match dial_relayed(&identity, to, address, Purpose::Heartbeat).await {
         Ok(Dialled { stream, route }) => {

@@ -1,6 +1,10 @@
-//! Keeps the roster of this node: from the map, and, when somebody comes whom the map does not know yet, from the members
-//! that it knows. What was known last is in `members.json`, for a node that starts without a map: one that has just
-//! joined, or that forgot its control to follow a recovered one.
+//! Maintains this node's roster of cluster members.
+//!
+//! The roster follows the cluster map. When a peer connects that is not in the map yet, the node requests a
+//! newer roster from known members.
+//!
+//! `members.json` stores the last roster, because a node sometimes starts without a map: after a join, or
+//! after `holdfast recover --follow` has discarded its Raft state.
 
 use super::Shared;
 use super::node_requests::{NodeAnswer, NodeRequest};
@@ -14,19 +18,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long members may take to say whom they know.
+/// Timeout for a roster request to another member.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Between questions.
+/// Minimum delay between rounds of roster requests.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The members that a map has.
+/// Builds the roster from a cluster map.
 pub fn roster(map: &ClusterMap) -> Roster {
     let member = |n: &holdfast_cluster::Node| Member { address: n.address.clone(), key: n.key };
     let members = map.nodes.values().map(|n| (n.id, member(n))).collect();
     Roster { version: map.version, next_node: map.next_node, members }
 }
 
-/// What is known before anything runs: the map's, or what was known last.
+/// Sets the initial roster from the cluster map, or from `members.json` if the map is empty.
 pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     let map = shared.map();
     let known = if map.nodes.is_empty() { shared.dir.load_members()? } else { Some(roster(&map)) };
@@ -34,17 +38,18 @@ pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Follows the map for as long as this node runs.
+/// Updates and saves the roster whenever the members in the map change. Runs until the node stops.
 pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
-    // What cannot be read is written anew.
+    // Treat an unreadable file as empty, so that it is rewritten.
     let mut saved = shared.dir.load_members().ok().flatten().unwrap_or_default();
     loop {
         let map = maps.borrow_and_update().clone();
         let known = roster(&map);
         let changed = (known.next_node, &known.members) != (saved.next_node, &saved.members);
         if changed && !map.nodes.is_empty() {
-            // In force first: that the file is late costs a question after the next start.
+            // Use the new roster even if saving it fails. A node that later starts from an outdated
+            // `members.json` requests a newer roster as soon as an unknown peer connects.
             shared.identity.members().set(known.clone());
             match shared.dir.save_members(&known) {
                 Ok(()) => saved = known,
@@ -55,7 +60,7 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Asks the members that are known for those that are not, whenever one of these comes.
+/// Requests a newer roster from the known members whenever an unknown peer connects.
 pub async fn refresh_on_unknown_peer(shared: Arc<Shared>) -> anyhow::Result<()> {
     let members = shared.identity.members();
     loop {
@@ -64,7 +69,8 @@ pub async fn refresh_on_unknown_peer(shared: Arc<Shared>) -> anyhow::Result<()> 
         let others = known.members.iter().filter(|(node, _)| **node != shared.node);
         let asked = others.map(|(node, member)| fetch_roster(&shared, *node, &member.address));
         let newest = join_all(asked).await.into_iter().flatten().max_by_key(|r| r.version);
-        // The map may have brought a later one meanwhile.
+        // Read the local roster's version again, because a map update may have installed a newer roster
+        // during the requests.
         let version = members.roster().map_or(0, |r| r.version);
         if let Some(newer) = newest.filter(|r| r.version > version) {
             members.set(newer);

@@ -1,5 +1,6 @@
-//! This node's metrics: where the time of a write goes, how full disks and queues are, what consensus does. The
-//! engine is looked at for each page and never else: a cluster that nobody asks anything of does nothing.
+//! Prometheus metrics of this node: write latency, disk and queue usage, network paths and alarms.
+//!
+//! The engine is queried only when the page is requested, so metrics cost nothing on an idle cluster.
 
 use super::{Shared, heartbeat::PacketTotals, scrub::ScrubCounters};
 use holdfast_alarm::Severity;
@@ -20,12 +21,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A page waits so long for the engine, and shows what it said last time otherwise.
+/// Timeout for fetching the engine's status. After the timeout, the metrics page shows the previous status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 type LastStatus = Arc<Mutex<Option<EngineStatus>>>;
 
-/// The metrics of this node.
+/// Creates the metrics registry of this node.
 pub fn make(shared: &Arc<Shared>) -> Metrics {
     let last = LastStatus::default();
     let (data, fresh) = (shared.data.clone(), last.clone());
@@ -75,7 +76,7 @@ fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u
     ConstCounter::new(value).encode(metric)
 }
 
-/// Whether disks answer and new data has room, for alarms.
+/// Encodes gauges for alerts on full, unresponsive and slow disks.
 fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &Shared) -> fmt::Result {
     let open = status.disks.iter().filter(|(_, phase, _)| matches!(phase, DiskPhase::Opened { .. }));
     let left = open.clone().map(|(_, _, usage)| usage.extents_for_new_data).sum();
@@ -83,7 +84,8 @@ fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &S
     gauge(e, "extents_for_new_data", help, None, left)?;
     let full = open.filter(|(_, _, usage)| usage.extents_for_new_data == 0).count() as u64;
     gauge(e, "disks_full", "Disks of this node that take no new data", None, full)?;
-    // One that hangs before it is open is known to control only.
+    // Count unresponsive disks from both the cluster map and the engine. A disk that hangs during opening
+    // appears only in the map.
     let map = shared.map();
     let known = map.disks_of(shared.node).filter(|d| d.state == DiskState::Silent).map(|d| d.id);
     let seen = status.disks.iter().filter(|(_, _, usage)| usage.is_silent).map(|(disk, _, _)| *disk);
@@ -97,7 +99,7 @@ fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &S
     gauge(e, "segments_without_room", help, None, without)
 }
 
-/// The alarms that there are, the same on every node, and how many of each severity.
+/// Encodes the active alarms and their count per severity. All nodes report the same values.
 fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result {
     let active = || map.alarms.iter().flat_map(|book| book.active());
     let mut metric = e.encode_descriptor("alarm", "An alarm that is so now", None, MetricType::Gauge)?;
@@ -119,7 +121,8 @@ fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result
     Ok(())
 }
 
-/// Every reason is on the page from the start: an alarm on an increase needs the zero before it.
+/// Encodes refused connections by reason. Zero counts are included, because an alert on an increase needs a
+/// baseline.
 fn encode_refusals(e: &mut DescriptorEncoder<'_>, refusals: &Refusals) -> fmt::Result {
     let help = "Connections of other hosts that this node refused, by reason";
     let mut metric = e.encode_descriptor("connections_refused", help, None, MetricType::Counter)?;
@@ -221,7 +224,8 @@ impl Collector for NodeMetrics {
     }
 }
 
-/// The way of a write in numbers: all counters, so that what passed between two readings is their difference.
+/// Encodes the time spent in each stage of a write. All values are cumulative counters, so the difference
+/// between two readings covers the interval between them.
 fn encode_times(e: &mut DescriptorEncoder<'_>, status: &EngineStatus) -> fmt::Result {
     let CopyTimes { writes, records } = status.times;
     counter(e, "writes", "Records that owners on this node committed", writes.writes)?;

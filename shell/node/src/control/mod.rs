@@ -1,5 +1,7 @@
-//! The control thread: this node's part in consensus, heartbeats, the disks' openings, the API, and what the data
-//! thread's engine asks of control. One current-thread runtime; nothing here is on the way of an I/O.
+//! The control thread. It runs consensus, heartbeats and the API, opens disks, and handles the engine's
+//! requests to the control plane.
+//!
+//! All tasks share one current-thread runtime. None of them is on the I/O path.
 
 mod abandoned;
 pub mod admin;
@@ -57,81 +59,79 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-/// How often a disk that cannot be opened is tried again before anybody hears of it, and how long between.
+/// Number of retries to open a disk before the failure is reported.
 const ATTACH_TRIES: u32 = 10;
 const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
-/// Between attempts of what must succeed in the end.
+/// Delay between retries of operations that must eventually succeed.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Directors' events that wait to be logged.
+/// Maximum number of director events queued for logging.
 const DIRECTOR_EVENTS: usize = 256;
-/// Between looks at the certificate.
+/// Interval between checks whether the certificate needs renewal.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-/// While it cannot be renewed: whoever has mended that sees it soon.
+/// Retry delay after a failed certificate renewal. The delay is short so that an operator's fix takes effect
+/// soon.
 const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// What the tasks of the control thread share.
+/// State shared by all tasks of the control thread.
 pub struct Shared {
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// Its data folder.
     pub dir: DataDir,
-    /// Its configuration.
     pub config: Config,
-    /// The engine's.
     pub engine: EngineConfig,
-    /// Its certificate.
+    /// This node's certificate and key.
     pub identity: Identity,
-    /// Its part in consensus.
+    /// This node's member of the Raft group.
     pub control: Control,
-    /// The way to other nodes.
+    /// RPC client for requests to other nodes.
     pub rpc: RpcClient,
-    /// Heartbeats to other nodes, and theirs.
     pub heartbeats: Arc<Heartbeats>,
-    /// Whom its listeners did not let in.
+    /// Counters of the connections that this node's listeners refused.
     pub refusals: Refusals,
-    /// The way to the engine.
+    /// Handle to the data thread, which runs the engine.
     pub data: DataHandle,
-    /// The event log.
     pub events: Events,
-    /// Checks that the engine is carrying out.
+    /// Reply channels for the segment checks that the engine is running, by request ID.
     pub checks: Mutex<BTreeMap<u64, oneshot::Sender<Option<holdfast_replication::CheckReport>>>>,
-    /// Fences that the engine is putting into logs.
+    /// Session fences that the engine is writing to segment logs.
     pub fences: fences::Fences,
-    /// The disks' openings.
+    /// This node's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
-    /// The disk that is being added to this running node, for as long as that lasts.
+    /// The disk that is being added through the API. `Weak::upgrade` returns `None` when no disk is being
+    /// added.
     pub adding: Mutex<Weak<preparing::PreparingDisk>>,
-    /// A disk of this node's does not answer, or answers again.
+    /// Notified when a local disk hangs, becomes slow or recovers.
     pub disk_health_changed: Notify,
-    /// This node was asked to stop.
+    /// Notified when this node receives a stop request.
     pub stop: Notify,
-    /// The copies of a node that has been away for so long are placed anew.
+    /// Time for which a node may be down before its copies are rebuilt elsewhere.
     pub replace_after: Duration,
-    /// Every segment is read and compared once in so long; zero: never.
+    /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
+    /// scrubbing.
     pub scrub_every: Duration,
-    /// What that came to.
+    /// Scrub counters for the metrics page.
     pub scrubbed: scrub::ScrubCounters,
-    /// The admin token that the API takes.
+    /// The tokens that the API accepts.
     pub accepted: AcceptedTokens,
-    /// Links to the web console that nobody has opened yet.
+    /// Login links to the web console that are still unused.
     pub links: Links,
-    /// The virtual machines of this host.
+    /// The VMs on this host.
     pub vms: vms::LocalVms,
-    /// Since when something is wrong.
+    /// The time when each current problem was first seen.
     pub problems_since: health::FirstSeen,
-    /// What is known of alarms.
+    /// Alarm state that is not in the cluster map.
     pub alarms: alarms::LocalAlarmState,
-    /// What those see who watch the cluster.
+    /// Cluster state for API clients that watch for changes.
     pub watched: watch::WatchState,
 }
 
 impl Shared {
-    /// The map as this node knows it.
+    /// Returns this node's copy of the cluster map, which may be stale.
     pub fn map(&self) -> Arc<ClusterMap> {
         self.control.map().borrow().clone()
     }
 
-    /// The newest map there is, or, while control has no majority, the one that this node knows.
+    /// Returns the latest cluster map, or the local copy if the control plane has no quorum.
     pub async fn newest_map(&self) -> Arc<ClusterMap> {
         match self.control.linearizable_map().await {
             Some(map) => map,
@@ -139,7 +139,7 @@ impl Shared {
         }
     }
 
-    /// The newest map there is, as soon as control has a majority.
+    /// Returns the latest cluster map, waiting for a quorum if necessary.
     pub async fn wait_for_newest_map(&self) -> Arc<ClusterMap> {
         loop {
             match self.control.linearizable_map().await {
@@ -149,7 +149,8 @@ impl Shared {
         }
     }
 
-    /// Proposes until control has answered. What it refuses is an error; that there is no majority is not.
+    /// Proposes `command`, retrying while the control plane has no quorum. Fails only if the command is
+    /// rejected.
     pub async fn propose_until_done(&self, command: Command) -> anyhow::Result<CommandResult> {
         loop {
             match self.control.propose(command.clone()).await {
@@ -165,18 +166,16 @@ impl Shared {
     }
 }
 
-/// Seconds since 1970.
 pub fn unix_seconds() -> UnixSeconds {
     UnixSeconds(unix_ms() / 1000)
 }
 
-/// Milliseconds since 1970.
 pub fn unix_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.unwrap_or_default().as_millis() as u64
 }
 
-/// Starts everything that is on the control thread and runs until this node is to stop.
+/// Starts all tasks of the control thread and runs until the node stops.
 pub async fn run(
     shared: Arc<Shared>,
     reports: mpsc::UnboundedReceiver<Report>,
@@ -185,11 +184,13 @@ pub async fn run(
     let heartbeats = shared.heartbeats.clone();
     let (record, to_record) = std::sync::mpsc::sync_channel(usage::QUEUE_LEN);
     let _recorder = recorder::start(&shared, to_record);
-    // Before anybody can have let it in again.
+    // Check for lost Raft state before accepting connections. After that, other nodes may readmit this node,
+    // which clears the flag.
     let had_forgotten = shared.control.has_lost_state();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(accept(shared.clone(), heartbeats.clone(), listener));
-    // Bounded by what the owners have under way, as each has one grant or activation, and by the copies on this node.
+    // The two unbounded channels below cannot grow without limit. Each segment owner has at most one proposal
+    // (grant or activation) in flight, and a node can free only the copies that it holds.
     let (propose, to_propose) = mpsc::unbounded_channel();
     tasks.spawn(proposals::run(shared.clone(), to_propose));
     let (free, to_free) = mpsc::unbounded_channel();
@@ -228,7 +229,8 @@ pub async fn run(
             _ = interrupt.recv() => break Ok(()),
             () = shared.stop.notified() => break Ok(()),
             Some(ended) = tasks.join_next() => {
-                // Losing peers or quorum ends none of these; what ends one is a fault of this node's own.
+                // Stop the daemon if a task fails. The fault must be local, because no task fails on a loss
+                // of peers or quorum.
                 match ended {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => break Err(error),
@@ -243,7 +245,7 @@ pub async fn run(
     result
 }
 
-/// Registers this run, opens the disks, and then takes part in failure detection.
+/// Registers this daemon incarnation, opens the disks, and then takes part in failure detection.
 async fn start_up(
     shared: Arc<Shared>,
     heartbeats: Arc<Heartbeats>,
@@ -254,7 +256,8 @@ async fn start_up(
         Some(bootstrap) if matches!(bootstrap.start, BootstrapMode::Init { .. }) => {
             first_run(&shared, bootstrap).await?
         }
-        // One that was in the group and follows a recovered one has initiators, which wait.
+        // Make the engine reject logins while a new node waits to be admitted. Do not do this for a former
+        // member that rejoins after `holdfast recover --follow`, because its initiators must keep waiting.
         Some(_) if !shared.control.has_joined().await => shared.data.input(Input::NotJoined),
         _ => {}
     }
@@ -266,8 +269,8 @@ async fn start_up(
     let CommandResult::Incarnation(incarnation) = shared.propose_until_done(command).await? else {
         anyhow::bail!("control answered something else than a run");
     };
-    // The engine needs the cluster's id from the map to open a disk, and every volume that there is to serve: a map of
-    // before would have it refuse one that was made meanwhile.
+    // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
+    // stale map, the engine would refuse recently created volumes.
     let map = shared.wait_for_newest_map().await;
     shared.data.input(Input::Map(map.clone()));
     shared.data.input(Input::Started(incarnation));
@@ -299,12 +302,14 @@ async fn start_up(
         tokio::join!(director.run(), log, abandoned::end_abandoned_sessions(shared.clone()));
         Ok(())
     };
-    // Preparing a disk can take a minute, and the node sends heartbeats meanwhile.
+    // Add the first disks while the director (in `running`) already sends heartbeats, because preparing a
+    // disk can take a minute.
     tokio::try_join!(add_first_disks(&shared, bootstrap.as_ref()), running)?;
     Ok(())
 }
 
-/// What `init` left to do: make the cluster. A node that joined waits to be let into the group.
+/// Creates the cluster that `init` prepared. Does nothing on a joining node, which waits to be admitted to
+/// the Raft group.
 async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()> {
     let BootstrapMode::Init { token_hash, token_expires_ms } = &bootstrap.start else { return Ok(()) };
     let command = Command::Bootstrap {
@@ -324,8 +329,10 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
     Ok(())
 }
 
-/// `map` has every disk of the list, for each was made known to control before it was listed, unless it was removed
-/// since: then it is not opened.
+/// Opens the disks listed in `disks.json`.
+///
+/// A disk is registered with the control plane before it is listed. A listed disk that is absent from `map`
+/// was therefore removed, and is not opened.
 async fn open_disks(
     shared: &Arc<Shared>,
     bootstrap: Option<&Bootstrap>,
@@ -335,11 +342,11 @@ async fn open_disks(
     let (mut listed, removed): (Vec<_>, Vec<_>) =
         shared.dir.load_disks()?.into_iter().partition(|d| map.disks.contains_key(&d.id));
     removed.iter().for_each(|disk| shared.events.disk_skipped(disk));
-    // Of disks that were added at one path the last is there. Its content is not that of the others.
+    // If several disks were added at the same path, only the last one still exists.
     let superseded = |n: usize| listed[n + 1..].iter().any(|later| later.path == listed[n].path);
     listed = (0..listed.len()).filter(|n| !superseded(*n)).map(|n| listed[n].clone()).collect();
     for disk in listed.clone() {
-        // The lock of a process that was killed may outlive it for a moment.
+        // Retry a few times, because a daemon that was just killed may still hold the disk's lock.
         let mut tries = 0;
         while let Err(error) = disks.attach(shared, &disk).await {
             tries += 1;
@@ -350,7 +357,8 @@ async fn open_disks(
             tokio::time::sleep(ATTACH_RETRY_DELAY).await;
         }
     }
-    // One that control knows of and the list does not: the daemon ended while it was added, or another took its path.
+    // Report this node's disks as missing if they are in the cluster map but not in `disks.json`. Either the
+    // daemon exited while adding the disk, or another disk took its path.
     let first = bootstrap.map_or(&[][..], |b| &b.disks);
     let is_unknown = |d: &&Disk| !listed.iter().chain(first).any(|of| of.id == d.id);
     let serves = |d: &&Disk| !matches!(d.state, DiskState::Failed | DiskState::Missing);
@@ -361,7 +369,7 @@ async fn open_disks(
     Ok(())
 }
 
-/// Formats the disks that were given to `init` or `join`, which completes the first run.
+/// Formats the disks that were given to `init` or `join`, which completes the first start.
 async fn add_first_disks(shared: &Shared, bootstrap: Option<&Bootstrap>) -> anyhow::Result<()> {
     let Some(bootstrap) = bootstrap else { return Ok(()) };
     let mut disks = shared.disks.lock().await;
@@ -391,7 +399,7 @@ pub(super) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {
     }
 }
 
-/// Peers that dial: consensus and requests, and heartbeats.
+/// Accepts connections from other nodes and dispatches them by purpose.
 async fn accept(shared: Arc<Shared>, heartbeats: Arc<Heartbeats>, listener: Listener) -> anyhow::Result<()> {
     loop {
         let accepted = listener.accept().await;
@@ -417,13 +425,14 @@ async fn accept(shared: Arc<Shared>, heartbeats: Arc<Heartbeats>, listener: List
                 drop(tokio::spawn(vms::console::serve(shared.clone(), accepted.stream, which)));
             }
             Purpose::Memory => drop(tokio::spawn(vms::migration::receive(shared.clone(), accepted.stream))),
-            // Those belong to the data listener, and what is relayed to the one below this.
+            // These connections do not belong here: the data thread's own listener handles `Data` and `Bulk`,
+            // and `Listener` handles `Relay` internally.
             Purpose::Data | Purpose::Bulk | Purpose::Relay => {}
         }
     }
 }
 
-/// Every newer map goes to the engine, and the peers' addresses to the links.
+/// Sends every new cluster map and every change of peer addresses to the data thread.
 async fn forward_maps(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let mut known = Peers::default();
@@ -444,7 +453,7 @@ fn data_addresses(map: &ClusterMap) -> BTreeMap<NodeId, SocketAddr> {
     map.nodes.values().filter_map(|n| Some((n.id, data(&n.address)?))).collect()
 }
 
-/// Renews this node's certificate before it ends.
+/// Renews this node's certificate before it expires.
 async fn renew_certificate(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut said = String::new();
     loop {
@@ -460,7 +469,7 @@ async fn renew_certificate(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// What the data thread's engine has to say.
+/// Handles reports from the engine on the data thread.
 async fn handle_reports(
     shared: Arc<Shared>,
     mut reports: mpsc::UnboundedReceiver<Report>,
@@ -468,11 +477,12 @@ async fn handle_reports(
     freed: mpsc::UnboundedSender<(SegmentKey, DiskId)>,
 ) -> anyhow::Result<()> {
     let mut registrations = sessions::Registrations::default();
-    // Ends with the data thread: a node that owns segments and serves nobody must not look alive.
+    // The loop ends when the data thread exits, and the error below then stops the daemon. A node that owns
+    // segments but cannot serve them must not appear alive.
     while let Some(report) = reports.recv().await {
         match report {
             Report::Propose { number, command } => {
-                // Its task runs for as long as this one.
+                // The receiving task lives as long as this task, so the send cannot fail.
                 let _ = proposals.send((number, command));
             }
             Report::RefreshMap => drop(tokio::spawn(fetch_map_for_engine(shared.clone()))),
@@ -525,7 +535,8 @@ async fn fetch_map_for_engine(shared: Arc<Shared>) {
     let found = newest.is_some();
     match newest {
         Some(map) => shared.data.input(Input::Map(map)),
-        // Who still needs it asks again at once.
+        // The control plane did not reply. Wait before telling the engine, which retries immediately if it
+        // still needs the map.
         None => tokio::time::sleep(RETRY_DELAY).await,
     }
     shared.data.input(Input::MapRefreshDone { found });

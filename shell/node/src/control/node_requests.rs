@@ -1,4 +1,4 @@
-//! What nodes ask each other for the API, and what they answer.
+//! Requests and replies that nodes exchange outside consensus, mostly to serve the API.
 
 use super::api::{NodeBackend, stats};
 use super::check::{self, SegmentCheckResult};
@@ -20,65 +20,66 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// What one node's API asks of another node. As JSON: both ends may be of different versions for a while.
+/// A request from one node to another. Encoded as JSON, because the nodes may run different versions during
+/// an upgrade.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum NodeRequest {
-    /// Its sessions, resyncs, and the disks that it prepares.
+    /// Requests the node's `NodeReport`.
     Report,
-    /// To check a segment that it owns.
+    /// Checks a segment that the node owns.
     Check(SegmentKey),
-    /// To put a fence against a session into the log of a segment that it owns.
+    /// Writes a session fence to the log of a segment that the node owns.
     Fence { segment: SegmentKey, gateway: GatewayId, session: SessionId },
-    /// Whether the initiator of a session that it has is still there.
+    /// Queries whether the initiator of one of the node's sessions is still alive.
     AskInitiator { gateway: GatewayId, session: SessionId },
-    /// To hand over and stop.
+    /// Makes the node hand over its segments and stop.
     Stop,
-    /// Whom it takes for members of the cluster.
+    /// Requests the cluster members according to the node's map.
     Members,
-    /// The admin token that counts.
+    /// Requests the current admin token.
     AdminToken,
-    /// To begin a virtual machine anew, as its reset button does.
+    /// Resets a VM, like a hardware reset button.
     ResetVm { process: ProcessId },
-    /// To have the file systems of a guest stand still for so long.
+    /// Freezes a guest's file systems for `seconds`.
     FreezeVm { process: ProcessId, seconds: u64 },
-    /// To let them go on.
+    /// Thaws a guest's file systems.
     ThawVm { process: ProcessId },
-    /// What it has on record.
+    /// Requests the node's recorded history for `holdfast why`.
     Past(why::HistoryRequest),
-    /// What it had to do, by its record.
+    /// Requests load statistics from the node's flight recorder.
     Stats(holdfast_recorder::StatsRequest),
-    /// What is in its event log.
+    /// Requests entries from the node's event log.
     Events(LogQuery),
-    /// What only its host knows.
+    /// Requests the host's clock and certificate expiry.
     Host,
 }
 
-/// How long the report of another node is waited for; what it would say is left out then.
+/// Timeout for another node's report. After the timeout, that node's data is omitted.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum NodeAnswer {
     Report(NodeReport),
-    /// None: it does not own the segment.
+    /// The result of a segment check. `None` if the node does not own the segment.
     Checked(Option<SegmentCheckResult>),
-    /// Whether the fence is committed.
+    /// True if the fence is committed.
     Fenced(bool),
-    /// None: that is not known yet.
+    /// Whether the initiator is alive, or `None` if that is not known yet.
     IsThere(Option<bool>),
     Stopping,
     Members(Roster),
-    /// None: it does not have it.
+    /// The current admin token. `None` if the node does not have it.
     AdminToken(Option<String>),
-    /// None: done; else why not.
+    /// `None` on success, otherwise the error message.
     VmReset(Option<String>),
-    /// How many file systems stand still or go on, or why none does.
+    /// The number of frozen or thawed file systems, or an error message.
     VmFrozen(Result<u64, String>),
     Past(why::HistoryReply),
-    /// None: its record cannot be read.
+    /// Load statistics for each time step. `None` if the flight recorder cannot be read.
     Stats(Option<Vec<holdfast_recorder::Sums>>),
-    /// None: its log cannot be read.
+    /// The requested events. `None` if the event log cannot be read.
     Events(Option<Vec<Event>>),
-    /// The time by its clock, and when its certificate ends, in seconds since 1970.
+    /// The host's clock in Unix milliseconds, and its certificate expiry in Unix seconds.
     Host {
         clock_ms: u64,
         certificate_ends: u64,
@@ -94,12 +95,12 @@ pub(crate) struct NodeReport {
     pub(super) preparing: Vec<PreparingDisk>,
     #[serde(default)]
     pub(super) vms: Vec<ProcessReport>,
-    /// How far its tasks are.
+    /// Progress of the node's tasks, by task ID.
     #[serde(default)]
     pub(super) tasks: Vec<(u64, Progress)>,
 }
 
-/// A resync that a node's owner drives.
+/// A resync of a segment that the reporting node owns.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Resync {
     pub(super) segment: SegmentKey,
@@ -107,7 +108,7 @@ pub(crate) struct Resync {
     pub(super) progress: ResyncProgress,
 }
 
-/// Answers another node's API.
+/// Handles an encoded `NodeRequest` and returns the encoded `NodeAnswer`.
 pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
     let answer = match serde_json::from_slice(&request) {
         Ok(NodeRequest::Report) => NodeAnswer::Report(report(shared).await),
@@ -154,7 +155,7 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
     serde_json::to_vec(&answer).unwrap_or_default().into()
 }
 
-/// What a node gets that is to be told nothing.
+/// Returns the reply for a removed node, which must not receive any information.
 pub fn refusal_reply() -> Bytes {
     serde_json::to_vec(&NodeAnswer::NotUnderstood).unwrap_or_default().into()
 }
@@ -201,7 +202,8 @@ async fn report(shared: &Shared) -> NodeReport {
     }
 }
 
-/// Has the owner of a segment fence a session. False: not done yet, ask again.
+/// Requests a session fence from the owner of a segment. Returns false if the fence is not committed yet and
+/// the caller must retry.
 pub async fn fence(shared: &Arc<Shared>, owner: NodeId, segment: SegmentKey, target: FenceTarget) -> bool {
     let FenceTarget { gateway, session } = target;
     let answer =
@@ -209,7 +211,8 @@ pub async fn fence(shared: &Arc<Shared>, owner: NodeId, segment: SegmentKey, tar
     matches!(answer, Ok(NodeAnswer::Fenced(true)))
 }
 
-/// Asks the node of a session whether its initiator is still there. None: it does not know yet, or does not answer.
+/// Asks the node that serves a session whether the initiator is still alive. Returns `None` if the node does
+/// not know yet or does not reply.
 pub async fn is_initiator_alive(shared: &Arc<Shared>, target: FenceTarget) -> Option<bool> {
     let FenceTarget { gateway, session } = target;
     let backend = NodeBackend::new(shared);
@@ -219,7 +222,7 @@ pub async fn is_initiator_alive(shared: &Arc<Shared>, target: FenceTarget) -> Op
     }
 }
 
-/// Whether a node's daemon runs and answers.
+/// Returns true if the node's daemon replies to a request.
 pub async fn is_responsive(shared: &Arc<Shared>, node: NodeId) -> bool {
     NodeBackend::new(shared).fetch_report(node).await.is_some()
 }
@@ -244,7 +247,7 @@ impl NodeBackend {
         })
     }
 
-    /// What a node answers within that time. One that is down is not asked.
+    /// Sends a request unless `map` shows the node as down. Returns `None` if no reply arrives in time.
     pub(super) async fn call_node_if_up(
         &self,
         map: &ClusterMap,
@@ -259,7 +262,7 @@ impl NodeBackend {
         }
     }
 
-    /// Who has just stopped to answer is not waited for.
+    /// Fetches a node's report. The timeout avoids a long wait for a node that has just failed.
     pub(super) async fn fetch_report(&self, node: NodeId) -> Option<NodeReport> {
         let answer = self.call_node(node, &NodeRequest::Report);
         match tokio::time::timeout(REPORT_TIMEOUT, answer).await {

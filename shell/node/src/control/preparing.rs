@@ -1,6 +1,8 @@
-//! Disks that are about to be in the map: a node writes a new one once before control counts on it, which takes from
-//! a moment to a minute. A volume that lacks such a disk is made when the disk is there, so that nobody who sets up a
-//! cluster has to know of it. Only the node itself knows what it prepares, so all that run are asked.
+//! Tracks disks that are being prepared and are not in the cluster map yet.
+//!
+//! A node fills parts of a new disk file with zeros before registering it, which can take up to a minute.
+//! Volume creation waits for these disks if it needs them, so operators can ignore this step. Only the node
+//! itself knows which disks it is preparing, so all running nodes are queried.
 
 use super::Shared;
 use super::api::{NodeBackend, api_error};
@@ -15,37 +17,38 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a volume waits for disks that are being prepared.
+/// Maximum time that volume creation waits for disks being prepared.
 const WAIT_FOR_DISKS: Duration = Duration::from_secs(40);
-/// How long it waits for nodes that may prepare some and do not answer.
+/// Maximum time that volume creation waits for unreachable nodes that may be preparing disks.
 const WAIT_FOR_NODES: Duration = Duration::from_secs(10);
-/// Between looks at what is being prepared.
+/// Interval between polls of the disks being prepared.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-// Whoever asked is to hear why, and a last attempt takes some seconds where control is slow.
+// Volume creation must stop waiting for disks early enough to reply before the API client times out. The
+// extra 15 seconds allow for a final proposal on a slow control plane.
 const _: () = assert!(WAIT_FOR_DISKS.as_secs() + 15 <= ANSWER_TIMEOUT.as_secs());
 
-/// A disk that its node prepares.
+/// A disk that a node is preparing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparingDisk {
-    /// The node.
     pub node: NodeId,
-    /// Where it is there.
+    /// Path of the disk on its node.
     pub path: PathBuf,
-    /// The pool that it will be in.
+    /// The pool to which the disk will be added.
     pub pool: String,
 }
 
-/// What a volume that lacks disks may wait for.
+/// The disks and nodes that volume creation may wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ExpectedDisks {
     disks: Vec<PreparingDisk>,
-    /// Nodes that do not answer and have no disk yet. One that joined a moment ago may be taken for dead while it is busy.
+    /// Nodes that are down and have no disk yet. They may still be preparing one, because a node that has
+    /// just joined can be declared down while it is only busy.
     silent: Vec<NodeId>,
 }
 
 impl ExpectedDisks {
-    /// Until when it is waited for, of a volume that was asked for then.
+    /// Returns the time until which a volume creation that began at `asked` waits for these disks and nodes.
     fn deadline(&self, asked: Instant) -> Instant {
         match (self.disks.is_empty(), self.silent.is_empty()) {
             (true, true) => asked,
@@ -55,7 +58,7 @@ impl ExpectedDisks {
     }
 }
 
-/// Those of this node: what `disk add` is at, and what is left of the first run.
+/// Returns the disks that this node is preparing, for `disk add` or for its first start.
 pub(super) fn local_disks(shared: &Shared) -> Vec<PreparingDisk> {
     let added = shared.adding.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
     let map = shared.map();
@@ -68,7 +71,8 @@ pub(super) fn local_disks(shared: &Shared) -> Vec<PreparingDisk> {
 }
 
 impl NodeBackend {
-    /// Proposes a new volume, and again when a disk that it may have lacked is there.
+    /// Proposes a command that creates volumes. If disks are lacking, retries as the disks being prepared
+    /// become ready.
     pub(super) async fn propose_volume(
         &self,
         command: Command,
@@ -86,8 +90,9 @@ impl NodeBackend {
             if !answer.as_ref().is_err_and(lacks_disks) {
                 return answer.map_err(api_error);
             }
-            // A disk that has become ready since is listed no more. Thus only a list that stays the same means that
-            // nothing has changed.
+            // Propose again whenever the list of disks being prepared changes. An empty list alone is no
+            // reason to give up, because a disk may have become ready just after the proposal. Only equal
+            // lists before and after a proposal prove that nothing changed.
             let mut listed = self.being_prepared(pool).await;
             while before.as_ref() == Some(&listed) && Instant::now() < listed.deadline(asked) {
                 sleep(POLL_INTERVAL).await;
@@ -104,7 +109,7 @@ impl NodeBackend {
         }
     }
 
-    /// The disks of a pool that any node prepares, or may prepare.
+    /// Returns the disks being prepared for `pool`, and the unreachable nodes that may be preparing more.
     async fn being_prepared(&self, pool: &str) -> ExpectedDisks {
         let map = self.0.newest_map().await;
         let all = self.prepared_by(&map, |_| true).await;
@@ -115,23 +120,22 @@ impl NodeBackend {
         }
     }
 
-    /// The disks that these nodes prepare.
+    /// Returns the disks being prepared on the nodes that `is_asked` selects.
     async fn prepared_by(&self, map: &ClusterMap, is_asked: impl Fn(&Node) -> bool) -> Vec<PreparingDisk> {
-        // One that has just joined is not known to be up yet.
+        // Also query nodes that have just joined (incarnation 0), although they are not marked as up yet.
         let may_prepare = |n: &&Node| (n.state.is_responsive() || n.incarnation.0 == 0) && is_asked(n);
         let asked = map.nodes.values().filter(may_prepare).map(|n| self.fetch_report(n.id));
         let reports = futures::future::join_all(asked).await.into_iter().flatten();
         reports.flat_map(|r| r.preparing).collect()
     }
 
-    /// Every disk that is not in the map yet, as the list of all disks has it.
+    /// Returns the API representation of all disks that are still being prepared.
     pub(super) async fn preparing_disks(&self, map: &ClusterMap) -> Vec<Disk> {
         let prepared = self.prepared_by(map, |_| true).await;
         prepared.iter().filter(|d| !is_known(map, d)).map(to_api_disk).collect()
     }
 
-    /// What the cluster waits for whose nodes have no disk yet. Others that are asked for their state are not asked for
-    /// this as well.
+    /// Returns the disks being prepared on nodes that have no disk yet. Other nodes are not queried.
     pub(super) async fn preparing_first_disks(&self, map: &ClusterMap) -> Vec<(NodeId, String)> {
         let prepared = self.prepared_by(map, |n| map.disks_of(n.id).next().is_none()).await;
         let to_come = prepared.iter().filter(|d| !is_known(map, d));
@@ -139,7 +143,8 @@ impl NodeBackend {
     }
 }
 
-/// Its node may have said so a moment before it was done.
+/// Returns true if the cluster map already has this disk. A node may finish preparing a disk just after
+/// reporting it as being prepared.
 fn is_known(map: &ClusterMap, disk: &PreparingDisk) -> bool {
     map.disks_of(disk.node).any(|d| d.serves() && disk.path == Path::new(&d.path))
 }
@@ -154,7 +159,7 @@ fn to_api_disk(disk: &PreparingDisk) -> Disk {
     }
 }
 
-/// Whether one more disk may be all that it takes.
+/// Returns true if an additional disk could make the rejected command succeed.
 fn lacks_disks(error: &ProposeError) -> bool {
     use CommandError::{NotEnoughDisks, PoolTooSmall};
     matches!(error, ProposeError::Rejected(NotEnoughDisks { .. } | PoolTooSmall { .. }))

@@ -1,6 +1,7 @@
-//! What owners on this node propose to control, and what copies on it have freed. A stop hands every segment over at once, a takeover
-//! activates every segment at once, and a volume is deleted with all of its segments: what is there when a proposal is made
-//! goes along in it, so that hundreds of segments cost a few rounds of consensus and not hundreds.
+//! Batches the proposals of this node's segment owners, and the reports of freed copies.
+//!
+//! A node shutdown, a takeover or a volume deletion affects many segments at once. Queued commands are
+//! combined into one proposal, so hundreds of segments need only a few consensus rounds.
 
 use super::Shared;
 use futures::future::BoxFuture;
@@ -11,13 +12,14 @@ use holdfast_types::{DiskId, SegmentCommand, SegmentCommandResult, SegmentKey};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// The most commands of one proposal. Far below what one may be long.
+/// Maximum number of commands per proposal. A full batch is far below the size limit for proposals.
 const MAX_BATCH: usize = 256;
 
-/// An owner's proposal, and the number that its answer carries.
+/// A request ID for matching the reply, and an owner's command.
 pub type Proposal = (u64, SegmentCommand);
 
-/// Proposes what comes. Several proposals may be under way: each command is a compare-and-set.
+/// Proposes queued commands in batches. Several batches may be in flight at once. Reordering them is safe,
+/// because each command is a compare-and-set.
 pub async fn run(
     shared: Arc<Shared>,
     mut proposals: mpsc::UnboundedReceiver<Proposal>,
@@ -39,7 +41,7 @@ pub async fn run(
     Ok(())
 }
 
-/// Tells control of copies that are gone from this node's disks.
+/// Reports copies that were freed on this node's disks to the control plane.
 pub async fn run_freed(
     shared: Arc<Shared>,
     mut freed: mpsc::UnboundedReceiver<(SegmentKey, DiskId)>,
@@ -48,7 +50,7 @@ pub async fn run_freed(
     while freed.recv_many(&mut together, MAX_BATCH).await > 0 {
         let commands =
             together.drain(..).map(|(segment, disk)| SingleCommand::SegmentFreed { segment, disk });
-        // What is not known to control is freed again when the disk is next opened.
+        // Only warn on failure. Copies whose report is lost are freed again when their disk is next opened.
         if let Err(error) = shared.propose_until_done(Command::Batch(commands.collect())).await {
             tracing::warn!(%error, "control does not know of copies that were freed");
         }

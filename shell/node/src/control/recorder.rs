@@ -1,4 +1,4 @@
-//! The flight recorder's view of this node: what heartbeats say of the others, and which disks are ours.
+//! Connects the flight recorder to this node's heartbeat data and disk list.
 
 use super::Shared;
 use super::heartbeat::Heartbeats;
@@ -11,7 +11,8 @@ use std::sync::mpsc::Receiver;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
-/// A ring has 64 MiB: whoever asks often waits, and takes no more memory.
+/// Semaphore that allows one reader of the flight recorder at a time, because each reader loads the whole 64
+/// MiB file.
 static READERS: Semaphore = Semaphore::const_new(1);
 
 struct Node {
@@ -21,7 +22,9 @@ struct Node {
     notes: Receiver<Vec<RecordData>>,
 }
 
-/// Records what becomes of this host, with those notes of others, for as long as the answer lives. A node that cannot goes on without.
+/// Starts the flight recorder, which runs until the returned handle is dropped. Besides its own samples, it
+/// stores the records that arrive on `notes`. Returns `None` on failure; the node then runs without a
+/// recorder.
 pub fn start(shared: &Shared, notes: Receiver<Vec<RecordData>>) -> Option<Recorder> {
     let (heartbeats, map) = (shared.heartbeats.clone(), shared.control.map());
     let node = Node { node: shared.node, heartbeats, map, notes };
@@ -29,7 +32,7 @@ pub fn start(shared: &Shared, notes: Receiver<Vec<RecordData>>) -> Option<Record
     started.inspect_err(|error| tracing::warn!(%error, "the flight recorder does not start")).ok()
 }
 
-/// What somebody makes of this host's record. None: it cannot be read.
+/// Calls `with` on the contents of the recorder's ring file. Returns `None` if the file cannot be read.
 pub async fn read<T: Send + 'static>(
     shared: &Shared,
     with: impl FnOnce(&[u8]) -> T + Send + 'static,
@@ -37,7 +40,7 @@ pub async fn read<T: Send + 'static>(
     let path = shared.dir.recorder();
     let reader = READERS.acquire().await.ok()?;
     let read = move || {
-        // Until it has been read, whoever may have given it up.
+        // Hold the permit until the read finishes, even if the caller is cancelled.
         let _reader = reader;
         Some(with(&std::fs::read(path).ok()?))
     };

@@ -1,6 +1,8 @@
-//! Tells the event log who was not let in and who does not let this node in: an expired certificate, a host of
-//! another cluster, another version. At once when it begins, and then seldom, for what dials does so many times a
-//! second. What merely is no peer (a port scan, a probe that hangs up) is a number on the page of metrics.
+//! Logs refused connections in both directions, for example due to an expired certificate, another cluster or
+//! another version.
+//!
+//! The first refusal is logged immediately. Later ones are rate-limited, because peers reconnect many times
+//! per second. Port scans and probes that hang up are only counted in the metrics.
 
 use super::Shared;
 use super::events::Events;
@@ -11,12 +13,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between two events about the same thing.
+/// Minimum interval between two events with the same cause.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
-/// Between looks at which browsers were refused.
+/// Interval between checks for refused browser requests.
 const BROWSER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs for ever.
+/// Logs refused incoming connections. Never returns.
 pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut told = LoggedRefusals::default();
     loop {
@@ -30,7 +32,7 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// The same for browsers: cookies that nobody here signed, and pages of other servers that ask with somebody's session.
+/// Logs refused browser requests: forged session cookies and cross-site requests. Never returns.
 pub async fn report_browsers(shared: Arc<Shared>) -> anyhow::Result<()> {
     let (mut when, mut untold) = (RateLimiter::default(), BTreeMap::new());
     loop {
@@ -50,10 +52,10 @@ pub async fn report_browsers(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// When something was last told.
+/// Rate limiter that allows one event per key in each `LOG_INTERVAL`.
 struct RateLimiter<K>(BTreeMap<K, Instant>);
 
-// Derived, it would ask for a default of K.
+// A derived implementation would require `K: Default`.
 impl<K> Default for RateLimiter<K> {
     fn default() -> Self {
         Self(BTreeMap::new())
@@ -61,7 +63,7 @@ impl<K> Default for RateLimiter<K> {
 }
 
 impl<K: Ord> RateLimiter<K> {
-    /// Whether it may be told now; it is then taken for told.
+    /// Returns true if an event for `what` may be logged, and then restarts its interval.
     fn try_acquire(&mut self, now: Instant, what: K) -> bool {
         let due = self.0.get(&what).is_none_or(|at| now - *at >= LOG_INTERVAL);
         if due {
@@ -71,16 +73,16 @@ impl<K: Ord> RateLimiter<K> {
     }
 }
 
-/// What the event log was told of refused connections.
+/// Record of the refused connections that were already logged.
 #[derive(Default)]
 struct LoggedRefusals {
     limiter: RateLimiter<RefusalReason>,
-    /// How many it knows of.
+    /// Number of connections logged so far, by reason.
     known: BTreeMap<RefusalReason, u64>,
 }
 
 impl LoggedRefusals {
-    /// How many connections the log does not know of, if it is to be told now.
+    /// Returns the number of unlogged refusals and marks them as logged. Returns `None` if no event is due.
     fn take_unlogged(&mut self, now: Instant, refusal: RefusalReason, refused: RefusalStats) -> Option<u64> {
         if matches!(refusal, RefusalReason::NotHoldfast | RefusalReason::TooSlow | RefusalReason::Closed) {
             return None;
@@ -95,19 +97,19 @@ impl LoggedRefusals {
     }
 }
 
-/// Tells the event log of nodes that do not let this one in, or are not the nodes that were meant.
+/// Rate-limited logger for outgoing connections that the peer rejected or that reached the wrong node.
 pub struct ConnectFailureLog {
     events: Events,
     limiter: Mutex<RateLimiter<NodeId>>,
 }
 
 impl ConnectFailureLog {
-    /// Nothing was told yet.
     pub fn new(events: Events) -> Self {
         Self { events, limiter: Mutex::default() }
     }
 
-    /// A connection did not come about. That a node is silent is the failure detector's to say.
+    /// Logs a failed connection if it was rejected or reached the wrong node. Ignores other errors, because
+    /// the failure detector already reports unresponsive nodes.
     pub fn report(&self, to: NodeId, error: &ConnectError) {
         let refused = matches!(error, ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. });
         let mut told = self.limiter.lock().unwrap_or_else(|e| e.into_inner());

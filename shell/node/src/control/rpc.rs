@@ -1,6 +1,8 @@
-//! Requests to other nodes and their answers, over a control connection to each: consensus, forwarded
-//! proposals, and what one node's API asks of another. A frame's header is the request's number and kind, its
-//! payload the request or the answer.
+//! RPC between nodes, over one control connection per peer. It carries consensus messages, forwarded
+//! proposals and `NodeRequest`s.
+//!
+//! A frame's header holds the request ID and, in a request, the kind. The payload is the request or the
+//! reply.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -15,19 +17,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// How long an answer of consensus may take; it has shorter terms of its own.
+/// Timeout for a consensus request. The consensus library has shorter timeouts of its own.
 const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an answer of a node may take: the check of a segment reads all of it, on every copy.
+/// Timeout for a `NodeRequest`. It is long because a segment check reads every copy in full.
 const NODE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Requests of one peer that are answered at once; more wait in the socket.
+/// Maximum number of concurrently served requests per peer. Further requests wait in the socket.
 const MAX_IN_FLIGHT: usize = 256;
 
-/// What a request is about.
+/// The service to which a request is addressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RpcKind {
-    /// Of the consensus library's adapter.
+    /// A request for the consensus adapter.
     Consensus,
-    /// Of another node's API.
+    /// A `NodeRequest`.
     Node,
 }
 
@@ -43,7 +45,7 @@ impl RpcKind {
     }
 }
 
-/// Calls other nodes. Cheap to clone.
+/// Client for requests to other nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct RpcClient(Arc<Inner>);
 
@@ -57,7 +59,7 @@ struct Peer {
     requests: mpsc::Sender<Request>,
 }
 
-/// Where an answer goes.
+/// Channel that delivers a reply to the waiting caller.
 type ReplySender = oneshot::Sender<Result<Bytes, TransportFault>>;
 
 struct Request {
@@ -67,12 +69,12 @@ struct Request {
 }
 
 impl RpcClient {
-    /// A caller that has no connection yet.
+    /// Creates a client. Connections are opened on first use.
     pub fn new(identity: Identity) -> Self {
         Self(Arc::new(Inner { identity, peers: Mutex::default() }))
     }
 
-    /// Asks a node and waits for its answer.
+    /// Sends a request to a node and waits for the reply.
     pub async fn request(
         &self,
         to: NodeId,
@@ -127,8 +129,8 @@ impl Transport for RpcClient {
     }
 }
 
-/// Connects when there is something to ask; ends when the connection does, or another way leads there, with what was
-/// asked answered.
+/// Connects to a peer on the first request, then sends requests and delivers replies. Returns when the
+/// connection closes or the route changes, which fails all pending requests.
 async fn run_peer(
     identity: Identity,
     to: NodeId,
@@ -161,7 +163,7 @@ async fn run_peer(
             number += 1;
             {
                 let mut waiting = waiting.lock().unwrap_or_else(|e| e.into_inner());
-                // Those that gave up leave their place.
+                // Drop the entries of callers that stopped waiting.
                 waiting.retain(|_, answer| !answer.is_closed());
                 waiting.insert(number, request.answer);
             }
@@ -188,7 +190,7 @@ fn fail_queued(first: Request, mut requests: mpsc::Receiver<Request>, error: &Co
     }
 }
 
-/// Answers requests that arrive on a control connection, until it ends.
+/// Serves requests on an incoming control connection until it closes.
 pub async fn serve<F>(from: NodeId, stream: NodeStream, answer: F)
 where
     F: Fn(NodeId, RpcKind, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync + 'static,
@@ -213,7 +215,7 @@ where
         let (reply, answers) = (answer(from, kind, frame.payload), answers.clone());
         tokio::spawn(async move {
             let payload = reply.await;
-            // A peer that is gone wants no answer.
+            // The peer may have disconnected; ignore the error.
             let _ = answers.send((header, payload)).await;
             drop(permit);
         });

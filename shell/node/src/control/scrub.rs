@@ -1,9 +1,11 @@
-//! The scrub: every segment that this node owns is read from the disks of all its copies and compared once in a period,
-//! so that a block that nobody reads does not rot on one copy until the others are gone. It is the same comparison as
-//! `volume check`, one segment at a time and slowly; what it finds is healed where a copy is good, and is an event.
+//! Background scrub. Once per period, it reads and compares all copies of every segment that this node owns.
 //!
-//! What is kept over a restart is up to when all that was due is done. A node that was away catches up, one period at
-//! most.
+//! Scrubbing finds corruption in rarely read blocks while good copies still exist. It runs the same
+//! comparison as `volume check`, but throttled and one segment at a time. Bad blocks are logged as events,
+//! and repaired if a good copy exists.
+//!
+//! The node persists the time up to which all due scrubs are complete. After downtime, it catches up on at
+//! most one period.
 
 use super::{Shared, check::check_local, unix_seconds};
 use crate::config::ScrubState;
@@ -13,26 +15,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Between extents that hold something: 20 MiB a second of each disk at most.
+/// Delay between non-empty extents, which limits the scrub to 20 MiB/s per disk.
 const PACE: Pace = Pace::from_millis(50);
-/// The same for a node that owns more than it can read so slowly, and is behind by a tenth of a period.
+/// Shorter delay between non-empty extents, used to catch up when a segment is overdue by more than a tenth
+/// of the scrub period.
 const PACE_BEHIND: Pace = Pace::from_millis(10);
-/// The longest time between looks at what is due, and the shortest.
+/// Maximum interval between checks for segments that are due.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What this node has scrubbed since it started.
+/// Scrub totals of this node since the daemon started.
 #[derive(Debug, Default)]
 pub struct ScrubCounters {
-    /// Segments.
     pub segments: AtomicU64,
-    /// Bytes of one copy each.
+    /// Bytes compared, counting one copy of each segment.
     pub bytes: AtomicU64,
-    /// Blocks of a copy that were not as they should be.
+    /// Number of bad blocks found, counted per copy.
     pub findings: AtomicU64,
 }
 
-/// Runs for as long as this node does.
+/// Scrubs segments as they become due. Runs until the node stops.
 pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let every = shared.scrub_every.as_secs();
     if every == 0 {
@@ -53,12 +55,13 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         if through < earliest {
             shared.events.scrub_behind(earliest.0 - through.0);
         }
-        // Not later than now, should the clock have been set back.
+        // Catch up on at most one scrub period. The upper bound `now` matters if the clock was set back.
         through = through.clamp(earliest, now);
         let due = due_for_scrub(&shared.map(), shared.node, through, now, every);
         let any = !due.is_empty();
         for (at, segment) in due {
-            // None: another node owns it by now, and scrubs it when it is due again.
+            // Scrub faster if the segment is long overdue. If `check_local` returns `None`, another node has
+            // become the owner and will scrub the segment when it is next due.
             let behind = unix_seconds().0.saturating_sub(at.0) > every / 10;
             let pace = if behind { PACE_BEHIND } else { PACE };
             if let Some(checked) = check_local(&shared, segment, pace).await {
@@ -78,7 +81,8 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// What cannot be kept is scrubbed once more after a restart; no reason to end.
+/// Persists the scrub progress. A failure is only logged, because at worst some segments are scrubbed again
+/// after a restart.
 fn save_progress(shared: &Shared, through: UnixSeconds) {
     if let Err(error) = shared.dir.save_scrub(ScrubState { through_unix_seconds: through.0 }) {
         tracing::warn!(%error, "what was scrubbed cannot be kept");

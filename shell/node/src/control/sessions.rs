@@ -1,9 +1,10 @@
-//! Registers initiators' sessions with control and has what their initiators left behind fenced in the logs of the
-//! volume's segments, before the new one writes (replication.md R9, H13). A session waits for this as for
-//! anything else: without a limit.
+//! Registers initiator sessions with the control plane.
 //!
-//! Left behind are the earlier sessions of the same nexus, and of those under the initiator's other ISIDs the ones that nobody
-//! uses any more (docs/decisions/0034).
+//! Before a new session may write, its initiator's stale sessions are fenced in the log of every segment of
+//! the volume (replication.md R9, H13). As with all other I/O, the session waits without a timeout.
+//!
+//! Stale sessions are earlier sessions of the same nexus, and unused sessions under the initiator's other
+//! ISIDs (docs/decisions/0034).
 
 use super::{RETRY_DELAY, Shared, node_requests};
 use futures::StreamExt;
@@ -16,32 +17,35 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::AbortHandle;
 
-/// A volume of many segments shall not take long, and its first fences not the room of everybody else's requests.
+/// Maximum number of segments in which a session is fenced concurrently. The limit keeps fencing fast on
+/// large volumes without crowding out other requests.
 const MAX_CONCURRENT_FENCES: usize = 32;
-/// A session of which nobody says for so long that its initiator is there counts as left. A node that stands still is declared
-/// down well before.
+/// Time after which a session counts as stale unless its node confirms that the initiator is alive. A hung
+/// node is declared down much sooner.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// A node that has not answered by then is asked again, if it is not down.
+/// Timeout for asking a node whether the initiator of a session is alive. The query is retried unless the
+/// node is down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What is asked of control for sessions, one thing at a time for each nexus and volume: an initiator may log in and hang up
-/// again and again while there is no quorum.
+/// Session requests in flight to the control plane, at most one per nexus and volume. Without this limit, an
+/// initiator that keeps reconnecting during a loss of quorum would pile up tasks.
 #[derive(Default)]
 pub struct Registrations {
     in_flight: HashMap<(String, VolumeId), (SessionId, AbortHandle)>,
-    /// Whoever ends a session has it. They are in no hurry, and only one of them asks again and again.
+    /// Lock that serialises `EndSession` proposals. They are not urgent, so only one retries at a time.
     end_lock: Arc<Mutex<()>>,
 }
 
 impl Registrations {
-    /// Registers a session. What is still under way for an earlier one of its nexus is void.
+    /// Starts registering a session, and cancels any request for an earlier session of the same nexus.
     pub fn begin(&mut self, shared: &Arc<Shared>, connection: ConnectionId, registration: Registration) {
         let (nexus, session) = ((registration.nexus.clone(), registration.volume), registration.session);
         let task = tokio::spawn(register(shared.clone(), connection, registration));
         self.replace_task(nexus, session, task.abort_handle());
     }
 
-    /// Control may forget a session that ended with nothing under way. One that was superseded meanwhile need not be forgotten.
+    /// Reports to the control plane that a session ended with no I/O in flight. Does nothing if a newer
+    /// session has superseded it.
     pub fn end(&mut self, shared: &Arc<Shared>, registration: Registration) {
         let Registration { nexus, volume, gateway, session, .. } = registration;
         let key = (nexus.clone(), volume);
@@ -64,7 +68,8 @@ impl Registrations {
     }
 }
 
-/// Registers a session, or renews its registration, then tells the engine that it may write, or that its initiator went elsewhere.
+/// Registers or renews a session. Then notifies the engine that the session may write, or that its initiator
+/// has moved elsewhere.
 async fn register(shared: Arc<Shared>, connection: ConnectionId, registration: Registration) {
     let moved = || shared.data.input(Input::SessionMoved(connection));
     let Registration { nexus, volume, gateway, session, seen, renews } = registration.clone();
@@ -74,9 +79,11 @@ async fn register(shared: Arc<Shared>, connection: ConnectionId, registration: R
     };
     let Ok(CommandResult::Fence(targets)) = shared.propose_until_done(command).await else { return moved() };
     let (key, me) = (SessionKey { nexus: nexus.clone(), volume }, FenceTarget { gateway, session });
-    // What earlier sessions left under way may be for any segment that there was when this one was registered.
+    // Fetch the latest map, so that no segment is missed when earlier sessions are fenced below. Their
+    // in-flight writes may target any segment that existed when this session was registered.
     let map = shared.wait_for_newest_map().await;
-    // One that is renewed was checked when it was registered, and its initiator has been nowhere else since.
+    // Find the initiator's other sessions to this volume, so that stale ones can be fenced. Skip this for a
+    // renewal: the first registration did it, and the initiator has not logged in elsewhere since.
     let beside =
         if renews.is_none() { SiblingSessions::find(&map, &key, seen) } else { SiblingSessions::default() };
     if beside.is_overtaken && !is_in_use(&shared, me).await {
@@ -98,7 +105,7 @@ async fn register(shared: Arc<Shared>, connection: ConnectionId, registration: R
     shared.data.input(Input::SessionRegistered { connection, registration });
 }
 
-/// Of an initiator's sessions, those that it does not use any more, or whose node does not answer.
+/// Returns the sessions that the initiator no longer uses, or whose node does not reply.
 async fn stale_sessions(
     shared: &Arc<Shared>,
     sessions: BTreeMap<SessionKey, Vec<FenceTarget>>,
@@ -111,7 +118,8 @@ async fn stale_sessions(
     futures::future::join_all(sessions.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-/// Whether a session's initiator is still at the other end of it. Its node is asked for as long as it is up and does not know.
+/// Returns true if the session's initiator is still alive. Polls the session's node until it gives a definite
+/// reply or goes down.
 async fn is_in_use(shared: &Arc<Shared>, session: FenceTarget) -> bool {
     while shared.map().nodes.get(&session.gateway.node).is_some_and(|n| n.state.is_responsive()) {
         let answer =
@@ -125,17 +133,19 @@ async fn is_in_use(shared: &Arc<Shared>, session: FenceTarget) -> bool {
     false
 }
 
-/// Whether the initiator of a session of this node is there; None: that is not known yet.
+/// Returns whether the initiator of a local session is alive, or `None` if that is not known yet.
 pub(super) async fn is_initiator_alive(shared: &Shared, target: FenceTarget) -> Option<bool> {
     let run = shared.map().nodes.get(&shared.node).map(|n| n.incarnation);
-    // An earlier daemon's sessions had the same numbers.
+    // Treat a session from before the daemon's last restart as dead. Do not look up its ID, because session
+    // IDs are reused after a restart.
     if run.is_none_or(|run| target.gateway.incarnation < run) {
         return Some(false);
     }
     shared.data.initiator_is_alive(target.session).await
 }
 
-/// Has control end a session that is fenced everywhere. It refuses where the volume was deleted, or a later login did it.
+/// Ends a fully fenced session in the cluster map. The control plane rejects this if the volume was deleted
+/// or a later login already ended the session.
 pub(super) async fn forget(shared: &Arc<Shared>, key: &SessionKey, target: FenceTarget) {
     let FenceTarget { gateway, session } = target;
     let SessionKey { nexus, volume } = key.clone();
@@ -145,7 +155,7 @@ pub(super) async fn forget(shared: &Arc<Shared>, key: &SessionKey, target: Fence
     }
 }
 
-/// Returns once all of these segments' logs have the fence.
+/// Fences `target` in all `segments`, and waits until every fence is committed.
 pub(super) async fn fence_everywhere(
     shared: &Arc<Shared>,
     segments: impl Iterator<Item = SegmentKey>,
@@ -155,7 +165,7 @@ pub(super) async fn fence_everywhere(
     futures::stream::iter(segments).for_each_concurrent(MAX_CONCURRENT_FENCES, fence).await;
 }
 
-/// Returns once the segment's log has the fence, or the segment is gone.
+/// Fences `target` in one segment, retrying until the fence is committed or the segment is deleted.
 pub(super) async fn fence(shared: &Arc<Shared>, segment: SegmentKey, target: FenceTarget) {
     loop {
         let map = shared.map();

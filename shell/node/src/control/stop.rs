@@ -1,9 +1,12 @@
-//! A planned stop, in the order in which nobody waits for it: ownership goes to other nodes, without a wait for
-//! leases; then the lead of the consensus group; then control is told that this node is gone, so that volumes with two
-//! copies go on with the other one before it is; then, when no write waits for this node's disks any more, everything
-//! is written back.
+//! Graceful shutdown. The steps are ordered so that no I/O has to wait for this node:
 //!
-//! What does not come about in time is left to failure detection, which loses nothing either.
+//! 1. Hand over segment ownership, so that the new owners need not wait for leases to expire.
+//! 2. Hand over the Raft leadership.
+//! 3. Report this node as down while it still serves I/O, so that two-copy volumes can continue with their
+//!    other copy.
+//! 4. Write back all data once no write depends on this node's disks.
+//!
+//! If a step times out, failure detection takes over. No data is lost in either case.
 
 use super::{Shared, vms};
 use holdfast_cluster::{Command, NodeState};
@@ -12,16 +15,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a clean stop may take before it becomes an unclean one.
+/// Timeout for the whole graceful shutdown, after which the daemon exits anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long ownership is handed over.
+/// Timeout for handing over segment ownership.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the others may take to do without this node's copies.
+/// Maximum time to wait until writes no longer need this node's copies.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between looks at how much is still owned.
+/// Interval between polls of the number of segments still owned.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Hands over what this node owns, writes everything back, and leaves consensus in order.
+/// Hands over this node's segments, writes back all data, and shuts down consensus.
 pub async fn stop(shared: &Shared) {
     let clean = async {
         let began = Instant::now();
@@ -47,7 +50,8 @@ pub async fn stop(shared: &Shared) {
     }
 }
 
-/// Tells control that this node is about to stop. False: nobody is there to take over.
+/// Reports to the control plane that this node is stopping. Returns false if no other node is up or the
+/// proposal fails.
 async fn announce(shared: &Shared) -> bool {
     let map = shared.map();
     let Some(node) = map.nodes.get(&shared.node) else { return false };
@@ -64,7 +68,8 @@ async fn hand_over(shared: &Shared) {
         if owned == 0 {
             return;
         }
-        // What was being activated, or had another grant under way, is asked for again.
+        // Request the handover again if the number of owned segments has not fallen. A segment cannot be
+        // handed over while an activation or another grant is in flight.
         if owned >= left {
             shared.data.input(Input::HandOver);
         }
@@ -73,7 +78,7 @@ async fn hand_over(shared: &Shared) {
     }
 }
 
-/// Says that this run has ended while it still answers, and waits until no write needs a copy of this node's.
+/// Reports this node as down while it still serves I/O, and waits until no write needs its copies.
 async fn release_copies(shared: &Shared) {
     let map = shared.map();
     let Some(node) = map.nodes.get(&shared.node) else { return };
@@ -83,6 +88,7 @@ async fn release_copies(shared: &Shared) {
     }
     let mut maps = shared.control.map();
     let gone = maps.wait_for(|map| !map.is_needed(shared.node));
-    // Where it stays needed, as with one copy, nobody can do anything.
+    // Continue the shutdown after the timeout, even if some segment still needs this node for its write
+    // quorum.
     let _ = timeout(RELEASE_TIMEOUT, gone).await;
 }

@@ -1,5 +1,6 @@
-//! Puts on record, minute by minute, what initiators had done by this node and what virtual machines took of it. All nodes do at the
-//! full minute of their clocks, so that theirs can be added up.
+//! Records this node's initiator I/O and VM load in the flight recorder once per minute.
+//!
+//! All nodes sample on the full minute of their wall clock, so that their records can be added up.
 
 use super::{Shared, unix_ms};
 use holdfast_engine::gateway::traffic::VolumeTraffic;
@@ -11,30 +12,31 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-/// So many find room in one note.
+/// Maximum number of volumes or VMs that fit into one flight recorder record.
 const MAX_PER_NOTE: usize = 32;
-/// So many minutes' notes wait for the recorder at most.
+/// Capacity of the queue to the flight recorder. Each entry holds the usage records of one minute.
 pub const QUEUE_LEN: usize = 8;
 
-/// Everything that was counted by a moment.
+/// A snapshot of the cumulative usage counters.
 #[derive(Default)]
 struct Totals {
     volumes: BTreeMap<VolumeId, VolumeTraffic>,
-    /// By their processes: with another one a machine counts anew. None: nobody has looked which there are.
+    /// VM load by process ID, because the counters start from zero in each new QEMU process. `None` until the
+    /// daemon has scanned the host for running VMs.
     vms: Option<BTreeMap<u64, (VmId, Load)>>,
 }
 
-/// Tells the recorder until this node stops.
+/// Sends usage records to the flight recorder every minute until the node stops.
 pub async fn record(shared: Arc<Shared>, recorder: SyncSender<Vec<RecordData>>) -> anyhow::Result<()> {
     let mut before = totals(&shared).await;
     loop {
         let minute = unix_ms() / MINUTE_MS;
-        // The clock may be set meanwhile.
+        // Sleep until the next full minute. Loop because the wall clock may be adjusted during the sleep.
         while unix_ms() / MINUTE_MS == minute {
             tokio::time::sleep(Duration::from_millis(MINUTE_MS - unix_ms() % MINUTE_MS)).await;
         }
         let now = totals(&shared).await;
-        // Without a recorder nobody listens.
+        // The recorder may not be running; ignore the error.
         let _ = recorder.try_send(notes(minute, &before, &now));
         before = now;
     }
@@ -54,7 +56,7 @@ async fn totals(shared: &Shared) -> Totals {
     }
 }
 
-/// What was done between two moments.
+/// Builds the flight recorder records for the usage between two snapshots.
 fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
     let volumes = now.volumes.iter().filter_map(|(volume, now)| {
         let before = before.volumes.get(volume).copied().unwrap_or_default();
@@ -69,7 +71,8 @@ fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
         };
         (io != Io::default()).then_some(VolumeUse { volume: volume.0, io })
     });
-    // Those that an earlier daemon started have counted for longer than a minute when they are found.
+    // Record no VM load if `before.vms` is `None`. Without earlier counters to subtract, a VM that outlived a
+    // daemon restart would show all its past load in this minute.
     let vms = before.vms.iter().flat_map(|before| now.vms.iter().flatten().map(move |now| (before, now)));
     let vms = vms.map(|(before, (process, (vm, now)))| {
         let before = before.get(process).map(|(_, load)| *load).unwrap_or_default();
@@ -86,7 +89,7 @@ fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
         .map(|uses| RecordData::Volumes { minute, uses: uses.to_vec() })
         .collect();
     if notes.is_empty() {
-        // That nothing was to do is worth knowing, too.
+        // Write an empty record to distinguish an idle minute from a minute without data.
         notes.push(RecordData::Volumes { minute, uses: Vec::new() });
     }
     notes.extend(vms.chunks(MAX_PER_NOTE).map(|uses| RecordData::Vms { minute, uses: uses.to_vec() }));

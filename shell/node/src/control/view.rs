@@ -1,4 +1,4 @@
-//! The cluster as the API shows it: made from the map, from consensus, and from what nodes say of their engines.
+//! Builds the API representation of the cluster from the cluster map, the consensus state and heartbeats.
 
 use super::Shared;
 use crate::config::Ports;
@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A node that was not heard for so long is silent. Ten heartbeats, as for the failure detector.
+/// Time without a heartbeat after which a node counts as silent. Equals ten heartbeats, as in the failure
+/// detector.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 fn node_state(state: NodeState) -> api_nodes::NodeState {
@@ -30,12 +31,10 @@ fn node_state(state: NodeState) -> api_nodes::NodeState {
     }
 }
 
-/// Every node.
 pub fn nodes(map: &ClusterMap, leader: Option<NodeId>) -> Vec<api_nodes::Node> {
     map.nodes.values().map(|n| node(map, n, leader)).collect()
 }
 
-/// One node.
 pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<NodeId>) -> api_nodes::Node {
     let owned = map.segments.values().filter(|s| s.granted.owner == node.id).count();
     let copies = map.segments.values().flat_map(|s| &s.members).filter(|r| r.node == node.id).count();
@@ -53,7 +52,6 @@ pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<Node
     }
 }
 
-/// One disk.
 pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
     let copies = map.segments.values().flat_map(|s| &s.members).filter(|r| r.disk == disk.id).count();
     disks::Disk {
@@ -77,7 +75,6 @@ pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
     }
 }
 
-/// Every pool.
 pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
     let pool = |name: &String| {
         let disks = || map.disks.values().filter(|d| d.pool == *name);
@@ -104,7 +101,7 @@ fn copy_state(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> CopySt
     }
 }
 
-/// One segment, without the progress of resyncs.
+/// Converts a segment to its API representation, without resync progress.
 pub fn segment(map: &ClusterMap, info: &SegmentInfo) -> volumes::Segment {
     let copy = |r: &ReplicaRef| volumes::SegmentCopy {
         node: r.node.0,
@@ -121,7 +118,6 @@ pub fn segment(map: &ClusterMap, info: &SegmentInfo) -> volumes::Segment {
     }
 }
 
-/// One volume.
 pub fn volume(map: &ClusterMap, volume: &holdfast_cluster::Volume) -> volumes::Volume {
     let health =
         map.segments_of(volume.id).map(|s| segment_health(map, s, volume.copies)).max().unwrap_or_default();
@@ -138,7 +134,8 @@ pub fn volume(map: &ClusterMap, volume: &holdfast_cluster::Volume) -> volumes::V
     }
 }
 
-/// Where each node serves a volume. A node on another host serves on that host's loopback.
+/// Returns the iSCSI and NBD URLs of a volume for each node. The URLs contain a loopback address, so they
+/// work only on that node's own host.
 pub fn urls(map: &ClusterMap, name: &str, ports: Ports) -> Vec<VolumeUrls> {
     let host = |address: &str| {
         let ip = address.parse::<SocketAddr>().map(|a| a.ip()).ok();
@@ -152,30 +149,31 @@ pub fn urls(map: &ClusterMap, name: &str, ports: Ports) -> Vec<VolumeUrls> {
     map.nodes.values().map(url).collect()
 }
 
-/// What a node knows that can reach no majority.
+/// This node's connectivity to the other nodes, based on received heartbeats.
 pub struct Connectivity {
-    /// For how long it has heard none. None: never in this run.
+    /// Time since this node last had heartbeats from a majority of voters. `None` if it never had them since
+    /// the daemon started.
     pub age: Option<Duration>,
-    /// The nodes that it does not hear.
+    /// Nodes without a recent heartbeat.
     pub silent: Vec<NodeId>,
-    /// How many voters it hears, itself included, of how many.
+    /// Number of reachable voters, including this node, and the total number of voters.
     pub voters: (usize, usize),
 }
 
-/// The map as this node knows it, and, when it hears no majority of the voters any more, in it who is not heard now as
-/// away: who is away cannot be recorded then, and that must not make it look well.
+/// Returns the local cluster map for display. If quorum is lost, silent nodes are marked as down. The map
+/// cannot record failures without quorum, and would otherwise look healthy.
 pub fn observed_map(shared: &Shared) -> Arc<ClusterMap> {
     let alone = Connectivity::now(shared);
     if alone.lost_majority() { map_with_silent_down(shared, &alone) } else { shared.map() }
 }
 
-/// The same for a node that hears no majority.
+/// Returns the local cluster map with the silent nodes marked as down.
 pub fn map_with_silent_down(shared: &Shared, alone: &Connectivity) -> Arc<ClusterMap> {
     Arc::new(mark_down(&shared.map(), &alone.silent))
 }
 
 impl Connectivity {
-    /// Whom this node hears now.
+    /// Takes a snapshot of the current connectivity.
     pub fn now(shared: &Shared) -> Self {
         let (map, control) = (shared.map(), shared.control.metrics());
         let heard = shared.heartbeats.last_received();
@@ -190,7 +188,8 @@ impl Connectivity {
         Self { age, silent, voters }
     }
 
-    /// Whether this node heard a majority of the voters and does not any more: it need not be asked.
+    /// Returns true if this node had contact with a majority of voters and has lost it. Querying the control
+    /// plane is then pointless.
     pub fn lost_majority(&self) -> bool {
         self.age.is_some_and(|age| age >= SILENT_AFTER)
     }
@@ -206,7 +205,7 @@ fn mark_down(map: &ClusterMap, silent: &[NodeId]) -> ClusterMap {
     map
 }
 
-/// When a majority of the voters was heard last.
+/// Returns the time when this node last had heartbeats from a majority of voters.
 fn last_majority_contact(
     voters: &[NodeId],
     me: NodeId,
@@ -219,7 +218,7 @@ fn last_majority_contact(
     times.get(voters.len() / 2).copied()
 }
 
-/// The cluster itself. `alone`: this node can reach no majority.
+/// Builds the cluster summary. `alone` is set if this node cannot reach a majority.
 pub fn cluster_summary(
     map: &ClusterMap,
     leader: Option<NodeId>,
@@ -243,7 +242,7 @@ pub fn cluster_summary(
     }
 }
 
-/// The same with everything that storage is made of.
+/// Builds the cluster summary together with all nodes, pools and volumes.
 pub fn status(
     map: &ClusterMap,
     leader: Option<NodeId>,
@@ -275,14 +274,14 @@ fn segment_counts(map: &ClusterMap) -> SegmentCounts {
     counts
 }
 
-/// What tells a volume from the one that it was before a change.
+/// Returns a revision string that changes whenever the volume's settings change.
 pub fn volume_revision(volume: &holdfast_cluster::Volume) -> String {
     revision(&(&volume.name, volume.size, volume.copies, &volume.pool))
 }
 
-/// What tells something from what it was before a change.
+/// Returns a short hash of a value, for use as its revision.
 pub fn revision(of: &impl Serialize) -> String {
-    // Plain fields: it can be written.
+    // Serialising plain fields cannot fail.
     let hash = sha256(&serde_json::to_vec(of).unwrap_or_default());
     to_hex(&hash[..4])
 }
@@ -298,7 +297,8 @@ mod tests {
         let voters: Vec<NodeId> = (1..=5).map(NodeId).collect();
         let heard = BTreeMap::from([(2, 7), (3, 0), (4, 9)].map(|(n, s)| (NodeId(n), ago(s))));
         assert_eq!(last_majority_contact(&voters, NodeId(1), &heard, now), Some(ago(7)));
-        // This node has no vote: three others are needed, and the third was heard nine seconds ago.
+        // Node 9 is not a voter, so it must hear from three of the five voters. The expected result is the
+        // third most recent heartbeat, which is nine seconds old.
         assert_eq!(last_majority_contact(&voters, NodeId(9), &heard, now), Some(ago(9)));
         assert_eq!(last_majority_contact(&voters, NodeId(1), &BTreeMap::new(), now), None);
         assert_eq!(last_majority_contact(&[NodeId(1)], NodeId(1), &BTreeMap::new(), now), Some(now));

@@ -1,4 +1,7 @@
-//! The stream of state. What there is is put together once for all who read, at most once a second, and only while somebody does.
+//! The API's stream of state changes.
+//!
+//! A single task builds a snapshot for all subscribers, at most once per second. The task runs only while
+//! there are subscribers.
 
 use super::api::NodeBackend;
 use super::vms::tasks::progress;
@@ -15,21 +18,21 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// What changed is said at most so often.
+/// Interval between snapshots of the cluster state for the API's watch stream.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
-/// When nothing changes, that is said after this time: a connection that has died is noticed.
+/// Idle time after which a keep-alive is sent, so that dead connections are detected.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Alarms that ended so lately are watched, too.
+/// Time for which the API's watch stream still includes an alarm after it has ended.
 const RECENT_SECONDS: u64 = 86_400;
 
-/// What there is, and the version of the map that it is of.
+/// All watched objects, and the version of the map that they were built from.
 type Snapshot = Arc<(Objects, u64)>;
 
-/// What those who read the stream have in common.
+/// State shared by all subscribers of the watch stream.
 pub struct WatchState {
     snapshot: watch::Sender<Option<Snapshot>>,
-    /// Whether somebody looks for them.
+    /// True while the snapshot task is running.
     is_polling: Mutex<bool>,
 }
 
@@ -40,19 +43,20 @@ impl Default for WatchState {
 }
 
 impl WatchState {
-    /// Whether to go on looking. Who comes later has it begun anew.
+    /// Returns true if subscribers remain. Otherwise marks the snapshot task as stopped, so that the next
+    /// subscriber restarts it.
     fn continue_polling(&self) -> bool {
         let mut is_looked = self.is_polling.lock().unwrap_or_else(|e| e.into_inner());
         *is_looked = self.snapshot.receiver_count() > 0;
         if !*is_looked {
-            // What was seen is of no use to who comes later.
+            // Drop the snapshot, because it would be stale for the next subscriber.
             self.snapshot.send_replace(None);
         }
         *is_looked
     }
 }
 
-/// What storage is made of, which changes with the map only.
+/// Cache of the objects that change only with the cluster map.
 #[derive(Default)]
 struct MapObjectCache {
     map: Option<Arc<ClusterMap>>,
@@ -60,12 +64,12 @@ struct MapObjectCache {
 }
 
 fn add(to: &mut Objects, noun: Noun, id: impl ToString, object: &impl Serialize) {
-    // Plain fields: it can be written.
+    // Serialising plain fields cannot fail.
     to.insert((noun, id.to_string()), serde_json::to_value(object).unwrap_or_default());
 }
 
 impl NodeBackend {
-    /// Everything that is watched. `before` spares the work for what is as it was.
+    /// Builds a snapshot of all watched objects. Reuses the objects in `before` if the map is unchanged.
     async fn build_snapshot(&self, before: &mut MapObjectCache) -> Snapshot {
         let shared = &self.0;
         let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
@@ -101,7 +105,7 @@ impl NodeBackend {
         Arc::new((all, map.version))
     }
 
-    /// Looks for as long as somebody reads.
+    /// Publishes changed snapshots for as long as there are subscribers.
     async fn publish_snapshots(self) {
         let mut of_map = MapObjectCache::default();
         while self.0.watched.continue_polling() {
@@ -131,13 +135,13 @@ fn map_objects(map: &ClusterMap, leader: Option<holdfast_types::NodeId>) -> Obje
     all
 }
 
-/// Those that are so still, and those that ended lately.
+/// Returns the alarms that are active or ended recently.
 fn recent_alarms(book: &AlarmRegistry, now: UnixSeconds) -> impl Iterator<Item = &Alarm> {
     let is_recent = move |alarm: &&Alarm| alarm.ended.is_none_or(|ended| now.0 < ended.0 + RECENT_SECONDS);
     book.alarms.values().map(|alarm| &**alarm).filter(is_recent)
 }
 
-/// A reader, and what it was told.
+/// A subscriber and the last snapshot that was sent to it.
 struct Reader {
     snapshots: watch::Receiver<Option<Snapshot>>,
     last_sent: Snapshot,
@@ -146,7 +150,7 @@ struct Reader {
 impl Reader {
     async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<WatchEvent>>, Self)> {
         let now = loop {
-            // Without news it says that it lives.
+            // On timeout, continue anyway to send a keep-alive.
             if let Ok(ended) = timeout(KEEPALIVE_INTERVAL, self.snapshots.changed()).await {
                 ended.ok()?;
             }
@@ -168,7 +172,8 @@ impl Watch for NodeBackend {
             let watched = &self.0.watched;
             let mut is_looked = watched.is_polling.lock().unwrap_or_else(|e| e.into_inner());
             let mut seen = watched.snapshot.subscribe();
-            // What the others know already is news to this one.
+            // Mark the existing snapshot as unseen, so that the new subscriber receives it without waiting
+            // for a change.
             seen.mark_changed();
             if !std::mem::replace(&mut *is_looked, true) {
                 tokio::spawn(NodeBackend::new(&self.0).publish_snapshots());

@@ -1,5 +1,5 @@
-//! What happened to an object, and why: asks every node for its events and for what its flight recorder has of that time. The
-//! conclusion is drawn in core/account.
+//! Collects the data for `holdfast why`: every node's events, and its flight recorder data around the time of
+//! the incident. `core/account` determines the cause from this data.
 
 use super::api::NodeBackend;
 use super::api::named::Named;
@@ -21,26 +21,26 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-/// A host that reads its record under load needs some seconds; one that is gone is not worth more.
+/// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a node is asked for.
+/// A request for a node's recorded history.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum HistoryRequest {
-    /// Its events, of those that say what they are about.
+    /// Requests all events that have machine-readable attributes (`Event::about`).
     Events,
-    /// What its flight recorder has around a time.
+    /// Requests the flight recorder data around the given time.
     Recorded { around_ms: u64 },
 }
 
-/// What it tells. None: that cannot be read.
+/// The reply to a `HistoryRequest`. `None` means that the data cannot be read.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum HistoryReply {
     Events(Option<Vec<Event>>),
     Recorded(Option<RecorderHistory>),
 }
 
-/// Tells another node what this one has on record.
+/// Serves a `HistoryRequest` from this node's records.
 pub(super) async fn read_history(shared: &Shared, asked: HistoryRequest) -> HistoryReply {
     match asked {
         HistoryRequest::Events => HistoryReply::Events(events(shared).await),
@@ -73,7 +73,7 @@ impl NodeBackend {
     async fn account(&self, text: &str, at_ms: Option<u64>) -> Result<Account, ApiError> {
         let object = self.find_object(text).await?;
         let map = view::observed_map(&self.0);
-        // Who does not answer is not asked.
+        // Do not query nodes that are down.
         let nodes = map.nodes.values().map(|node| (node.id, node.state.is_responsive()));
         let hosts = futures::future::join_all(nodes.map(|(node, answers)| async move {
             let told = if answers { self.fetch_history(node, HistoryRequest::Events).await } else { None };

@@ -1,6 +1,7 @@
-//! Disks as the operator names them, `PATH` or `PATH:SIZE`, and making sure that nothing is lost on them.
+//! Parses disk arguments (`PATH` or `PATH:SIZE`) and protects existing data on the disks.
 //!
-//! Only a [`ClaimedDisk`] can be wiped, and it holds the disk's lock from before the checks until after the wipe.
+//! Only a [`ClaimedDisk`] can be wiped, and it holds the disk's lock from before the checks until after the
+//! wipe.
 
 use crate::config::LocalDisk;
 use holdfast_api::size::{self, SizeError};
@@ -13,31 +14,31 @@ use std::str::FromStr;
 use std::{fs, io};
 use thiserror::Error;
 
-/// How much of a disk's start is looked at, and cleared by wiping. Partition tables, file systems and our own
-/// superblocks all show there.
+/// Number of bytes at the start of a disk that are checked for data and cleared by a wipe. This range covers
+/// partition tables, file system signatures and Holdfast's superblocks.
 const HEAD_BYTES: usize = 1 << 20;
-/// The smallest disk that is worth it: journal, metadata and some room.
+/// Minimum disk size, enough for the journal, metadata and some data.
 pub const MIN_DISK_BYTES: u64 = 1 << 30;
 
-/// A disk to use.
+/// A disk as specified by the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskSpec {
     /// A block device or a file.
     pub path: PathBuf,
-    /// How large to make the file when it does not exist.
+    /// Size in bytes of the file to create if it does not exist.
     pub size: Option<u64>,
 }
 
-/// Why a text names no disk.
+/// An error in parsing a `DiskSpec`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DiskSpecError {
-    /// No path.
+    /// The path is empty.
     #[error("a disk is named as PATH, or PATH:SIZE for a file that is to be made")]
     NoPath,
-    /// No size after the colon.
+    /// The text after the colon is not a valid size.
     #[error(transparent)]
     Size(#[from] SizeError),
-    /// Too small to be of use.
+    /// The size is below `MIN_DISK_BYTES`.
     #[error("{0} is too small for a disk; the least is 1 GiB")]
     TooSmall(String),
 }
@@ -45,7 +46,7 @@ pub enum DiskSpecError {
 impl FromStr for DiskSpec {
     type Err = DiskSpecError;
     fn from_str(text: &str) -> Result<Self, DiskSpecError> {
-        // Paths of devices hold colons (/dev/disk/by-path/…): what exists is a path as a whole.
+        // Device paths may contain colons (`/dev/disk/by-path/…`), so never split a path that exists.
         let split =
             text.rsplit_once(':').filter(|(_, after)| !after.contains('/') && !Path::new(text).exists());
         let (path, size) = match split {
@@ -63,68 +64,66 @@ impl FromStr for DiskSpec {
     }
 }
 
-/// Why a disk is not used.
+/// Error for a disk that cannot be used.
 #[derive(Debug, Error)]
 #[error("disk {}: {reason}", path.display())]
 pub struct DiskRefused {
-    /// The disk.
     pub path: PathBuf,
-    /// Why.
     pub reason: RefusedReason,
 }
 
-/// Why a disk is not used.
+/// The reason why a disk cannot be used.
 #[derive(Debug, Error)]
 pub enum RefusedReason {
-    /// It does not exist and no size was given.
+    /// The path does not exist and no size was given.
     #[error("does not exist; name a device, or add the size of the file to make, like {example}:100G")]
     Missing {
-        /// The path, for the example.
+        /// The path, shown in the example of the error message.
         example: String,
     },
-    /// It is a folder, a terminal, ….
+    /// The path is neither a block device nor a regular file.
     #[error("is neither a block device nor a file; name one")]
     WrongType,
-    /// Something is on it.
+    /// The disk holds unrecognised data.
     #[error("holds data already; use another one, or give --wipe-disk to destroy what is on it")]
     HoldsData,
-    /// A Holdfast node formatted it.
+    /// A Holdfast node has formatted the disk.
     #[error(
         "holds data already, as disk {} of node {} in cluster {}; use another one, or give --wipe-disk to destroy what is on it",
         .0.disk, .0.node, .0.cluster
     )]
     Owned(Box<DiskIdentity>),
-    /// Another process holds its lock, or it is mounted.
+    /// The disk is mounted, or another process holds its lock.
     #[error(
         "is in use by a Holdfast daemon or another process, or is mounted; nothing was written, use another disk"
     )]
     InUse,
-    /// It was written between `init` or `join` and the daemon's first run.
+    /// The disk was written to between `init` or `join` and the daemon's first start.
     #[error(
         "was empty when this node was set up, but holds data now and is not formatted; put an empty disk at this path and \
          start the daemon again"
     )]
     UsedSinceSetup,
-    /// The file exists with another size.
+    /// The file exists with a different size.
     #[error("exists with {have}, not {want}; leave the size away to use it as it is")]
     OtherSize {
-        /// Its size.
+        /// The actual size.
         have: String,
-        /// The size that was asked for.
+        /// The requested size.
         want: String,
     },
-    /// Too small to be of use.
+    /// The disk is smaller than `MIN_DISK_BYTES`.
     #[error("has {0}; the least for a disk is 1 GiB")]
     TooSmall(String),
-    /// It could not be made or opened.
+    /// The disk could not be created or opened.
     #[error("{0}")]
     Unusable(DiskErrorKind),
-    /// It could not be read or written.
+    /// The disk could not be read or written.
     #[error("{0}; check the path, and the kernel's log")]
     Io(#[from] io::Error),
 }
 
-/// The content of a disk, judged by its head.
+/// The kind of data on a disk, judged by its first `HEAD_BYTES` bytes.
 #[derive(Debug)]
 enum Content {
     Blank,
@@ -132,11 +131,12 @@ enum Content {
     Other,
 }
 
-/// A disk that passed the checks. If it exists, it is locked until this value is dropped.
+/// A disk that [`DiskSpec::claim`] found suitable. An existing device or file stays locked until this value
+/// is dropped.
 #[derive(Debug)]
 pub struct ClaimedDisk {
     spec: DiskSpec,
-    /// `None` for a file that did not exist.
+    /// The locked disk and the kind of data on it. `None` for a file that did not exist.
     existing: Option<(OpenDisk, Content)>,
 }
 
@@ -186,7 +186,8 @@ impl ClaimedDisk {
         }
     }
 
-    /// Creates the file if it does not exist, and returns the absolute path. `progress` receives the bytes reserved so far.
+    /// Creates the file if it does not exist, and returns the absolute path. `progress` receives the bytes
+    /// reserved so far.
     pub fn create_if_missing(&self, progress: &mut dyn FnMut(u64)) -> Result<PathBuf, DiskRefused> {
         let spec = &self.spec;
         let path = std::path::absolute(&spec.path).map_err(|e| spec.refused(e))?;
@@ -200,7 +201,8 @@ impl ClaimedDisk {
         Ok(path)
     }
 
-    /// Destroys the disk's content, if it has any, and releases the lock. Call it after every check has passed.
+    /// Destroys the disk's content, if it has any, and releases the lock. Call it after every check has
+    /// passed.
     pub fn wipe(self) -> Result<(), DiskRefused> {
         match &self.existing {
             None | Some((_, Content::Blank)) => Ok(()),
@@ -209,8 +211,9 @@ impl ClaimedDisk {
     }
 }
 
-/// Refuses a disk that was written after `init` or `join` checked it: another node may have taken it, or a reboot renamed
-/// the devices. `resumes` is set if an earlier run may have begun to format it.
+/// Refuses a disk that was written to after `init` or `join` checked it. Another node may have taken it, or a
+/// reboot may have renamed the devices. `resumes` is set if an earlier start may have begun to format the
+/// disk.
 pub(crate) fn check_still_unused(disk: &LocalDisk, resumes: bool) -> Result<(), DiskRefused> {
     let spec = DiskSpec { path: disk.path.clone(), size: None };
     match spec.claim(true)?.existing.map(|(_, content)| content) {

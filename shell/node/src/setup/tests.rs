@@ -1,4 +1,4 @@
-//! Tests of init and join, the latter against a served API with a made-up cluster behind it.
+//! Tests of `init` and `join`. The `join` tests use a real API server with a fake cluster behind it.
 
 use super::*;
 use holdfast_api::event_log::EventLog;
@@ -29,7 +29,7 @@ fn init_in(options: &SetupOptions) -> Result<Initialized, SetupError> {
     init(options, "lab", &mut |_, _| {})
 }
 
-/// A served cluster, and a folder for who joins it.
+/// Serves the API of a fake cluster, and returns it with a temporary directory for joining nodes.
 async fn cluster() -> (TempDir, Arc<Fake>, SocketAddr, tokio::task::JoinHandle<()>) {
     let folder = tempfile::tempdir().unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -113,7 +113,8 @@ fn disks_that_cannot_be_used_say_why_and_what_next() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     sparse(Path::new(&path("small")), 4096);
     sparse(Path::new(&path("large")), 2 << 30);
-    // Larger than any file system: reserved space is what the disk is about.
+    // Each disk must be refused with the given message. The last one is larger than the file system, and
+    // fails because a disk file's space is reserved in full.
     let cases = [
         (path("none"), "does not exist; name a device, or add the size"),
         (path("small"), "the least for a disk is 1 GiB"),
@@ -161,12 +162,12 @@ async fn a_host_joins_with_a_token_once() {
     let dir = DataDir::new(&two.dir);
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!((identity.node(), identity.cluster()), (NodeId(2), fake.authority.cluster()));
-    // It holds the authority's key and can admit others.
+    // The new node holds the certificate authority's key, so it can admit other nodes.
     Authority::load(&dir.identity()).unwrap();
     assert_eq!(dir.load_admin_token().unwrap(), fake.admin_token);
     let start = dir.load_bootstrap().unwrap().unwrap().start;
     assert_eq!(start, BootstrapMode::Join);
-    // Whom it is to expect, itself among them.
+    // The roster lists all members, including the new node.
     let members = dir.load_members().unwrap().unwrap();
     assert_eq!((members.next_node, members.members.len()), (3, 2));
     assert_eq!(members.members[&NodeId(1)].address, "127.0.0.1:7400");
@@ -196,7 +197,7 @@ async fn a_failed_join_gives_the_reason_and_leaves_no_node() {
         assert_eq!(error.exit_code(), 1);
         assert!(!DataDir::new(&two.dir).config_file().exists());
     }
-    // What was refused locally does not use the token up.
+    // A local validation error does not consume the token.
     let error = join_with(&options(&two.dir, &["/none/at/all"]), &good).await.unwrap_err();
     assert!(matches!(error, SetupError::Disk(_)), "{error}");
     assert_eq!(good.address, address);

@@ -1,9 +1,9 @@
-//! The smallest guest that needs its disk: one boot sector.
+//! A minimal guest that depends on its disk: one boot sector.
 //!
-//! It writes what is typed at its serial port, and reads its disk before each character; `E` takes the place of one if the
-//! disk failed. `!` switches the machine off, as a guest does.
+//! The guest echoes its serial input and reads the disk before each character. It echoes `E` instead if the
+//! read fails. On `!` it powers the VM off.
 
-/// Code for a processor that was just switched on, which begins at 0x7c00 with the boot disk's number in DL.
+/// Real-mode boot code. Execution starts at 0x7c00 with the boot drive number in DL.
 #[rustfmt::skip]
 const CODE: &[u8] = &[
     0xfa, 0x31, 0xc0, 0x8e, 0xd8, 0x8e, 0xc0, 0x8e, 0xd0, // cli; ds = es = ss = 0
@@ -17,7 +17,7 @@ const CODE: &[u8] = &[
     0xba, 0x04, 0x06, 0xb8, 0x00, 0x20, 0xef, 0xf4,       // off: out(0x604, 0x2000), which is ACPI's S5; hlt
 ];
 
-/// A disk with the guest on it.
+/// Returns a disk image that boots the guest.
 pub fn disk() -> Vec<u8> {
     let mut image = vec![0; 1 << 20];
     image[..CODE.len()].copy_from_slice(CODE);

@@ -1,4 +1,5 @@
-//! Real QEMU processes, emulated, without a system to boot: the firmware that looks for a disk is guest enough.
+//! Tests with real QEMU processes under emulation. They need no operating system: the firmware alone serves
+//! as the guest.
 
 mod guest;
 mod migration;
@@ -17,13 +18,13 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, sleep, timeout};
 
-/// What a busy machine needs at most for anything here. A test that passes does not wait for it.
+/// Timeout for any step, long enough for a busy host. Passing tests never reach it.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// No process.
+/// An empty list of PIDs.
 const NONE: [u32; 0] = [];
 
-/// A folder for processes, which ends those that are left when the test does, however it does.
+/// A temporary directory for processes. Dropping it kills any that are still running.
 struct Fixture {
     dir: TempDir,
 }
@@ -33,7 +34,7 @@ impl Fixture {
         Self { dir: tempfile::tempdir().unwrap() }
     }
 
-    /// Deeper than a socket's path may be long.
+    /// Returns a path that exceeds the length limit for socket paths.
     fn path(&self) -> PathBuf {
         self.dir.path().join("deep".repeat(30))
     }
@@ -42,7 +43,7 @@ impl Fixture {
         Processes::open(self.path(), Hypervisor { systemd: false, ..Hypervisor::detect() }).unwrap()
     }
 
-    /// The processes that work in folders of this test.
+    /// Returns the PIDs of processes whose working directory belongs to this test.
     fn alive(&self) -> Vec<u32> {
         let all = std::fs::read_dir("/proc").unwrap().flatten();
         let ours =
@@ -59,11 +60,11 @@ impl Drop for Fixture {
     }
 }
 
-/// Signals one process. By the system's call and not by kill(1), which takes a group whose number begins with 1 for all
-/// processes of the machine.
+/// Signals one process through the system call. kill(1) is avoided because it treats a process group whose ID
+/// begins with 1 as "all processes".
 fn kill(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid).ok().filter(|pid| *pid > 1).and_then(Pid::from_raw).expect("one process");
-    // It may have ended by itself.
+    // Ignore the error: the process may have exited already.
     let _ = rustix::process::kill_process(pid, signal);
 }
 
@@ -98,7 +99,7 @@ async fn ended(process: &Process) -> ExitReason {
     life.exit_reason().cloned().expect("it ended")
 }
 
-/// Asks until the answer is yes.
+/// Polls until `yes` returns true.
 async fn until(what: &str, mut yes: impl AsyncFnMut() -> bool) {
     let waiting = async {
         while !yes().await {
@@ -199,7 +200,8 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     assert_eq!(timeout(DEADLINE, found[0].stop()).await.unwrap(), ExitReason::Stopped);
 }
 
-/// Set for the daemon in the next test: where its processes are.
+/// The environment variable that makes the next test act as the daemon. Its value is the directory for
+/// processes.
 const DAEMON: &str = "HOLDFAST_QEMU_TEST_DAEMON";
 
 #[tokio::test]
@@ -242,7 +244,7 @@ async fn an_invalid_launch_reports_why_and_leaves_nothing_behind() {
     assert!(processes.all().is_empty() && stage.processes().adopt().await.unwrap().is_empty());
 }
 
-/// An NBD server that comes and goes.
+/// An NBD server that tests can start and stop.
 struct Storage {
     folder: PathBuf,
     image: PathBuf,
@@ -272,7 +274,8 @@ impl Storage {
     fn start(&mut self) {
         let mut command = Command::new("qemu-nbd");
         command.args(["--persistent", "--shared=8", "--format=raw", "--export-name=volume@test.1"]);
-        // Its whole path would be too long.
+        // Name the socket through the working directory, because its full path exceeds the length limit for
+        // sockets.
         command.current_dir(self.folder.join(DISKS_DIR)).arg(format!("--socket=/proc/self/cwd/{DISKS}"));
         command.arg(&self.image).stdin(Stdio::null());
         self.server = Some(command.spawn().unwrap());
@@ -292,7 +295,7 @@ impl Drop for Storage {
     }
 }
 
-/// Types until the guest echoes: what it is sent before it listens is lost.
+/// Sends `letter` until the guest echoes it. Input is lost until the guest has booted.
 async fn echo(console: &mut holdfast_qemu::Console, letter: u8) {
     let mut seen = [0; 256];
     until("the guest echoes", async || {
@@ -310,7 +313,7 @@ async fn started_on(processes: &Processes, storage: &Storage, process: u64) -> A
     processes.start(Launch { disks: vec![storage.disk()], boot, ..launch(process) }).await.unwrap()
 }
 
-/// A machine whose guest answers on its console.
+/// Starts a VM and waits until its guest responds on the console.
 async fn booted(stage: &Fixture) -> (Processes, Storage, Arc<Process>, holdfast_qemu::Console) {
     let (processes, mut storage) = (stage.processes(), Storage::new(stage));
     storage.start();
@@ -347,7 +350,8 @@ async fn requests_wait_while_their_disk_is_away_and_the_guest_knows_nothing_of_i
     storage.stop();
     console.write_all(b"b").await.unwrap();
     let mut seen = [0; 64];
-    // The guest hangs in its request; how long is of no interest, that it is not told of an error is.
+    // While the NBD server is stopped, the guest must block in its disk read and not echo `b`. The length of
+    // the outage does not matter, only that the guest sees no error.
     while let Ok(read) = timeout(Duration::from_secs(1), console.read(&mut seen)).await {
         assert!(!seen[..read.unwrap()].contains(&b'b'), "it read a disk that is away");
     }
@@ -373,7 +377,7 @@ async fn requests_wait_while_their_disk_is_away_and_the_guest_knows_nothing_of_i
 async fn an_error_of_a_disk_stops_the_guest_before_it_sees_it() {
     let stage = Fixture::new();
     let (_processes, _storage, process, mut console) = booted(&stage).await;
-    // QEMU gives the disk up for good: from now on each request fails.
+    // `yank` drops the disk's connection permanently, so every later request fails.
     let disk = json!({ "instances": [{ "type": "block-node", "node-name": "disk0-nbd0" }] });
     process.execute_out_of_band("yank", disk).await.unwrap();
     console.write_all(b"b").await.unwrap();

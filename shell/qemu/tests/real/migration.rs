@@ -1,11 +1,12 @@
-//! A guest's memory goes from one real QEMU to another.
+//! Tests of live migration between two real QEMU processes.
 
 use super::*;
 use holdfast_vm::MemoryTransfer;
 use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 
-/// A guest that runs, and a process that takes its memory: the bytes go from one to the other until the task is ended.
+/// Migrates a running guest up to the switchover point. Returns the source, the target and the task that
+/// forwards the stream.
 async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<Process>, JoinHandle<()>) {
     let source = processes.start(launch(1)).await.unwrap();
     reach(&source, Lifecycle::Running).await;
@@ -14,7 +15,7 @@ async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<P
     let into = target.receive_memory().await.unwrap();
     let from = source.send_memory().await.unwrap();
     let carry = |mut from: UnixStream, mut into: UnixStream| async move {
-        // It ends when either side does.
+        // The copy ends when either side closes.
         let _ = tokio::io::copy_bidirectional(&mut from, &mut into).await;
     };
     let carried = tokio::spawn(carry(from, into));

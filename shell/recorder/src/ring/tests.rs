@@ -31,7 +31,7 @@ fn record(number: u64, length: usize) -> Record {
     Record { at_ms: number, what: RecordData::Kernel(message) }
 }
 
-/// A second of so many records of that length.
+/// Returns one sample of `count` records, each with `length` bytes of text.
 fn second(next: &mut u64, count: usize, length: usize) -> Vec<Record> {
     let records = (*next..).take(count).map(|number| record(number, length)).collect();
     *next += count as u64;
@@ -39,7 +39,7 @@ fn second(next: &mut u64, count: usize, length: usize) -> Vec<Record> {
 }
 
 proptest! {
-    /// The power fails in the midst of any second's writes, and what was written then is garbage: all that was flushed before is there.
+    /// A power cut may turn all writes of one second into garbage. All records flushed earlier must survive.
     #[test]
     fn a_power_cut_takes_one_second_at_most(
         seconds in prop::collection::vec((1..6_usize, 1..900_usize, any::<bool>()), 1..80),
@@ -61,16 +61,17 @@ proptest! {
             prop_assert_eq!(file.numbers().last().copied(), flushed);
             ring = file.open();
             prop_assert_eq!(file.numbers().last().copied(), flushed);
-            // What the cut took was never there.
+            // Reuse the numbers of the records lost in the power cut, so that the final check can expect
+            // consecutive numbers.
             next = before;
         }
-        // Nothing is missing between the oldest and the newest.
+        // No record is missing between the oldest and the newest.
         let numbers = file.numbers();
         let first = numbers.first().copied().unwrap_or(next);
         prop_assert_eq!(numbers, (first..next).collect::<Vec<_>>());
     }
 
-    /// Whatever is wrong with a block, the others are read; and whatever a file holds, nothing panics.
+    /// A corrupt block does not affect other blocks, and no file content causes a panic.
     #[test]
     fn damage_takes_only_its_own_block(at in 0..FILE_BLOCKS * BLOCK_BYTES, flipped in 1..=u8::MAX, cut in 0..FILE_BLOCKS * BLOCK_BYTES) {
         let (mut file, mut next) = (File(vec![0; FILE_BLOCKS * BLOCK_BYTES]), 0);

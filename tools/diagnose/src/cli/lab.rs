@@ -1,6 +1,6 @@
-//! The subcommands that try the analysis itself: generated incidents and the scores over them.
+//! Subcommands for testing the analyser: generating incidents and scoring the results.
 //!
-//! Promise: cases lie in a folder of their own below the temporary one, which is removed whatever comes of them.
+//! Scoring writes its cases to a temporary directory, which is removed whatever the outcome.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,6 +1,6 @@
-//! The subcommands that show and check what the program knows: rules, computed facts, causes.
+//! Subcommands that list, explain and lint the rules, computed facts and causes.
 //!
-//! Promise: every id that a report prints can be explained here.
+//! Every ID that appears in a report can be explained here.
 
 use std::process::ExitCode;
 
@@ -43,7 +43,8 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     }
 }
 
-/// What nothing finds: it marks evidence that is always worth having.
+/// A fact ID that no rule produces. A cause uses it as `unless = "log.none"` to request a missing file
+/// unconditionally. The linter must therefore accept it.
 const PLACEHOLDER_FACT: &str = "log.none";
 
 fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
@@ -79,7 +80,8 @@ fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
     }
 }
 
-/// Names that the knowledge uses but nothing can produce, rules that miss their example, sources that nobody can look up.
+/// Returns the problems in the rule files, such as undefined fact IDs, rules that fail their examples, and
+/// unverifiable sources.
 pub fn lint_findings(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
     let mut out = rules.faults();
     for (index, rule) in rules.rules.iter().enumerate() {

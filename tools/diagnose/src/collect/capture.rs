@@ -1,7 +1,7 @@
-//! A command's answer, bounded in time and size.
+//! Captures a command's output, with limits on time and size.
 //!
-//! Promise: what the answer lacks is said: a command that is not there, that failed (with its own word), that was stopped, or
-//! that said more than was taken.
+//! Incomplete output is always reported: a missing command, a failure (with its error message), a timeout or
+//! truncation.
 
 use std::io::{self, Read};
 use std::process::{Command, Stdio};
@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use holdfast_evidence::text::printable;
 
-/// What a command said.
+/// The captured output of a command.
 #[derive(Debug, Default)]
 pub(super) struct CommandOutput {
-    /// The first bytes of its output.
+    /// Standard output, up to the size limit.
     pub(super) bytes: Vec<u8>,
-    /// Why it could not say all.
+    /// The error message, if the command failed or timed out.
     pub(super) failed: Option<String>,
-    /// Why that is not all that it said.
+    /// An explanation, if the output was truncated.
     pub(super) truncated: Option<String>,
 }
 
-/// Runs a command for at most `time` and takes at most `most` bytes of its output.
+/// Runs a command with timeout `time` and captures up to `most` bytes of its output.
 pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Result<CommandOutput> {
     let mut child = Command::new(command[0])
         .args(&command[1..])
@@ -34,7 +34,8 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
     let output = std::thread::spawn(move || {
         let mut bytes = Vec::new();
         let read = said.map_or(Ok(0), |s| s.take(most + 1).read_to_end(&mut bytes));
-        // Nobody waits any more only if the whole is given up.
+        // Wake the thread that waits with the timeout. The send only fails if `run_command` has already
+        // returned with an error.
         let _ = done.send(());
         read.map(|_| bytes)
     });
@@ -43,7 +44,7 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         let mut bytes = Vec::new();
         let mut complaint = complaint?;
         complaint.by_ref().take(FIRST).read_to_end(&mut bytes).ok()?;
-        // The rest is read so that the command is not stopped by a full pipe.
+        // Drain the rest, so that the command does not block on a full pipe.
         io::copy(&mut complaint, &mut io::sink()).ok()?;
         Some(bytes)
     });
@@ -92,12 +93,13 @@ mod tests {
             run_script("echo part; echo >&2; echo 'x: Operation not permitted' >&2; exit 1", 100, long),
             ("part\n".into(), vec!["exit status: 1: x: Operation not permitted".into()])
         );
-        // More than a pipe holds, on both ends, from a command that would never end.
+        // This command floods stderr and then writes to stdout forever. The capture must stop at the size
+        // limit instead of blocking on a full pipe.
         assert_eq!(
             run_script("yes no | head -c 300000 >&2; exec yes", 7, long),
             ("y\ny\ny\ny".into(), vec!["longer than 7 bytes; the rest was cut".into()])
         );
-        // It says something and then never ends.
+        // This command prints a line and then hangs. It must be killed, and the timeout must be reported.
         let (said, lacks) = run_script("echo first; exec sleep 1000", 100, Duration::from_secs(1));
         assert_eq!(lacks, ["stopped after 1 s; what it had said by then was taken"]);
         assert!(said == "first\n" || said.is_empty(), "{said}");

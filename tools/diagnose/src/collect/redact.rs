@@ -1,7 +1,7 @@
-//! Secrets blanked out of text, of a journal's export, and of what is packed.
+//! Redacts secrets in text, journal exports and the content of compressed files.
 //!
-//! Promise: nothing that follows a secret's name in a line goes into a bundle, whatever the text was packed with. A value is
-//! blanked to the end of its line: too much rather than too little.
+//! A value that follows a secret keyword never enters a bundle, however the text was compressed. To be safe,
+//! the whole rest of the line is redacted.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::OnceLock;
@@ -9,15 +9,16 @@ use std::sync::OnceLock;
 use aho_corasick::AhoCorasick;
 use holdfast_evidence::format::{JournalExport, JournalPart};
 
-/// Words after which a value is a secret.
+/// Keywords that mark the following value as a secret.
 const SECRET_WORDS: [&str; 7] =
     ["password", "passwd", "secret", "token=", "authorization:", "api_key", "apikey"];
-/// Where a private key begins and ends.
+/// Marker in the first and last line of a private key.
 const KEY: &str = "private key-----";
-/// A longer line is blanked in parts of this length.
+/// Maximum line length in bytes. Longer lines are redacted in chunks of this size.
 const MAX_LINE: u64 = 1 << 20;
 
-/// The words in one automaton, the key's last; `None` never happens, since the words are fixed.
+/// Returns the matcher for `SECRET_WORDS` and, as the last pattern, `KEY`. Never returns `None`, because the
+/// patterns are fixed.
 fn words() -> Option<&'static AhoCorasick> {
     static WORDS: OnceLock<Option<AhoCorasick>> = OnceLock::new();
     WORDS
@@ -28,7 +29,7 @@ fn words() -> Option<&'static AhoCorasick> {
         .as_ref()
 }
 
-/// Lines without their secrets, one after the other.
+/// State for redacting text line by line.
 #[derive(Default)]
 struct Redactor {
     in_key: bool,
@@ -57,8 +58,8 @@ impl Redactor {
     }
 }
 
-/// Where the value begins that belongs to a secret's name which ends at `at`. "Failed password for root" tells of an attack and
-/// holds no secret: a value follows `=` or `:`.
+/// Returns the start of the value after a secret keyword that ends at `at`. A value must follow `=` or `:`.
+/// This preserves "Failed password for root", which is evidence of an attack and holds no secret.
 fn value_from(line: &[u8], at: usize) -> Option<usize> {
     if matches!(line[at - 1], b'=' | b':') {
         return Some(at);
@@ -69,7 +70,7 @@ fn value_from(line: &[u8], at: usize) -> Option<usize> {
     (matches!(rest[sign], b'=' | b':') && sign < 24).then_some(at + sign + 1)
 }
 
-/// Copies text and blanks out the rest of a line after a secret's name, and whole private keys.
+/// Copies text, redacting private keys and the rest of the line after a secret keyword.
 pub(super) fn redact_into(from: &mut dyn Read, out: &mut impl Write) -> io::Result<()> {
     let mut from = BufReader::with_capacity(256 * 1024, from);
     let (mut redactor, mut line) = (Redactor::default(), Vec::new());
@@ -83,19 +84,19 @@ pub(super) fn redact_into(from: &mut dyn Read, out: &mut impl Write) -> io::Resu
     }
 }
 
-/// The same for text in memory.
+/// Redacts text in memory, like `redact_into`.
 pub fn redact(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len());
     let mut redactor = Redactor::default();
     for line in bytes.split_inclusive(|b| *b == b'\n') {
-        // A Vec takes everything.
+        // Writing to a `Vec` cannot fail.
         let _ = redactor.line(line, &mut out);
     }
     out
 }
 
-/// A journal's export with its newest entry first (`journalctl -r`) in the order of time, without secrets and without an entry
-/// that was cut. Values are cut to what the analysis reads: a core dump is none of it.
+/// Redacts a newest-first journal export (`journalctl -r`) and restores chronological order. Drops an
+/// incomplete entry. Long values such as core dumps are truncated to the length that the analysis reads.
 pub(super) fn journal(newest_first: &[u8]) -> Vec<u8> {
     let mut entries: Vec<Vec<u8>> = Vec::new();
     let mut entry = Vec::new();
@@ -136,7 +137,8 @@ mod tests {
             assert!(!shown.contains("hunter2") && !shown.contains("abc") && !shown.contains("MIIE"));
             assert!(shown.contains("Failed password for root from 203.0.113.9") && shown.ends_with("x\n"));
         }
-        // The first word has no value here and the second one has.
+        // The first keyword (`passwd`) has no value. The value of the second (`secret`) must still be
+        // redacted.
         let two = redact(b"passwd changed for a; then secret=s3\n");
         assert_eq!(String::from_utf8(two).unwrap(), "passwd changed for a; then secret= <redacted>\n");
     }

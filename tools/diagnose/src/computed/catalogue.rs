@@ -1,25 +1,25 @@
-//! The facts that code computes: what each means, how it is computed, and what would refute it.
+//! Catalogue of the facts that code computes, as opposed to those that a rule finds in a log line.
 //!
-//! Promise: the one place for these words; every computed fact is in it.
+//! Each entry states what the fact means, how it is derived, and which evidence would refute it. Reports and
+//! `rules explain` take these texts from here.
 
-/// One of them.
+/// The description of a computed fact.
 pub struct ComputedFactInfo {
-    /// Id.
     pub id: &'static str,
-    /// What it means.
+    /// The meaning of the fact.
     pub about: &'static str,
-    /// How it is computed.
+    /// The method by which the fact is computed.
     pub source: &'static str,
-    /// What would show that it is not what it seems.
+    /// Evidence that would refute the fact.
     pub refuted_by: &'static str,
 }
 
-/// One of them, by its id.
+/// Looks up a computed fact by ID.
 pub fn by_id(id: &str) -> Option<&'static ComputedFactInfo> {
     COMPUTED_FACTS.iter().find(|k| k.id == id)
 }
 
-/// All of them.
+/// Descriptions of all computed facts.
 pub const COMPUTED_FACTS: [ComputedFactInfo; 15] = [
     ComputedFactInfo {
         id: "host.reset",

@@ -1,6 +1,7 @@
-//! Facts about configuration files: NUL runs, crontabs that cron refuses, one initiator name on two hosts.
+//! Facts about configuration files: NUL runs, crontabs that cron rejects, and duplicate iSCSI initiator
+//! names.
 //!
-//! Promise: each names the file, the line and the byte.
+//! Each fact cites the file, line and byte offset.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +79,7 @@ pub(super) fn crontab_facts(file: &FileReport, host: &str) -> Option<Fact> {
     )
 }
 
-/// Hosts of one iSCSI initiator name: a fact on each of them.
+/// Returns a fact for each host that shares its iSCSI initiator name with another host.
 pub(super) fn shared_initiators(facts: &[Fact]) -> Vec<Fact> {
     let named: Vec<(&str, &Fact)> = facts
         .iter()

@@ -1,9 +1,11 @@
-//! Which of OCFS2's two reasons reset a host: its disk or its quorum. Both timers run on what may be one fault, so the words of
-//! one of them do not settle it; the order and the times do.
+//! Determines whether OCFS2 reset a host because the host lost its disk or because it lost quorum. OCFS2 has
+//! a timer for each case. A single fault can start both timers, so the order and timing of the log lines must
+//! decide.
 //!
-//! Promise: with T as the threshold, a host that cannot write its heartbeat is reset 2 x (T - 1) s after its last write, and one
-//! that lost its peers 2 x (T + 2) s after it gave up their connection. What fires first has decided; where the evidence allows
-//! neither, nothing is said. Source: Linux fs/ocfs2/cluster/heartbeat.h and tcp_internal.h.
+//! Let T be OCFS2's heartbeat threshold. A host that cannot write its heartbeat is reset 2 x (T - 1) s after
+//! its last write. A host that lost its peers is reset 2 x (T + 2) s after it dropped their connection. The
+//! timer that fires first is the reason. If the evidence fits neither timer, no fact is produced. Source:
+//! Linux fs/ocfs2/cluster/heartbeat.h and tcp_internal.h.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +16,17 @@ use crate::facts::{Fact, Proof, id_matches};
 use crate::rules::{FactRole, Severity};
 use crate::words::Localised;
 
-/// The threshold where no line tells another.
+/// OCFS2's heartbeat threshold (a number of two-second heartbeats), assumed if no log line reveals it.
 const DEFAULT_THRESHOLD: i64 = 31;
-/// What starts the timers lies at most so long before the reset: the longest threshold in use and some.
+/// Period before a reset that is searched for the loss of the disk or the peers. Covers OCFS2's timeouts at
+/// the largest heartbeat threshold in use, plus a margin.
 const LOOKBACK: i64 = 300 * MICROS;
-/// Both lines of one reset stand within this time.
+/// Maximum time between lines that belong to the same reset.
 const SAME_RESET_WINDOW: i64 = 120 * MICROS;
-/// Stamps in whole seconds, a heartbeat every two.
+/// Timing tolerance. Timestamps have a resolution of one second, and heartbeats are two seconds apart.
 const SLACK: i64 = 5 * MICROS;
 
-/// The loss of the disk that carries the heartbeat.
+/// IDs of the rules that indicate the loss of the disk to which OCFS2 writes its heartbeat.
 const DISK_LOST: [&str; 6] = [
     "iscsi.refused",
     "iscsi.conn-closed",
@@ -33,10 +36,10 @@ const DISK_LOST: [&str; 6] = [
     "fc.port-lost",
 ];
 
-/// What is known of one reset.
+/// The evidence about one host reset that OCFS2 may have triggered.
 struct Reset<'a> {
     host: &'a str,
-    /// From when on the host was silent, and until when at the latest it was reset.
+    /// The earliest and the latest possible time of the reset, in UTC microseconds.
     at: (i64, i64),
     disk_line: Option<&'a Fact>,
     quorum_line: Option<&'a Fact>,
@@ -45,7 +48,7 @@ struct Reset<'a> {
     peers_lost: Option<&'a Fact>,
 }
 
-/// One fact for each reset of which the two reasons can be told apart.
+/// Returns a fact for each host reset by OCFS2 whose reason (lost disk or lost quorum) can be determined.
 pub(super) fn reset_reasons(facts: &[Fact]) -> Vec<Fact> {
     let fenced = |f: &&Fact| f.rule == "ocfs2.fence-reset";
     let reset = |f: &&Fact| {
@@ -83,12 +86,14 @@ impl<'a> Reset<'a> {
         })
     }
 
-    /// When the timer of the disk runs out.
+    /// Returns the time at which OCFS2 is due to reset the host for losing its disk. `None` if no loss was
+    /// logged.
     fn disk_due(&self) -> Option<i64> {
         Some(self.disk_lost?.start? + 2 * (self.threshold - 1) * MICROS)
     }
 
-    /// When the decision about quorum comes.
+    /// Returns the time at which OCFS2 is due to reset the host for losing its peers. `None` if no loss was
+    /// logged.
     fn quorum_due(&self) -> Option<i64> {
         Some(self.peers_lost?.start? + 2 * (self.threshold + 2) * MICROS)
     }
@@ -109,7 +114,8 @@ impl<'a> Reset<'a> {
         if self.disk_line.is_some() || self.quorum_line.is_some() || self.peers_lost.is_none() {
             return None;
         }
-        // No line of it reached the log: the timer that ran out first after the host's last line, if any did before its boot.
+        // The log has neither the disk timeout message nor the quorum message. Blame the timer (disk or
+        // quorum) that expired first between the host's last log line and its next boot.
         let may = |due: Option<i64>| due.filter(|d| *d >= self.at.0 - SLACK && *d <= self.at.1);
         let by_time = match (may(self.disk_due()), may(self.quorum_due())) {
             (Some(_), Some(_)) => due_first?,
@@ -124,7 +130,9 @@ impl<'a> Reset<'a> {
         ))
     }
 
-    /// `agrees` is what the times say of the order of the lines.
+    /// Builds the fact that blames the reset on the disk if `disk` is set, and otherwise on quorum. `agrees`
+    /// tells whether the computed timeouts match the order of the log messages. It is `None` if they cannot
+    /// be compared.
     fn fact(&self, disk: bool, why: &str, agrees: Option<bool>) -> Fact {
         let t = self.threshold;
         let after = |lost: Option<&Fact>, due: Option<i64>| -> Option<(i64, i64)> {
@@ -170,7 +178,8 @@ impl<'a> Reset<'a> {
     }
 }
 
-/// Whether one fact's line stands before another's: by time, and in the same second by their places in one file.
+/// Returns true if the line of `a` precedes that of `b`. Equal times are ordered by line number within a
+/// file. Returns `None` if the order is unknown.
 fn is_first(a: &Fact, b: &Fact) -> Option<bool> {
     if a.start != b.start {
         return Some(a.start < b.start);

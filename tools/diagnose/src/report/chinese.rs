@@ -1,11 +1,12 @@
-//! The report for people who read Chinese.
+//! Translation of the report into Chinese.
 //!
-//! Promise: every text of the knowledge in it speaks Chinese afterwards; how hosts, years, clocks and files were read stays English.
+//! All texts from the knowledge base are translated. Notes on how hosts, years, clocks and files were
+//! interpreted remain in English.
 
 use crate::model::Report;
 use crate::words::{Localised, chinese};
 
-/// Puts Chinese in the place of English.
+/// Switches the report's texts from English to Chinese.
 pub fn translate(report: &mut Report) {
     let switch = |text: &mut Localised| text.switch_to_chinese();
     for cause in &mut report.causes {

@@ -1,7 +1,8 @@
-//! The first screen: what an operator needs at three in the morning, in 40 lines or so of 100 columns.
+//! The first screen of the report: the essentials for an on-call operator, in about 40 lines of 100 columns.
 //!
-//! Promise: every fact that a step names stands above it with its host and time, every claim has its file and line, and what
-//! does not fit a line is in the details, never lost.
+//! The top-ranked cause is shown as a chain of steps, with one fact per step. A step only refers to facts
+//! that appear above it, with their host and time. Every claim cites a file and line. Anything omitted for
+//! lack of space appears in the detailed report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,18 +13,17 @@ use crate::missing_evidence::{is_failure, is_warning_sign};
 use crate::model::{CauseOut, Contradiction, EdgeOut, FactOut, KeywordAlarm, Report};
 use crate::rules::Severity;
 
-/// Steps of the chain shown.
+/// Maximum number of steps shown for a causal chain.
 const MAX_STEPS: usize = 11;
-/// Kinds of fact shown that start the cause too, or support it.
+/// Maximum number of facts in each list beside the causal chain, such as the list of supporting facts.
 const MAX_RELATED_FACTS: usize = 3;
-/// Kinds of alarm shown.
+/// Maximum number of alarms shown. An alarm is a log line with an error keyword that matches no rule.
 const MAX_ALARMS: usize = 5;
-/// Indent of what belongs to a step.
+/// Hanging indent of a step's continuation lines, in columns.
 const HANG: usize = 6;
 
 type Facts<'a> = BTreeMap<&'a str, &'a FactOut>;
 
-/// Renders it.
 pub fn render(report: &Report, lang: Lang) -> String {
     let facts: Facts = report.facts.iter().map(|f| (f.id.as_str(), f)).collect();
     let mut screen = Screen { out: String::new(), facts, lang, day: String::new() };
@@ -52,7 +52,8 @@ pub fn render(report: &Report, lang: Lang) -> String {
     let missing =
         report.missing_evidence.iter().take(3).map(|m| format!("{}: {} ({})", m.file, m.decides, m.how));
     screen.section(lang.pick("would decide more", "缺少的证据"), missing);
-    // What can wait is in the details, unless it is all there is.
+    // Show non-urgent recommendations only if there are no urgent ones. The detailed report lists all of
+    // them.
     let (urgent, later): (Vec<_>, Vec<_>) =
         report.recommendations.iter().partition(|r| &*r.urgency != "later");
     let urgent = if urgent.is_empty() { later } else { urgent };
@@ -61,7 +62,7 @@ pub fn render(report: &Report, lang: Lang) -> String {
     screen.out
 }
 
-/// A text with the facts it speaks of.
+/// Appends up to eight fact IDs to a text.
 pub fn with_ids(text: &str, ids: &[String]) -> String {
     if ids.is_empty() {
         return text.to_owned();
@@ -70,12 +71,12 @@ pub fn with_ids(text: &str, ids: &[String]) -> String {
     format!("{text} [{}{more}]", ids.iter().take(8).map(String::as_str).collect::<Vec<_>>().join(" "))
 }
 
-/// What stands above the alarms.
+/// Returns the heading of the alarms section.
 pub fn alarms_title(lang: Lang) -> &'static str {
     lang.pick("lines that tell of trouble, known to no rule", "提示异常、但没有规则认识的日志行")
 }
 
-/// A line that tells of trouble, as it stands, with its place.
+/// Formats an alarm as its location, count and verbatim line.
 pub fn alarm(alarm: &KeywordAlarm, lang: Lang) -> String {
     let e = &alarm.evidence;
     let again = match &alarm.last {
@@ -88,7 +89,7 @@ pub fn alarm(alarm: &KeywordAlarm, lang: Lang) -> String {
     format!("{}:{}{again}: {}", e.file, e.line, e.text)
 }
 
-/// A sentence as a headline.
+/// Converts the first letter to upper case.
 pub fn capitalise(text: &str) -> String {
     let mut chars = text.chars();
     chars.next().map_or_else(String::new, |c| c.to_uppercase().chain(chars).collect())
@@ -105,7 +106,8 @@ fn bytes(n: u64) -> String {
 
 type Step<'a> = (&'a FactOut, Option<&'a EdgeOut>);
 
-/// The chain as it is shown: facts in an order in which each stands after what led to it; and the worst that came of it.
+/// Selects the facts of the causal chain to display, each after the fact that caused it. Also returns the ID
+/// of the worst fact that the chain leads to.
 fn steps<'a>(cause: &'a CauseOut, facts: &Facts<'a>) -> (Vec<Step<'a>>, Option<&'a str>) {
     let into: BTreeMap<&str, &EdgeOut> = cause.chain.iter().map(|e| (e.to.as_str(), e)).collect();
     let way = |end: &'a str| -> Vec<&'a str> {
@@ -118,7 +120,8 @@ fn steps<'a>(cause: &'a CauseOut, facts: &Facts<'a>) -> (Vec<Step<'a>>, Option<&
         way.reverse();
         way
     };
-    // The worst that came of it first: all hosts before one, the longest way.
+    // Collect the outcomes of the chain (explained impacts and final facts), each with its path from a root.
+    // Sort the worst first: explained impacts, then by severity, then cluster-wide facts, then longer paths.
     let mut ends: Vec<(&FactOut, Vec<&str>)> = cause
         .chain
         .iter()
@@ -133,7 +136,8 @@ fn steps<'a>(cause: &'a CauseOut, facts: &Facts<'a>) -> (Vec<Step<'a>>, Option<&
     let mut shown: Vec<&str> = Vec::new();
     let mut kinds: BTreeSet<&str> = BTreeSet::new();
     loop {
-        // Then, for each kind of end that is not there yet, the one that needs the fewest further steps.
+        // Show the path to the worst outcome first. Then add outcomes of rules that are not yet shown, up to
+        // `MAX_STEPS`. Each round picks the outcome whose path adds the fewest steps.
         let news = |way: &[&str]| way.iter().filter(|id| !shown.contains(id)).count();
         let open = ends.iter().filter(|(f, _)| !kinds.contains(f.rule.as_str()));
         let next = if shown.is_empty() { open.into_iter().next() } else { open.min_by_key(|(_, w)| news(w)) };
@@ -159,7 +163,7 @@ struct Screen<'a> {
     out: String,
     facts: Facts<'a>,
     lang: Lang,
-    /// The day and zone of the last time shown.
+    /// The date and zone of the last time printed.
     day: String,
 }
 
@@ -221,7 +225,8 @@ impl<'a> Screen<'a> {
         self.line(&head);
         let (steps, worst) = steps(cause, &self.facts);
         let mut kinds: BTreeSet<&str> = steps.iter().map(|(f, _)| f.rule.as_str()).collect();
-        // What started it is told in order of time; what has none, and what is too much, in one paragraph.
+        // Print the root facts as steps in chronological order. Those without a time (`rest`) or beyond
+        // `MAX_RELATED_FACTS` (`late`) are summarised in one paragraph instead.
         let (mut begin, rest): (Vec<&FactOut>, Vec<&FactOut>) =
             self.one_of_each(&cause.roots, &mut kinds).into_iter().partition(|f| f.start.is_some());
         let late = begin.split_off(begin.len().min(MAX_RELATED_FACTS));
@@ -242,7 +247,8 @@ impl<'a> Screen<'a> {
         self.fact_list(lang.pick("against it:", "反对："), &against);
     }
 
-    /// Without a cause: what failed, or else the signs of trouble; one fact of each kind, the worst of them in order of time.
+    /// Prints the failures of a report without a cause. If there are no failures, prints the warning signs.
+    /// Shows the most severe facts, one per rule, in chronological order.
     fn failures(&mut self, report: &'a Report) {
         let is_bad = |f: &FactOut| is_failure(f.severity, f.role);
         let calm = !report.facts.iter().any(is_bad);
@@ -270,7 +276,8 @@ impl<'a> Screen<'a> {
         }
     }
 
-    /// A contradiction with the first of its facts in words: its ids say nothing to who reads only this screen.
+    /// Formats a contradiction with the host and title of its first fact. A bare fact ID would mean nothing
+    /// to a reader who sees only the first screen.
     fn contradiction(&self, open: &Contradiction) -> String {
         let Some(first) = open.facts.first().and_then(|id| self.facts.get(id.as_str())) else {
             return open.text.to_string();
@@ -281,7 +288,7 @@ impl<'a> Screen<'a> {
         format!("{}: {} {title} [{}]{tail}", open.text, first.host, place(first))
     }
 
-    /// One fact of each kind that is not among `kinds` yet.
+    /// Returns one fact for each rule that is not yet in `kinds`, and adds those rules to `kinds`.
     fn one_of_each(&self, ids: &[String], kinds: &mut BTreeSet<&'a str>) -> Vec<&'a FactOut> {
         let list = ids.iter().filter_map(|id| self.facts.get(id.as_str()).copied());
         list.filter(|f| kinds.insert(f.rule.as_str())).collect()
@@ -300,7 +307,8 @@ impl<'a> Screen<'a> {
         paragraph(&mut self.out, "   ", 5, &format!("{word} {text}"));
     }
 
-    /// The day and the zone, when they differ from those of the last step.
+    /// Returns the fact's time of day. Also prints a line with the date and zone if they differ from those
+    /// last printed.
     fn clock(&mut self, fact: &FactOut) -> Option<String> {
         let (day, rest) = fact.start.as_deref().and_then(|s| s.split_once('T'))?;
         let (time, zone) = rest.split_at(rest.find(['+', '-', 'Z']).unwrap_or(rest.len()));
@@ -312,7 +320,8 @@ impl<'a> Screen<'a> {
         Some(time.chars().take(8).collect())
     }
 
-    /// `alike` are facts of which others of this kind are named by their hosts.
+    /// Prints `fact` as a step of a causal chain, with the `edge` that led to it. Also names the other hosts
+    /// that have a fact of the same rule among the IDs in `alike`. `with_line` adds the first log line.
     fn step(&mut self, fact: &FactOut, alike: &[String], edge: Option<&EdgeOut>, with_line: bool) {
         let clock = self.clock(fact).unwrap_or_else(|| "--:--:--".to_owned());
         let lang = self.lang;
@@ -338,7 +347,8 @@ impl<'a> Screen<'a> {
             text += &format!("; {} {}{more}", lang.pick("also", "另有"), names.join(", "));
         }
         paragraph(&mut self.out, &format!("   {clock:8} "), HANG, &text);
-        // That hosts make up the cluster needs no word.
+        // Print how the previous fact caused this one. Skip this for a cluster-wide fact, which only
+        // summarises facts of individual hosts.
         if let Some(edge) = edge.filter(|_| fact.host != "cluster") {
             let why = format!("<- {}: {}", self.edge_source(edge, fact), edge.mechanism);
             paragraph(&mut self.out, &format!("{:HANG$}", ""), HANG + 3, &why);
@@ -349,7 +359,8 @@ impl<'a> Screen<'a> {
         }
     }
 
-    /// What led to a fact: its id, its host when that is another, and the time between.
+    /// Describes the fact at which `edge` starts: its ID, its host if that differs from the host of `to`, and
+    /// the delay.
     fn edge_source(&self, edge: &EdgeOut, to: &FactOut) -> String {
         let mut text = edge.from.clone();
         let Some(from) = self.facts.get(edge.from.as_str()) else { return text };
@@ -397,7 +408,7 @@ fn format_more(n: usize, lang: Lang) -> String {
     }
 }
 
-/// The fact and where its first line stands; the whole path is in the details.
+/// Formats a fact's ID with the file name and position of its first line, such as `F3 syslog:120`.
 fn place(fact: &FactOut) -> String {
     let at = fact.evidence.first().map(|e| {
         let name = e.file.rsplit('/').next().unwrap_or(&e.file);
@@ -406,7 +417,7 @@ fn place(fact: &FactOut) -> String {
     format!("{}{}", fact.id, at.unwrap_or_default())
 }
 
-/// Whether a fact is told in the details: a flood of ordinary ones is not.
+/// Returns true if a fact is listed in the detailed report. Informational facts with many lines are omitted.
 pub fn worth_details(fact: &FactOut) -> bool {
     fact.severity > Severity::Info || fact.count < 50
 }

@@ -1,16 +1,19 @@
-//! The report as one HTML file: lanes per host that zoom, the causal graph, every claim one click from its line.
+//! The report as one HTML file, with a zoomable timeline per host, the causal graph, and links from claims to
+//! log lines.
 //!
-//! Promise: no network, no external file; all text of the bundle is inserted as text and never as markup.
+//! The page uses no network and no external files. Content from the bundle is always inserted as text, never
+//! as markup.
 
 use super::Lang;
 use crate::model::Report;
 
 const PAGE: &str = include_str!("page.html");
 
-/// The page with the report inside.
+/// Returns the HTML page with the report embedded as JSON.
 pub fn render(report: &Report, lang: Lang) -> Result<String, serde_json::Error> {
     let json = serde_json::to_string(report)?;
-    // `</script>` and `<!--` in a log line must not end the data block.
+    // Escape `<`, so that `</script>` or `<!--` in a log line cannot break the script element that holds the
+    // JSON.
     let safe = json.replace('<', "\\u003c").replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029");
     let page = PAGE.replace("%LANG%", lang.pick("en", "zh"));
     Ok(page.replacen("%DATA%", &safe, 1))

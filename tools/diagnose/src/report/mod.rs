@@ -1,6 +1,6 @@
-//! The report for people: terminal, HTML, PDF.
+//! Human-readable report formats: terminal, HTML and PDF.
 //!
-//! Promise: each is made from [`crate::model::Report`] alone, so they cannot disagree with `--json`.
+//! All are rendered only from [`crate::model::Report`], so they cannot disagree with `--json`.
 
 pub mod chinese;
 pub mod first_screen;
@@ -20,7 +20,7 @@ pub enum Lang {
 }
 
 impl Lang {
-    /// Picks one of two texts.
+    /// Returns the text for this language.
     pub fn pick<'a>(self, en: &'a str, zh: &'a str) -> &'a str {
         match self {
             Lang::En => en,

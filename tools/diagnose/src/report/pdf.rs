@@ -1,7 +1,8 @@
-//! The report as a PDF of plain pages, written by hand: text in a standard font needs no library.
+//! The report as a text-only PDF. Text in standard fonts is simple enough to generate without a library.
 //!
-//! Promise: deterministic bytes, valid cross-reference table, at most [`MAX_PAGES`] pages. Chinese text uses the reader's own
-//! font (`STSong-Light` with `UniGB-UCS2-H`), which every common viewer has; nothing is embedded. Source: ISO 32000-1.
+//! The output is deterministic, has a valid cross-reference table, and has at most [`MAX_PAGES`] pages. No
+//! fonts are embedded. Chinese text uses `STSong-Light` with `UniGB-UCS2-H`, which all common viewers
+//! provide. Source: ISO 32000-1.
 
 use std::fmt::Write as _;
 
@@ -9,7 +10,7 @@ use super::wrap::{COLUMNS, width};
 use super::{Lang, terminal};
 use crate::model::Report;
 
-/// Pages at most; the rest is in the HTML and JSON.
+/// Maximum number of pages. The HTML and JSON reports are not truncated.
 const MAX_PAGES: usize = 200;
 const LINES_PER_PAGE: usize = 62;
 
@@ -19,7 +20,8 @@ pub fn render(report: &Report, lang: Lang) -> Vec<u8> {
     let lines: Vec<String> = text.lines().flat_map(wrap).collect();
     let pages: Vec<&[String]> = lines.chunks(LINES_PER_PAGE).take(MAX_PAGES).collect();
     let mut out = Writer::default();
-    // Objects: 1 catalog, 2 pages, 3 latin font, 4 chinese font, 5 its descendant, 6 its descriptor, then two per page.
+    // PDF object numbers: 1 is the catalogue, 2 the page tree, 3 the Latin font, and 4 to 6 the Chinese font
+    // (font, descendant font, descriptor). Each page then takes two objects: the page and its content stream.
     let first_page = 7;
     let kids: Vec<String> = (0..pages.len()).map(|i| format!("{} 0 R", first_page + 2 * i)).collect();
     out.object("<< /Type /Catalog /Pages 2 0 R >>");
@@ -83,7 +85,7 @@ fn wrap(line: &str) -> Vec<String> {
     out
 }
 
-/// Text operators of one page: runs of ASCII in Courier, all else in the Chinese font.
+/// Returns the text operators of a page. ASCII is set in Courier, everything else in the Chinese font.
 fn page_stream(lines: &[String]) -> String {
     let mut out = String::from("BT\n12 TL\n36 806 Td\n");
     for line in lines {

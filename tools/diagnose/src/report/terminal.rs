@@ -1,6 +1,6 @@
 //! The report as plain text: the first screen, then the details.
 //!
-//! Promise: plain text, no control codes, and every claim with the file and line it rests on.
+//! The output contains no control codes, and every claim cites a file and line.
 
 use std::fmt::Write as _;
 
@@ -17,7 +17,7 @@ pub fn render(report: &Report, lang: Lang, details: bool) -> String {
     out
 }
 
-// Writing to a String cannot fail: what `writeln!` returns is dropped below.
+// Writing to a `String` cannot fail, so the functions below ignore the result of `writeln!`.
 
 fn section(out: &mut String, title: &str, lines: impl Iterator<Item = String>) {
     let lines: Vec<String> = lines.collect();
@@ -106,7 +106,7 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
     );
 }
 
-/// All that was weighed for one cause, its consequences too.
+/// Renders all evidence for and against a cause, and its consequences.
 fn render_cause(out: &mut String, cause: &CauseOut, lang: Lang) {
     let title = lang.pick(&cause.title, &cause.title_zh);
     let _ = writeln!(out, "{}. {} [{}, {:.2}] {title}", cause.rank, cause.id, cause.confidence, cause.score);

@@ -1,9 +1,10 @@
-//! Text in lines of 100 columns, for the first screen: words stay whole, Chinese characters take two columns.
+//! Word wrapping at 100 columns for the first screen. Words are never split, and Chinese characters take two
+//! columns.
 
-/// Columns of a line.
+/// Line width in columns.
 pub const COLUMNS: usize = 100;
 
-/// Columns that a character takes.
+/// Returns the width of a character in columns.
 pub fn width(c: char) -> usize {
     if c.is_ascii() { 1 } else { 2 }
 }
@@ -12,7 +13,8 @@ fn columns(text: &str) -> usize {
     text.chars().map(width).sum()
 }
 
-/// Writes a text after `first`, its further lines indented by `hang`. A word longer than a line keeps a line of its own.
+/// Writes `text` after the prefix `first`, indenting continuation lines by `hang`. An overlong word gets its
+/// own line.
 pub fn paragraph(out: &mut String, first: &str, hang: usize, text: &str) {
     out.push_str(first);
     let mut used = columns(first);
@@ -36,17 +38,17 @@ pub fn paragraph(out: &mut String, first: &str, hang: usize, text: &str) {
 
 struct Word<'a> {
     text: &'a str,
-    /// A space stands before it.
+    /// True if a space precedes the word.
     spaced: bool,
 }
 
-/// Words between spaces; a line may break before each Chinese character too.
+/// Splits text at the possible line breaks: at spaces and before each Chinese character.
 fn words(text: &str) -> Vec<Word<'_>> {
     let mut out = Vec::new();
     for token in text.split(' ').filter(|t| !t.is_empty()) {
         let mut start = 0;
         for (at, c) in token.char_indices().skip(1) {
-            // Punctuation stays with what it follows.
+            // Allow a break before a Chinese character, but not before Chinese punctuation.
             if width(c) == 2 && c.is_alphanumeric() {
                 out.push(Word { text: &token[start..at], spaced: start == 0 });
                 start = at;
@@ -57,7 +59,7 @@ fn words(text: &str) -> Vec<Word<'_>> {
     out
 }
 
-/// A line cut to a number of columns, with a mark where it was cut.
+/// Truncates a line to `columns`, marking the truncation with `...`.
 pub fn truncate(line: &str, columns: usize) -> String {
     let mut out = String::new();
     let mut used = 0;

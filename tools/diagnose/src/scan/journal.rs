@@ -1,28 +1,29 @@
-//! Entries of a systemd journal, from an export or from JSON (one line each, or pretty), walked like lines.
+//! Scans systemd journal entries (`export`, `json` or `json-pretty`) like log lines.
 //!
-//! Promise: the same entry gives the same facts in all forms, and the same as the line that syslog writes of it. It stands where
-//! its message stands in the file.
+//! An entry yields the same facts in every format, and the same as the equivalent syslog line. The location
+//! of an entry is that of its message field.
 
 use holdfast_evidence::format::{JournalEntry, JournalExport, JournalPart};
 use holdfast_evidence::read::Block;
 
 use super::{Hits, Scanner};
 
-/// An export and the entry that is being read.
+/// Parser state for a journal export, including the current entry.
 #[derive(Default)]
 pub(super) struct Export {
     reader: JournalExport,
     entry: JournalEntry,
     /// Line and offset of the entry's message.
     place: (u64, u64),
-    /// Entries so far: they are what a log has lines.
+    /// Number of entries so far, reported as the file's line count.
     entries: u64,
 }
 
-/// Longest entry of `journalctl -o json-pretty` that is read; its fields are not that long, but their bytes may stand one a line.
+/// Maximum size of a `journalctl -o json-pretty` entry, in bytes. It is generous, because this format may
+/// print a binary field with one line per byte.
 const MAX_PRETTY: usize = 1 << 20;
 
-/// The entry of a pretty journal that is being read.
+/// The current entry of a `json-pretty` journal.
 #[derive(Default)]
 pub(super) struct Pretty {
     text: Vec<u8>,
@@ -31,7 +32,7 @@ pub(super) struct Pretty {
 }
 
 impl Scanner<'_> {
-    /// Takes a line of a pretty journal: an entry stands from a line `{` to a line `}`.
+    /// Processes a line of a `json-pretty` journal. An entry extends from a `{` line to a `}` line.
     pub(super) fn pretty_line(&mut self, mut pretty: Pretty, line: &[u8], place: (u64, u64)) {
         if line == b"{" {
             pretty = Pretty { text: Vec::new(), place };
@@ -70,7 +71,7 @@ impl Scanner<'_> {
         self.export = Some(export);
     }
 
-    /// The last entry of a file that ends without an empty line.
+    /// Processes the last entry if the export does not end with an empty line.
     pub(super) fn export_end(&mut self) {
         if let Some(export) = self.export.take()
             && export.entry.record().is_some()
@@ -80,7 +81,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Walks an entry that stands at a line and offset.
+    /// Processes an entry located at the given line number and offset.
     pub(super) fn journal_entry(&mut self, entry: &JournalEntry, (number, offset): (u64, u64)) {
         let Some(record) = entry.record() else { return };
         let line = entry.line();

@@ -1,6 +1,6 @@
-//! What a scan finds in one file, as plain data.
+//! The results of scanning one file, as plain data.
 //!
-//! Promise: every list is bounded by the scanner; times stay as the file gives them.
+//! The scanner bounds the size of every list. Times are stored as logged.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,23 +11,24 @@ use holdfast_evidence::{NulMap, crontab, wtmp};
 
 use crate::rules::Severity;
 
-/// A time as one file gives it.
+/// A time as logged, before its year and zone are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogTime {
     /// An instant: microseconds since 1970 UTC.
     Utc(i64),
-    /// Local time with a year, as if it were UTC.
+    /// Local time with a year, in microseconds since 1970 as if it were UTC.
     Local(i64),
-    /// Local time without a year: microseconds from a nominal leap year, plus 366 days for each new year seen.
+    /// Local time without a year, in microseconds since 1 January. Every year is treated as a leap year, and
+    /// each new year within the file adds 366 days.
     Yearless(i64),
-    /// Microseconds since the kernel started; the number tells boots of one file apart.
+    /// Kernel uptime in microseconds, and the index of the boot within the file.
     Uptime(i64, u32),
-    /// No time at all.
+    /// No timestamp.
     None,
 }
 
 impl LogTime {
-    /// The number for differences within one file.
+    /// Returns the raw microseconds, which are only comparable within one file.
     pub fn micros(self) -> i64 {
         match self {
             LogTime::Utc(m) | LogTime::Local(m) | LogTime::Yearless(m) | LogTime::Uptime(m, _) => m,
@@ -39,117 +40,114 @@ impl LogTime {
 /// A line kept as evidence.
 #[derive(Debug, Clone)]
 pub struct Line {
-    /// Where it stands.
     pub place: Place,
-    /// When, as the file says.
+    /// The time as logged.
     pub at: LogTime,
-    /// Its text, made printable.
+    /// The text, sanitised for printing.
     pub text: String,
 }
 
-/// Lines of one rule, host and key that belong together.
+/// A run of lines from one host that match the same rule and are close in time. They also agree in the
+/// capture groups listed in the rule's `key`.
 #[derive(Debug, Clone)]
 pub struct Episode {
     /// Index of the rule.
     pub rule: usize,
-    /// Host as the lines name it; empty when they do not.
+    /// The host name in the lines, or empty if they have none.
     pub host: String,
-    /// Captures of the first line.
+    /// Values that the rule's pattern captured from the first line.
     pub fields: BTreeMap<String, String>,
-    /// First line.
     pub first: Line,
-    /// Last line.
     pub last: Line,
-    /// Lines, repeats expanded.
+    /// Number of lines, including those summarised by "message repeated".
     pub count: u64,
-    /// The line before the first one, for boots.
+    /// The last line before `first`, apart from the syslog daemon's startup messages. Only set if the rule
+    /// marks a boot.
     pub before: Option<Line>,
 }
 
-/// A silence in one file.
+/// A period without lines in one file.
 #[derive(Debug, Clone, Copy)]
 pub struct Gap {
-    /// Last stamp before.
+    /// The last timestamp before the gap.
     pub from: LogTime,
-    /// First stamp after.
+    /// The first timestamp after the gap.
     pub to: LogTime,
-    /// Line number after the gap.
+    /// Number of the first line after the gap.
     pub line: u64,
-    /// Its offset.
+    /// Byte offset of the first line after the gap.
     pub offset: u64,
 }
 
-/// The wall clock moved against the kernel's own count.
+/// A jump of the wall clock relative to the kernel uptime.
 #[derive(Debug, Clone)]
 pub struct ClockStep {
-    /// Seconds, positive for forward.
+    /// Size of the jump. Positive means forward.
     pub seconds: f64,
-    /// The first line after it.
+    /// The first line after the jump.
     pub line: Line,
 }
 
-/// A shape of line that no rule knows.
+/// A group of lines that match no rule and differ only in their digits.
 #[derive(Debug, Clone)]
 pub struct Shape {
-    /// How often.
+    /// Number of occurrences.
     pub count: u64,
-    /// Host of the first line; empty when it names none.
+    /// The host name in the first line, or empty if it has none.
     pub host: String,
-    /// First line.
+    /// The first occurrence.
     pub first: Line,
-    /// When last.
+    /// Time of the last occurrence.
     pub last: LogTime,
 }
 
-/// Everything that one file gave.
+/// The result of scanning one file.
 #[derive(Debug, Clone)]
 pub struct FileReport {
-    /// Logical path.
+    /// Path of the file within the bundle. Archives appear as directories.
     pub path: Arc<str>,
-    /// The part of the path that belongs to the host's tree.
+    /// The prefix of `path` under which all files of this host are stored.
     pub root: String,
-    /// Kind.
     pub kind: FileKind,
-    /// Modification time.
+    /// Modification time in epoch seconds.
     pub mtime: Option<i64>,
-    /// Lines and decompressed bytes.
+    /// Number of lines, or of entries for a journal export.
     pub lines: u64,
     /// Decompressed bytes.
     pub bytes: u64,
-    /// Hosts that its lines name, with counts.
+    /// Number of lines per host name.
     pub hosts: BTreeMap<String, u64>,
-    /// First and last time.
+    /// The first and last timestamp.
     pub span: Option<(LogTime, LogTime)>,
-    /// Year of the first line that has one and no zone, for the record of evidence.
+    /// UTC offsets (in seconds) found in the file, each with its line count and first line.
     pub zone_votes: BTreeMap<i32, (u64, Line)>,
-    /// Matches.
+    /// Rule matches, grouped into episodes.
     pub episodes: Vec<Episode>,
-    /// Largest silences.
+    /// The longest periods without lines.
     pub gaps: Vec<Gap>,
-    /// Clock steps.
     pub steps: Vec<ClockStep>,
-    /// Boot instants in local time, from lines with both clocks: (At of a line, uptime then).
+    /// Pairs of wall-clock time and kernel uptime, from lines that have both. Used to date boots.
     pub uptimes: Vec<(LogTime, i64)>,
-    /// NUL runs.
     pub nul: NulMap,
-    /// Shapes that no rule knows.
+    /// Lines that match no rule, keyed by a hash of their message without digits.
     pub shapes: HashMap<u64, Shape>,
-    /// Those of them that tell of trouble, by how bad it is, and by host.
+    /// Unmatched lines with error keywords. Keyed by severity, then by a hash of the host and the message
+    /// without digits.
     pub alarms: BTreeMap<Severity, HashMap<u64, Shape>>,
-    /// The crontab, when it is one.
+    /// The parsed content, if the file is a crontab.
     pub crontab: Option<crontab::Crontab>,
-    /// Whether anything but the kernel writes into it.
+    /// True if any line comes from a program other than the kernel.
     pub userspace: bool,
-    /// The Holdfast node whose events these are.
+    /// The node ID, if the file is a Holdfast event log.
     pub node: Option<u32>,
     /// Login records.
     pub wtmp: Vec<wtmp::WtmpRecord>,
     /// Content of a small configuration file.
     pub content: Option<Vec<u8>>,
-    /// Whether any kept line was GBK.
+    /// True if any line tested against a rule was encoded in GBK.
     pub gbk: bool,
-    /// Notices of the scan: kind and detail.
+    /// Problems found during the scan, as kind and detail.
     pub notices: Vec<(NoticeKind, String)>,
-    /// Hash of the first block, to see copies.
+    /// Hash of the start of the file, used to detect duplicates.
     pub fingerprint: u64,
 }

@@ -1,8 +1,8 @@
-//! Literals of a long file searched on other cores, ahead of the walk over its lines.
+//! Searches the upcoming blocks of a long file for the rules' literals (fixed strings) on helper threads.
 //!
-//! Promise: blocks come back in the order in which they were given, with exactly the candidates that a search in place would
-//! find, so the result does not depend on the number of cores. A few blocks are in flight at most. The walk itself stays on
-//! one core: it carries the time, the host and the open episodes from line to line.
+//! Blocks are returned in submission order, with the same matches as a single-threaded search. The result is
+//! therefore independent of the number of cores. Only a few blocks are in flight. The lines themselves are
+//! processed on one thread, because each line depends on state from the lines before it.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::Scope;
@@ -12,14 +12,15 @@ use holdfast_evidence::read::Block;
 use crate::literals::Candidate;
 use crate::rules::RuleSet;
 
-/// A file is worth a second core from here on.
+/// File offset at which the helper threads are started. Shorter files are not worth the cost.
 pub(super) const FROM_BYTES: u64 = 1 << 20;
-/// Blocks in flight for each helper.
+/// Maximum number of blocks in flight per helper.
 const IN_FLIGHT: usize = 3;
-/// More helpers than this wait for the walk.
+/// Maximum number of helper threads. With more, the single thread that processes the lines would be the
+/// bottleneck.
 const MAX_HELPERS: usize = 3;
 
-/// A block and what was found in it.
+/// A block with the literals found in it.
 pub(super) struct SearchedBlock {
     bytes: Vec<u8>,
     offset: u64,
@@ -37,7 +38,7 @@ impl SearchedBlock {
     }
 }
 
-/// The helpers of one file.
+/// The helper threads for one file.
 pub(super) struct SearchPool {
     lanes: Vec<(SyncSender<SearchedBlock>, Receiver<SearchedBlock>)>,
     given: usize,
@@ -45,7 +46,7 @@ pub(super) struct SearchPool {
 }
 
 impl SearchPool {
-    /// Starts helpers that end with the scope's use of them.
+    /// Starts the helper threads. They exit when the pool is dropped.
     pub(super) fn start<'scope, 'env: 'scope>(
         scope: &'scope Scope<'scope, 'env>,
         rules: &'env RuleSet,
@@ -67,7 +68,7 @@ impl SearchPool {
         SearchPool { lanes: (0..helpers.clamp(1, MAX_HELPERS)).map(lane).collect(), given: 0, taken: 0 }
     }
 
-    /// Gives a block to the helpers; gives back the oldest one when enough are in flight.
+    /// Submits a block. If the pipeline is full, waits for the oldest block and returns it.
     pub(super) fn push(&mut self, block: Block<'_>) -> Option<SearchedBlock> {
         let searched = SearchedBlock {
             bytes: block.bytes.to_vec(),
@@ -77,14 +78,14 @@ impl SearchPool {
         };
         let oldest = if self.given - self.taken >= IN_FLIGHT * self.lanes.len() { self.next() } else { None };
         let lane = self.given % self.lanes.len();
-        // A helper ends before its file only by a panic, which the scope passes on.
+        // The send only fails if the helper panicked, and the scope propagates that panic.
         if self.lanes[lane].0.send(searched).is_ok() {
             self.given += 1;
         }
         oldest
     }
 
-    /// The oldest block in flight.
+    /// Waits for the oldest block in flight. Returns `None` if there is none.
     pub(super) fn next(&mut self) -> Option<SearchedBlock> {
         if self.taken == self.given {
             return None;

@@ -1,13 +1,14 @@
-//! The shape of a line that no rule knows: its first letters, without digits, as one number.
+//! The shape of an unknown line: a hash of the start of its message, ignoring digits.
 //!
-//! Promise: lines that differ only in their digits, however many, have one shape; others differ but by the chance of 64 bits.
+//! Lines that differ only in their digits have the same shape, even if the numbers differ in length. Other
+//! lines only share a shape through a 64-bit hash collision.
 
-/// Bytes of a message that make its shape.
+/// Number of leading message bytes that are hashed.
 const BYTES: usize = 96;
 const LOW: u64 = 0x0101_0101_0101_0101;
 const HIGH: u64 = LOW << 7;
 
-/// The shape of a message.
+/// Returns the shape hash of a message.
 pub(super) fn shape_hash(message: &[u8]) -> u64 {
     let message = &message[..message.len().min(BYTES)];
     let mut letters = [0u8; BYTES];
@@ -33,7 +34,7 @@ pub(super) fn shape_hash(message: &[u8]) -> u64 {
     mixed ^ (mixed >> 32)
 }
 
-/// Whether one of eight bytes is an ASCII digit: digits, and nothing else, become less than ten when their high bits are undone.
+/// Returns true if any of the eight bytes is an ASCII digit. Only digits are below 10 after XOR with 0x30.
 fn any_digit(eight: u64) -> bool {
     let undone = eight ^ (LOW * 0x30);
     undone.wrapping_sub(LOW * 10) & !undone & HIGH != 0

@@ -1,4 +1,4 @@
-//! Files with the quirks that break log readers.
+//! Scanner tests with the file quirks that commonly break log readers.
 
 use super::*;
 
@@ -49,7 +49,8 @@ fn a_clock_step_shows_against_the_kernels_own_count() {
 
 #[test]
 fn a_logger_that_starts_late_moves_no_clock() {
-    // What the kernel said in 75 minutes, written at once; then lines as they come.
+    // The syslog daemon writes a 75-minute backlog of kernel messages at once, then continues in real time.
+    // This must not be reported as a clock step.
     let mut text = String::new();
     for (second, uptime) in
         [(0, 0), (0, 100), (0, 2000), (0, 2010), (1, 4537), (1, 4538), (40, 5040), (50, 5050)]
@@ -58,15 +59,16 @@ fn a_logger_that_starts_late_moves_no_clock() {
     }
     let report = scan_text("h/var/log/kern.log", text.as_bytes());
     assert_eq!(report.steps.len(), 0);
-    // 10:00:40 was 5040 seconds after the boot: nothing else is kept to date other lines by.
+    // `uptimes` must keep only the line that was logged with the least delay: 10:00:40, at an uptime of 5040
+    // s.
     let bases = report.uptimes.iter().map(|(at, up)| (at.micros() - up) / MICROS % 86_400);
     assert_eq!(bases.collect::<Vec<_>>(), [10 * 3600 + 40 - 5040]);
-    // A kernel that goes on talking adds nothing to what is kept.
+    // Further kernel messages that imply the same boot time must not add entries to `uptimes`.
     for n in 1..=40 {
         text += &format!("Mar  3 10:01:{:02} h kernel: [{}.000000] a\n", 10 + n, 5070 + n);
     }
     assert_eq!(scan_text("h/var/log/kern.log", text.as_bytes()).uptimes.len(), 1);
-    // After it a clock that is put back is still seen.
+    // A later backward clock step is still detected.
     text += "Mar  3 09:59:21 h kernel: [5111.000000] a\n";
     let report = scan_text("h/var/log/kern.log", text.as_bytes());
     assert_eq!(report.steps.iter().map(|s| s.seconds).collect::<Vec<_>>(), [-150.0]);
@@ -153,7 +155,7 @@ fn a_journal_export_is_read_entry_by_entry() {
     assert_eq!(report.episodes[0].host, "n1");
 }
 
-/// A line of four gibibytes, made as it is read, and then an ordinary one.
+/// A reader that generates a 4 GiB line on the fly, followed by a normal line.
 struct EndlessLine {
     left: u64,
     tail: &'static [u8],
@@ -200,7 +202,8 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
             0 => "kernel: [8.000001] nvme nvme0: controller is down; will reset: CSTS=0xffffffff".to_owned(),
             1 => "iscsid: connect to 127.0.0.1:3260 failed (Connection refused)".to_owned(),
             2 => "last message repeated 3 times".to_owned(),
-            // One literal to the line and many of them in each block: one that gets lost is missed in the count.
+            // This frequent line contains only one rule literal. If the parallel search misses an occurrence,
+            // the match count changes and the test fails.
             n if n % 5 == 3 => "kernel: INFO: task jbd2:7 blocked for more than 120 seconds.".to_owned(),
             n => format!("app[{i}]: request {n} took {} ms", i.wrapping_mul(2_654_435_761) % 1000),
         };
@@ -221,8 +224,12 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
     assert_eq!(one, run(9));
 }
 
-/// A long log with what makes a walk hard: bursts and lone lines, a rotation's new year, kernel seconds with a reboot, repeats,
-/// runs of NULs inside and between lines, CRLF, GBK, a line over two blocks and one longer than a block, and hosts that alternate.
+/// Generates a long log with many difficult cases:
+///
+/// - bursts, isolated lines, alternating hosts and "message repeated" lines
+/// - a year rollover, and kernel uptimes with a reboot
+/// - NUL runs inside and between lines, CRLF and GBK
+/// - a line that spans two blocks, and a line longer than a block
 fn long_log() -> Vec<u8> {
     let mut text = Vec::new();
     let mut seed = 7u64;
@@ -269,7 +276,8 @@ fn long_log() -> Vec<u8> {
             text.push(b'\n');
         }
         line += 1;
-        // Bursts, and now and then a step of hours or back.
+        // Advance the log's clock. Most lines keep the previous timestamp, and a few jump backwards or hours
+        // ahead.
         at = match below(40) {
             0..=3 => at + below(30),
             4 if below(200) == 0 => at + 40_000,
@@ -284,7 +292,7 @@ fn long_log() -> Vec<u8> {
 fn parallel_search_gives_identical_results() {
     let text = long_log();
     let rules = RuleSet::builtin().unwrap();
-    // The order in which a hash map lists its shapes is none of the result.
+    // Sort the shapes, because hash map order is not part of the result.
     let of = |threads| {
         let mut body = &text[..];
         let source = Source { path: "n1/var/log/syslog".into(), mtime: Some(1), link: None, body: &mut body };

@@ -1,6 +1,6 @@
-//! How a scan moves through the time of one file: stamps, hosts, zones, gaps, and the wall clock against the kernel's.
+//! Tracks timestamps, hosts, zones, gaps and clock steps while a file is scanned.
 //!
-//! Promise: a step back over a new year is told from a step of the clock; nothing here depends on other files.
+//! A year rollover is distinguished from a backward clock step. Nothing here depends on other files.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use holdfast_evidence::zone::from_pair;
 
 use super::{ClockStep, Gap, Line, LogTime, MAX_GAPS, MAX_TEXT, MIN_GAP, Scanner};
 
-/// Lines that a logger writes at once stand so close together.
+/// Maximum gap between lines that a logger writes in one burst.
 const BURST: i64 = 5 * MICROS;
 
 impl Scanner<'_> {
-    /// Takes time and host from a record.
+    /// Updates the current time and host from a record.
     pub(super) fn take_record(&mut self, record: &Record<'_>, line: &[u8], number: u64, offset: u64) {
         let at = match record.stamp {
             Some(stamp) => self.log_time(stamp),
@@ -69,8 +69,9 @@ impl Scanner<'_> {
         self.move_to(at, number, offset);
         self.head.clear();
         if !record.host.is_empty() && record.uptime.is_none() && matches!(at, LogTime::Yearless(_)) {
-            // Everything up to and with the host and its space: the next line that starts so has the same time and host.
-            // The host is a part of the line; by its place, since the stamp may hold the same letters.
+            // Cache the line's timestamp and host name in `head`, so that a following line with the same
+            // prefix needs no parsing. Find the end of the host name by pointer arithmetic, because a text
+            // search could match inside the timestamp.
             let end = (record.host.as_ptr_range().end as usize).wrapping_sub(line.as_ptr() as usize);
             if line.get(..end).is_some_and(|l| l.ends_with(record.host)) && line.get(end) == Some(&b' ') {
                 self.head.extend_from_slice(&line[..=end]);
@@ -78,7 +79,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Adds the lines of the current host to its count.
+    /// Adds `host_lines` to the current host's total in `report.hosts` and resets it.
     pub(super) fn count_host(&mut self) {
         let lines = std::mem::take(&mut self.host_lines);
         if lines > 0 && !self.host.is_empty() {
@@ -102,7 +103,8 @@ impl Scanner<'_> {
         let in_year = (days * DAY_SECONDS + of_day) * MICROS + i64::from(civil.micro);
         const YEAR: i64 = 366 * DAY_SECONDS * MICROS;
         if let Some(last) = self.last_yearless {
-            // December to January is a new year; January to December is a clock that went back over one.
+            // Count the year changes in `wraps`. A jump from December to January starts a new year. A jump
+            // from January to December means that the clock stepped back into the old year.
             if last - in_year > YEAR / 2 {
                 self.wraps += 1;
             } else if in_year - last > YEAR / 2 && self.wraps > 0 {
@@ -121,7 +123,7 @@ impl Scanner<'_> {
         LogTime::Uptime(uptime, self.boot_number)
     }
 
-    /// Compares the wall clock with the kernel's own count, where a line has both.
+    /// Detects clock steps by comparing the wall clock with the kernel uptime, if the line has both.
     pub(super) fn watch_clock(
         &mut self,
         at: LogTime,
@@ -135,8 +137,10 @@ impl Scanner<'_> {
             return;
         };
         let base = at.micros() - uptime;
-        // A logger that starts late stamps all that the kernel said before with one time: not the clock stood still, but the
-        // lines waited. The first line after those comes with its own, smaller delay.
+        // Detect a backlog: the uptime advances a lot (`counted`) while the wall clock barely does
+        // (`passed`). A syslog daemon that starts late causes this, and it must not be reported as a clock
+        // step. The first line after the backlog (`waited`) is exempt too, because the logging delay drops
+        // once more there.
         let waited = self.backlog;
         let (passed, counted) =
             self.last_both.map_or((-1, 0), |(wall, up)| (at.micros() - wall, uptime - up));
@@ -155,14 +159,16 @@ impl Scanner<'_> {
         let of = |(wall, up): &(LogTime, i64)| wall.micros() - up;
         let mut known = self.clock_base.map(|(base, _)| base);
         if waited || self.backlog {
-            // The least delay says best when this boot was.
+            // Drop the earlier entries of this boot that were logged with more delay than this line. The line
+            // with the least delay gives the best estimate of the boot time.
             while self.report.uptimes.pop_if(|pair| pair.1 <= uptime && of(pair) > base).is_some() {}
             known = self.report.uptimes.last().map(of);
         }
         if self.report.uptimes.len() < 256 && known.is_none_or(|b| (b - base).abs() > 5 * MICROS) {
             self.report.uptimes.push((at, uptime));
         }
-        // The boot's own burst is logged late: only later lines fix the base.
+        // Update `clock_base`, the reference for detecting clock steps. Skip the first minute of uptime,
+        // whose messages are logged late. The exception is a drop in uptime, which means a new boot.
         if uptime > 60 * MICROS || self.clock_base.is_some_and(|(_, u)| uptime < u) {
             self.clock_base = Some((base, uptime));
         }

@@ -1,7 +1,7 @@
-//! How the analysis does on logs that strangers published, each with the cause that they found themselves.
+//! Scores the analyser on published third-party logs, against the causes that their owners found.
 //!
-//! Promise: three outcomes that are never mixed: the first cause is right, nothing was named where there was something to
-//! name, or a wrong cause was named. The logs and what their owners found stand in an index beside them.
+//! Three outcomes are counted separately: the right cause, no cause although one exists, and a wrong cause.
+//! An index file next to the logs lists them with their known causes.
 
 use std::fmt::Write as _;
 use std::io::ErrorKind;
@@ -12,17 +12,17 @@ use serde::Deserialize;
 
 use crate::{AnalyseError, Options, analyse};
 
-/// One published log.
+/// An entry of `index.toml`, which describes a published third-party log and its known cause.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RealLog {
-    /// Its folder.
+    /// Name of the log's directory.
     pub name: String,
-    /// Where it was published.
+    /// The place where the log was published.
     pub source: String,
-    /// What the people there found.
+    /// The cause that the log's owners found.
     pub found: String,
-    /// Causes that say the same; none where the lines carry none.
+    /// IDs of the causes that count as correct. Empty if the log supports no cause.
     pub expect: Vec<String>,
 }
 
@@ -31,14 +31,14 @@ struct Index {
     log: Vec<RealLog>,
 }
 
-/// What came of one log.
+/// The outcome of analysing a published log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The first cause is one of those expected, or none is named where none is carried.
+    /// The top-ranked cause is an expected one, or no cause is expected and none is reported.
     Right,
-    /// No cause named, although the people there found one.
+    /// No cause was reported, although one is expected.
     Inconclusive,
-    /// Another cause named.
+    /// An unexpected cause was reported.
     Wrong,
 }
 
@@ -52,49 +52,33 @@ impl Outcome {
     }
 }
 
-/// One line of the table.
+/// The result for one published log.
 #[derive(Debug, Clone)]
 pub struct RealScore {
-    /// The log.
+    /// Name of the log.
     pub name: String,
-    /// Lines in it.
+    /// Number of lines in the log.
     pub lines: u64,
-    /// What came of it.
     pub outcome: Outcome,
-    /// The first cause named.
+    /// ID of the top-ranked cause, if any.
     pub named: Option<String>,
 }
 
-/// The logs could not be scored.
+/// An error while scoring the published logs.
 #[derive(Debug, thiserror::Error)]
 pub enum RealError {
-    /// The index, or the recorded score, is not readable.
+    /// A failure to read `index.toml` or `score.txt`.
     #[error("{}: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The system's word.
-        source: std::io::Error,
-    },
-    /// The index is not what it should be.
+    File { path: PathBuf, source: std::io::Error },
+    /// The index cannot be parsed.
     #[error("{}: {source}", path.display())]
-    Syntax {
-        /// The index.
-        path: PathBuf,
-        /// The parser's word.
-        source: Box<toml::de::Error>,
-    },
-    /// A log is not readable.
+    Syntax { path: PathBuf, source: Box<toml::de::Error> },
+    /// A log cannot be analysed.
     #[error("{name}: {source}")]
-    Log {
-        /// The log.
-        name: String,
-        /// Why.
-        source: Box<AnalyseError>,
-    },
+    Log { name: String, source: Box<AnalyseError> },
 }
 
-/// Scores the logs that `folder/index.toml` names: all, or those with these names.
+/// Scores the logs listed in `folder/index.toml`. A non-empty `only` selects logs by name.
 pub fn score_real(folder: &Path, only: &[&str]) -> Result<Vec<RealScore>, RealError> {
     let path = folder.join("index.toml");
     let text =
@@ -119,8 +103,8 @@ pub fn score_real(folder: &Path, only: &[&str]) -> Result<Vec<RealScore>, RealEr
     Ok(out)
 }
 
-/// The lines of a table that are not those of the one recorded in `folder/score.txt`, where there is one. A better score differs too: it
-/// is to be recorded, or nobody would notice when it is lost again.
+/// Returns the lines that differ between `table` and `folder/score.txt`, if that file exists. An improvement
+/// also counts: it must be recorded so that a later regression is noticed.
 pub fn diff_from_recorded(folder: &Path, table: &str) -> Result<Vec<String>, RealError> {
     let path = folder.join("score.txt");
     let recorded = match std::fs::read_to_string(&path) {
@@ -133,7 +117,7 @@ pub fn diff_from_recorded(folder: &Path, table: &str) -> Result<Vec<String>, Rea
     Ok(gone.chain(new).collect())
 }
 
-/// The table.
+/// Formats the scores as a table.
 pub fn render_real(scores: &[RealScore]) -> String {
     let mut out = String::from("log                  lines  first cause         named\n");
     for s in scores {

@@ -1,15 +1,16 @@
-//! Stories in which one host fails and others show the damage, written and scored before any rule was changed for them;
-//! docs/diagnose.md has that first score.
+//! Incident scenarios (stories) in which one host fails and other hosts show the damage. They were first
+//! scored before any rule was adapted to them; see docs/diagnose.md.
 //!
-//! Promise: every wording is taken from the program that prints it, named above each story, not from the rules. A fact that no
-//! rule knew when a story was written has the name that a rule for it would have, so that it counts as missed.
+//! All messages come from the program sources cited above each story, not from the analyser's rules. A story
+//! may expect a fact that no rule detects yet. The score then counts that fact as missed.
 
 use super::World;
 
-/// The kernel of an NFS server stops in an oops and leaves a dump; its clients hang until it is back.
+/// Simulates an NFS server whose kernel panics after an oops and leaves a dump. The clients hang until the
+/// server is back.
 ///
-/// Linux 5.10 arch/x86/mm/fault.c, arch/x86/kernel/dumpstack.c, kernel/panic.c, kernel/hung_task.c and net/sunrpc/clnt.c
-/// (a mount with timeo=600,retrans=2 speaks after 180 s); kexec-tools vmcore-dmesg.
+/// Sources: Linux 5.10 arch/x86/mm/fault.c, arch/x86/kernel/dumpstack.c, kernel/panic.c, kernel/hung_task.c
+/// and net/sunrpc/clnt.c (a mount with timeo=600,retrans=2 logs after 180 s); kexec-tools vmcore-dmesg.
 pub(super) fn nfs_server_panics(w: &mut World) {
     let s = w.below(w.hosts.len() as u64) as usize;
     let cpu = w.below(16);
@@ -42,12 +43,13 @@ pub(super) fn nfs_server_panics(w: &mut World) {
     }
 }
 
-/// The RAID controller of an iSCSI target's host faults: once it is reset, then it is given up; the file systems of the
-/// initiators stop.
+/// Simulates an iSCSI target whose RAID controller faults twice. The first controller reset succeeds, but the
+/// second fails. The initiators' file systems shut down.
 ///
-/// Linux 5.10 drivers/scsi/megaraid/megaraid_sas_fusion.c, drivers/scsi/scsi_logging.c and constants.c, block/blk-core.c,
-/// drivers/target/target_core_tmr.c and target_core_transport.c (a failed read of the backing disk is answered with "not
-/// ready, logical unit communication failure"), fs/xfs/xfs_log.c and xfs_fsops.c.
+/// Sources: Linux 5.10 drivers/scsi/megaraid/megaraid_sas_fusion.c, drivers/scsi/scsi_logging.c and
+/// constants.c, block/blk-core.c, drivers/target/target_core_tmr.c and target_core_transport.c (a failed read
+/// of the backing disk returns "not ready, logical unit communication failure"), fs/xfs/xfs_log.c and
+/// xfs_fsops.c.
 pub(super) fn controller_faults(w: &mut World) {
     let t = w.below(w.hosts.len() as u64) as usize;
     let card = "megaraid_sas 0000:18:00.0";

@@ -1,21 +1,25 @@
-//! Stories that were written and scored before any rule was changed for them; docs/diagnose.md has that first score.
+//! Held-out incident scenarios (stories), which were first scored before any rule was adapted to them; see
+//! docs/diagnose.md.
 //!
-//! Promise: every wording is taken from the program that prints it, not from the rules: Linux drivers/edac/edac_mc.c,
-//! arch/x86/kernel/cpu/mce/core.c, drivers/acpi/apei/bert.c, drivers/scsi/scsi_transport_fc.c, drivers/md/dm-thin.c,
-//! fs/ext4/inode.c; pacemaker daemons/fenced/fenced_commands.c, daemons/controld/controld_fencing.c and lib/pengine/unpack.c;
-//! sanlock src/delta_lease.c, src/lockspace.c, src/main.c and wdmd/main.c; multipath-tools libmultipath/structs_vec.c;
-//! corosync exec/totemsrp.c; LVM2 dmeventd. The second four name theirs above each story. A fact that no rule knew when a story
-//! was written has the name that a rule for it would have, so that it counts as missed.
+//! All messages come from the source code of the programs that log them, not from the analyser's rules. A
+//! story may expect a fact that no rule detects yet. The score then counts that fact as missed.
+//!
+//! Sources of the first four stories: Linux drivers/edac/edac_mc.c, arch/x86/kernel/cpu/mce/core.c,
+//! drivers/acpi/apei/bert.c, drivers/scsi/scsi_transport_fc.c, drivers/md/dm-thin.c, fs/ext4/inode.c;
+//! pacemaker daemons/fenced/fenced_commands.c, daemons/controld/controld_fencing.c and lib/pengine/unpack.c;
+//! sanlock src/delta_lease.c, src/lockspace.c, src/main.c and wdmd/main.c; multipath-tools
+//! libmultipath/structs_vec.c; corosync exec/totemsrp.c; LVM2 dmeventd. The other four stories cite their own
+//! sources.
 
 use super::World;
 
-/// An ext4 whose journal cannot be written gives up.
+/// Logs that ext4 aborts its journal and remounts read-only.
 fn ext4_aborts(w: &mut World, host: usize, at: i64, device: &str) {
     w.kernel(host, at, &format!("Aborting journal on device {device}-8."), "fs.aborted");
     w.kernel(host, at, &format!("EXT4-fs ({device}): Remounting filesystem read-only"), "fs.aborted");
 }
 
-/// The peers see a member leave and form a new membership.
+/// Logs on each peer that `host` left and a new membership was formed.
 fn member_left(w: &mut World, host: usize, at: i64) {
     for p in w.peers(host) {
         w.log(p, at, "corosync[1388]:   [TOTEM ] A processor failed, forming new configuration: token timed out (3650ms), waiting 4380ms for consensus.", "corosync.token-lost");
@@ -38,7 +42,7 @@ fn member_left(w: &mut World, host: usize, at: i64) {
     }
 }
 
-/// A memory module fails: corrected errors for hours, then an uncorrected one that the processor stops at.
+/// Simulates a failing memory module. After hours of corrected errors, an uncorrected error halts the CPU.
 pub(super) fn memory_dies(w: &mut World) {
     let h = w.below(w.hosts.len() as u64) as usize;
     let mut at = -5 * 3600;
@@ -56,7 +60,8 @@ pub(super) fn memory_dies(w: &mut World) {
     }
     w.reset(h, 0, 190);
     let boot = 190;
-    // The panic itself reaches no disk: the firmware hands its record to the next kernel.
+    // Log the fatal memory error only after the reboot. The crashing kernel writes nothing to disk, but the
+    // firmware passes its error record to the next kernel.
     for (delay, text) in [
         (1, "BERT: Error records from previous boot:"),
         (1, "[Hardware Error]: event severity: fatal"),
@@ -76,7 +81,8 @@ pub(super) fn memory_dies(w: &mut World) {
     w.log(dc, 30, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=5b1f8f0e"), "pacemaker.fenced");
 }
 
-/// The only FC fabric goes: paths, leases, and then the watchdog of every host that held a lease.
+/// Simulates the failure of the only Fibre Channel fabric. Every host loses its storage paths and its sanlock
+/// lease, and is then reset by its watchdog.
 pub(super) fn fabric_lost(w: &mut World) {
     for h in 0..w.hosts.len() {
         let n = h % 4;
@@ -130,7 +136,8 @@ pub(super) fn fabric_lost(w: &mut World) {
     w.cluster_fact("hosts.reset-together");
 }
 
-/// A thin pool fills up: writes wait a minute, then fail, and the file systems on it go read-only.
+/// Simulates an LVM thin pool that fills up. Writes block for a minute and then fail, and the file systems on
+/// the pool become read-only.
 pub(super) fn thin_pool_full(w: &mut World) {
     let h = w.below(w.hosts.len() as u64) as usize;
     for (at, percent) in [(-7200, "80.02"), (-4500, "85.01"), (-2400, "90.04"), (-900, "95.00")] {
@@ -173,7 +180,8 @@ pub(super) fn thin_pool_full(w: &mut World) {
     w.log(h, 70, "libvirtd[801]: domain vm12 is paused due to ioerror", "vm.crashed");
 }
 
-/// A host dies silently and the only fence device does not answer: nothing is recovered.
+/// Simulates a host that dies silently. Pacemaker's only fence device does not respond, so recovery never
+/// starts.
 pub(super) fn fencing_stuck(w: &mut World) {
     let h = w.below(w.hosts.len() as u64) as usize;
     let victim = w.hosts[h].clone();
@@ -196,10 +204,12 @@ pub(super) fn fencing_stuck(w: &mut World) {
     w.reset(h, 0, 2400);
 }
 
-/// Both halves of a RAID 1 fail, hours apart: the first is thrown out and nobody replaces it.
+/// Simulates a RAID 1 whose two disks fail hours apart. The first is removed from the array and never
+/// replaced.
 ///
-/// Linux 5.10 drivers/ata/libata-eh.c, libata-core.c, drivers/scsi/sd.c and scsi_logging.c, block/blk-core.c,
-/// drivers/md/raid1.c, fs/ext4/super.c and namei.c; mdadm 4.1 Monitor.c; smartmontools 7.2 smartd.cpp.
+/// Sources: Linux 5.10 drivers/ata/libata-eh.c, libata-core.c, drivers/scsi/sd.c and scsi_logging.c,
+/// block/blk-core.c, drivers/md/raid1.c, fs/ext4/super.c and namei.c; mdadm 4.1 Monitor.c; smartmontools 7.2
+/// smartd.cpp.
 pub(super) fn raid_dies(w: &mut World) {
     let h = w.below(w.hosts.len() as u64) as usize;
     let sector = 19_501_240 + 8 * w.below(1000);
@@ -253,7 +263,7 @@ pub(super) fn raid_dies(w: &mut World) {
     ext4_aborts(w, h, 14, "dm-2");
 }
 
-/// A sector that a SATA disk cannot read, as the layers of the kernel tell it.
+/// Logs the messages of each kernel layer for an unreadable sector on a SATA disk.
 fn unreadable(w: &mut World, h: usize, at: i64, (port, scsi, dev): (&str, &str, &str), sector: u64) {
     for (text, rule) in [
         (format!("{port}.00: exception Emask 0x0 SAct 0x40000 SErr 0x0 action 0x0"), ""),
@@ -283,10 +293,12 @@ fn unreadable(w: &mut World, h: usize, at: i64, (port, scsi, dev): (&str, &str, 
     }
 }
 
-/// The transmit unit of a card hangs with its link up: its host is alone, and its peers fence it.
+/// Simulates a network card whose transmit unit hangs while the link stays up. The host is isolated, and its
+/// peers fence it.
 ///
-/// Linux 5.10 net/sched/sch_generic.c and drivers/net/ethernet/intel/i40e/i40e_main.c; corosync 3.1 exec/totemsrp.c and
-/// vsf_quorum.c; kronosnet libknet/links.c and host.c; pacemaker 2.1 as above.
+/// Sources: Linux 5.10 net/sched/sch_generic.c and drivers/net/ethernet/intel/i40e/i40e_main.c; corosync 3.1
+/// exec/totemsrp.c and vsf_quorum.c; kronosnet libknet/links.c and host.c; pacemaker 2.1 (files as in the
+/// module documentation).
 pub(super) fn card_hangs(w: &mut World) {
     let h = w.below(w.hosts.len() as u64) as usize;
     let queue = w.below(8);
@@ -318,7 +330,7 @@ pub(super) fn card_hangs(w: &mut World) {
     w.log(dc, 26, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=7d20"), "pacemaker.fenced");
 }
 
-/// A host cut off from its cluster, seen from both sides.
+/// Logs Corosync's messages about the isolation of `host`, both on that host and on its peers.
 fn isolate_host(w: &mut World, host: usize, at: i64) {
     for p in w.peers(host) {
         let (me, them) = (host + 1, p + 1);
@@ -359,10 +371,12 @@ fn isolate_host(w: &mut World, host: usize, at: i64) {
     w.log(host, at + 6, &format!("corosync[1388]:   [QUORUM] Members[1]: {}", host + 1), "");
 }
 
-/// The only cluster link of a Proxmox host with running HA services goes down; its watchdog ends it and the others take over.
+/// Simulates a Proxmox host that runs HA services and loses its only cluster link. The watchdog resets the
+/// host, and the others take over.
 ///
-/// Linux 5.10 drivers/net/ethernet/broadcom/tg3.c, net/bridge/br_stp.c and drivers/watchdog/watchdog_dev.c; pve-cluster 8
-/// pmxcfs quorum.c and dcdb.c; pve-ha-manager 4 watchdog-mux.c, PVE/HA/LRM.pm, NodeStatus.pm and Manager.pm; corosync as above.
+/// Sources: Linux 5.10 drivers/net/ethernet/broadcom/tg3.c, net/bridge/br_stp.c and
+/// drivers/watchdog/watchdog_dev.c; pve-cluster 8 pmxcfs quorum.c and dcdb.c; pve-ha-manager 4
+/// watchdog-mux.c, PVE/HA/LRM.pm, NodeStatus.pm and Manager.pm; corosync as for `card_hangs`.
 pub(super) fn ha_link_lost(w: &mut World) {
     let h = w.below(w.hosts.len() as u64) as usize;
     w.kernel(h, 0, "tg3 0000:02:00.0 eno1: Link is down", "net.link-down");
@@ -409,10 +423,12 @@ pub(super) fn ha_link_lost(w: &mut World) {
     }
 }
 
-/// An iSCSI target crashes at each start until its supervisor gives up; the initiators wait two minutes and lose their disks.
+/// Simulates an iSCSI target that crashes on every start until systemd stops restarting it. The initiators
+/// lose their disks after two minutes.
 ///
-/// Linux 5.10 arch/x86/mm/fault.c, drivers/scsi/scsi_transport_iscsi.c and scsi_lib.c, fs/ext4/super.c; systemd 247
-/// src/core/service.c and job.c; tgt 1.0.79 scripts/tgtd.service; open-iscsi 2.1 usr/initiator.c and usr/io.c.
+/// Sources: Linux 5.10 arch/x86/mm/fault.c, drivers/scsi/scsi_transport_iscsi.c and scsi_lib.c,
+/// fs/ext4/super.c; systemd 247 src/core/service.c and job.c; tgt 1.0.79 scripts/tgtd.service; open-iscsi 2.1
+/// usr/initiator.c and usr/io.c.
 pub(super) fn target_crashes(w: &mut World) {
     let t = w.below(w.hosts.len() as u64) as usize;
     for round in 0..3i64 {

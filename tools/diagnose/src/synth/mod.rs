@@ -1,8 +1,9 @@
-//! Generated incidents: bundles whose true cause is known, made from one seed.
+//! Generates log bundles for incident scenarios (stories) whose cause is known.
 //!
-//! Promise: the same story and seed give the same bytes; lines are worded as the programs print them (their sources are named
-//! in the stories), never copied from the rules. A world has hosts with skews, noise, resets that lose the last seconds, rotated
-//! logs and decoys. Of four seeds one has hosts in several zones, and one lacks the files that name a host and its zone.
+//! The same story and seed always produce the same bytes. Log lines are taken from the source code of the
+//! programs that write them, never from the analyser's rules. The simulation has clock skew, background
+//! noise, rotated logs, decoy events, and resets that lose the last seconds of a log. A quarter of the seeds
+//! put the hosts in different time zones. Another quarter omit `etc/hostname` and `etc/timezone` of one host.
 
 mod across;
 mod heldback;
@@ -15,35 +16,35 @@ use std::path::Path;
 pub use stories::STORIES;
 pub use world::{GroundTruth, World};
 
-/// A story by name.
+/// A named incident scenario.
 pub struct Story {
     /// Name on the command line.
     pub name: &'static str,
-    /// The cause that the report must name first; `None` when it must name none.
+    /// The expected top-ranked cause. `None` if the report must not name a cause.
     pub cause: Option<&'static str>,
-    /// One sentence.
+    /// Description in one sentence.
     pub about: &'static str,
-    /// Writes the events into a world.
+    /// Function that adds the story's events to the simulated hosts.
     pub generate: fn(&mut World),
 }
 
-/// Why a story could not be written.
+/// An error while generating a story.
 #[derive(Debug, thiserror::Error)]
 pub enum SynthError {
     /// No such story.
     #[error("no story {name}; stories: {known}")]
     Unknown {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// What there is.
+        /// The names of all stories, separated by commas.
         known: String,
     },
-    /// The folder could not be written.
+    /// The output directory could not be written.
     #[error("cannot write the bundle: {0}")]
     Write(#[from] io::Error),
 }
 
-/// Finds a story.
+/// Looks up a story by name.
 pub fn story(name: &str) -> Result<&'static Story, SynthError> {
     STORIES.iter().find(|s| s.name == name).ok_or_else(|| SynthError::Unknown {
         name: name.to_owned(),
@@ -51,12 +52,13 @@ pub fn story(name: &str) -> Result<&'static Story, SynthError> {
     })
 }
 
-/// Writes a bundle below `folder` and gives the truth about it.
+/// Writes a bundle into `folder` and returns the expected analysis result.
 pub fn write(story: &Story, seed: u64, folder: &Path) -> Result<GroundTruth, SynthError> {
     generate_bundle(story, World::new(seed), folder)
 }
 
-/// The same with a longer or denser ordinary life around it.
+/// Writes a bundle like `write()`, with a custom amount of routine messages. These start `history_hours`
+/// before the incident and are about `every_seconds` apart.
 pub fn write_stretched(
     story: &Story,
     seed: u64,

@@ -1,9 +1,11 @@
-//! The stories. Wordings follow the programs' sources: Linux (ocfs2, iscsi, nvme, oom, bonding, openvswitch), open-iscsi,
-//! corosync and kronosnet, pacemaker, DRBD, Proxmox, Ceph, chrony, systemd, cron, libvirt; lich as quoted in incident notes.
+//! The incident scenarios (stories) from which test bundles are generated.
+//!
+//! Messages follow the sources of Linux (ocfs2, iscsi, nvme, oom, bonding, openvswitch), open-iscsi,
+//! corosync, kronosnet, pacemaker, DRBD, Proxmox, Ceph, chrony, systemd, cron and libvirt. Messages of lich,
+//! a closed-source storage system, follow quotes in public incident notes.
 
 use super::{Story, World, across, heldback};
 
-/// All stories.
 pub const STORIES: [Story; 28] = [
     Story {
         name: "incident",

@@ -1,4 +1,4 @@
-//! The world of a story: hosts, clocks, noise, and how their logs reach the disk.
+//! The simulated environment of an incident scenario: hosts, clocks, background noise and log files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -9,21 +9,21 @@ use std::time::{Duration, UNIX_EPOCH};
 use holdfast_evidence::Civil;
 use holdfast_evidence::civil::{MICROS, days_from_civil, month_name};
 
-/// Hours of ordinary life before the incident, when nothing else is asked for.
+/// Default hours of background activity before the incident.
 const HISTORY_HOURS: i64 = 8;
-/// Mean seconds between two ordinary lines of a host, likewise.
+/// Default mean interval between a host's routine log messages.
 const EVERY_SECONDS: u64 = 28;
-/// Zones, in seconds east of UTC.
+/// Time zones that a simulated host can have, in seconds east of UTC.
 const ZONES: [i64; 5] = [0, 8 * 3600, 8 * 3600, 3600, -5 * 3600];
-/// Hours after it.
+/// Hours of background activity after the incident.
 const AFTER_HOURS: i64 = 2;
 
-/// What is true about a bundle.
+/// The expected analysis result for a generated bundle.
 #[derive(Debug, Clone, Default)]
 pub struct GroundTruth {
-    /// The cause that must be named first.
+    /// The expected top-ranked cause, if any.
     pub cause: Option<String>,
-    /// Facts that the logs carry: (rule, host).
+    /// The expected facts, as `(rule, host)`.
     pub facts: BTreeSet<(String, String)>,
 }
 
@@ -42,30 +42,29 @@ struct Outage {
     clean: bool,
 }
 
-/// Hosts and what happens to them.
+/// A set of simulated hosts and their events.
 pub struct World {
     seed: u64,
     history_hours: i64,
     every_seconds: u64,
     /// Host names.
     pub hosts: Vec<String>,
-    /// Instant of the incident, epoch seconds.
+    /// Time of the incident, in epoch seconds.
     pub t0: i64,
-    /// Zone of each host, in seconds east of UTC; one for all but in a mixed world.
+    /// Zone of each host, in seconds east of UTC. The zones differ only for every fourth seed.
     zones: Vec<i64>,
-    /// A host of which the bundle lacks the files that name it and its zone.
+    /// A host whose `etc/hostname` and `etc/timezone` are omitted from the bundle.
     unnamed: Option<usize>,
     skew: Vec<i64>,
     born: Vec<i64>,
     events: Vec<Event>,
     outages: Vec<Outage>,
     files: BTreeMap<(usize, String), Vec<u8>>,
-    /// What is true.
     pub truth: GroundTruth,
 }
 
 impl World {
-    /// A quiet world of three to five hosts.
+    /// Creates a world with three to five hosts and no events.
     pub fn new(seed: u64) -> World {
         let mut world = World {
             seed: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d,
@@ -91,7 +90,8 @@ impl World {
         world.t0 = day * 86_400 + world.below(86_400) as i64;
         world.skew = (0..count).map(|_| world.below(3) as i64 - 1).collect();
         world.born = (0..count).map(|_| world.t0 - 86_400 * (3 + world.below(200) as i64)).collect();
-        // Every fourth world is one of several sites, every fourth lacks what names a host and its zone.
+        // A quarter of the seeds put the hosts in different time zones. Another quarter omit `etc/hostname`
+        // and `etc/timezone` of one host.
         match seed % 4 {
             1 => world.zones = (0..count).map(|h| ZONES[(seed as usize / 4 + 2 * h) % 5]).collect(),
             3 => world.unnamed = Some(seed as usize / 4 % count),
@@ -100,13 +100,13 @@ impl World {
         world
     }
 
-    /// Asks for another length and density of ordinary life.
+    /// Makes the routine log messages start `history_hours` before the incident, about `every_seconds` apart.
     pub fn set_background(&mut self, history_hours: u32, every_seconds: u32) {
         self.history_hours = i64::from(history_hours);
         self.every_seconds = u64::from(every_seconds.max(1));
     }
 
-    /// A number below `n` (splitmix64).
+    /// Returns a pseudo-random number below `n` (splitmix64).
     pub fn below(&mut self, n: u64) -> u64 {
         self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.seed;
@@ -115,13 +115,13 @@ impl World {
         (z ^ (z >> 31)) % n.max(1)
     }
 
-    /// Notes a true fact.
+    /// Records an expected fact on a host.
     pub fn fact(&mut self, rule: &str, host: usize) {
         let name = self.hosts[host].clone();
         self.truth.facts.insert((rule.to_owned(), name));
     }
 
-    /// Notes a true fact of the cluster.
+    /// Records an expected cluster-wide fact.
     pub fn cluster_fact(&mut self, rule: &str) {
         self.truth.facts.insert((rule.to_owned(), "cluster".to_owned()));
     }
@@ -132,7 +132,8 @@ impl World {
         self.events.push(Event { host, at, file, body: body.to_owned(), kernel });
     }
 
-    /// A syslog line `program[pid]: text`, `after` seconds from the incident; a non-empty rule is noted as true.
+    /// Adds a syslog line `after` seconds from the start of the incident. `body` has the form
+    /// `program[pid]: text`. If `rule` is not empty, the analysis is expected to report a fact of that rule.
     pub fn log(&mut self, host: usize, after: i64, body: &str, rule: &str) {
         self.event(host, after, "syslog", body, false);
         if !rule.is_empty() {
@@ -140,12 +141,12 @@ impl World {
         }
     }
 
-    /// Every host but one.
+    /// Returns all hosts except `host`.
     pub fn peers(&self, host: usize) -> Vec<usize> {
         (0..self.hosts.len()).filter(|h| *h != host).collect()
     }
 
-    /// A kernel line.
+    /// Adds a kernel message to the syslog.
     pub fn kernel(&mut self, host: usize, after: i64, text: &str, rule: &str) {
         self.event(host, after, "syslog", text, true);
         if !rule.is_empty() {
@@ -153,7 +154,7 @@ impl World {
         }
     }
 
-    /// A line of a file with its own stamps: `lich` or `ceph`.
+    /// Adds a line to a daemon log with its own timestamp format. `file` is `lich` or `ceph`.
     pub fn daemon(&mut self, host: usize, after: i64, file: &'static str, text: &str, rule: &str) {
         self.event(host, after, file, text, false);
         if !rule.is_empty() {
@@ -161,12 +162,12 @@ impl World {
         }
     }
 
-    /// A file of a host's tree.
+    /// Adds a file to a host's tree.
     pub fn file(&mut self, host: usize, path: &str, bytes: &[u8]) {
         self.files.insert((host, path.to_owned()), bytes.to_vec());
     }
 
-    /// What a crash kernel keeps of the last words: a file of lines with seconds since the boot.
+    /// Adds the `vmcore-dmesg.txt` that a crash kernel saves. The lines have uptime timestamps.
     pub fn crash_dump(&mut self, host: usize, after: i64, lines: &[(String, &str)]) {
         let at = self.t0 + after;
         let uptime = at - self.born[host];
@@ -180,13 +181,13 @@ impl World {
         self.file(host, &path, text.as_bytes());
     }
 
-    /// The host stops without a word and boots again.
+    /// Stops a host without any log message and boots it `down` seconds later.
     pub fn reset(&mut self, host: usize, after: i64, down: i64) {
         self.outage(host, after, down, false);
         self.fact("host.reset", host);
     }
 
-    /// The host is shut down in order and boots again.
+    /// Shuts a host down cleanly and boots it `down` seconds later.
     pub fn reboot(&mut self, host: usize, after: i64, down: i64) {
         self.log(host, after - 2, "systemd[1]: Stopped target Multi-User System.", "");
         self.log(host, after - 1, "rsyslogd: [origin software=\"rsyslogd\" swVersion=\"8.2102.0\" x-pid=\"512\"] exiting on signal 15.", "boot.shutdown-mark");
@@ -214,7 +215,7 @@ impl World {
         self.log(host, up + 4, "systemd[1]: Started OpenBSD Secure Shell server.", "");
     }
 
-    /// Ordinary talk: cron, sessions, smartd, dhcp, a mail queue.
+    /// Adds routine messages from cron, login sessions, smartd, snmpd and the mail queue.
     fn noise(&mut self) {
         let (from, to) = (-self.history_hours * 3600, AFTER_HOURS * 3600);
         let (least, more) = ((self.every_seconds * 2 / 7).max(1), (self.every_seconds * 10 / 7).max(1));
@@ -236,7 +237,7 @@ impl World {
         }
     }
 
-    /// Things that happen beside the incident and have nothing to do with it.
+    /// Adds events that are unrelated to the incident.
     fn decoys(&mut self) {
         let host = self.below(self.hosts.len() as u64) as usize;
         match self.below(4) {
@@ -296,12 +297,13 @@ impl World {
         Ok(())
     }
 
-    /// The line as the host's disk has it, or nothing when it was lost.
+    /// Formats an event as a log line. Returns `None` if the line was lost in an outage.
     fn line(&self, event: &Event) -> Option<String> {
         let seconds = event.at.div_euclid(MICROS);
         let mut boot = self.born[event.host];
         for outage in self.outages.iter().filter(|o| o.host == event.host) {
-            // A reset loses what was not flushed: the last three seconds.
+            // Drop the lines from the time when the host was down. An unclean stop also loses the three
+            // seconds before it, to simulate unflushed data.
             let lost_from = if outage.clean { outage.stop } else { outage.stop - 3 };
             if seconds >= lost_from && seconds < outage.up {
                 return None;
@@ -348,7 +350,8 @@ impl World {
         })
     }
 
-    /// Writes a log, rotated at two thirds, and sets its modification time to its last line's.
+    /// Writes a log and sets its modification time to the end of the simulation. In half of the cases, the
+    /// first third of a syslog goes to a rotated file.
     fn write_log(&mut self, root: &Path, file: &str, lines: &[String]) -> io::Result<()> {
         let end = (self.t0 + AFTER_HOURS * 3600) as u64;
         let path = match file {

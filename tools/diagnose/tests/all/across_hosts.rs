@@ -1,9 +1,9 @@
-//! What ends on one host and is felt on another, and what only looks so.
+//! Tests of failures on one host that affect another, and of coincidences that only look related.
 
 use crate::common::report;
 use holdfast_diagnose::model::Report;
 
-/// A target that crashes, its start the last word of that host's log.
+/// The log of a host whose iSCSI target crashes.
 const TARGET: &str =
     "Mar  3 10:00:00 n1 systemd[1]: tgt.service: Main process exited, code=dumped, status=11/SEGV\n";
 
@@ -77,7 +77,7 @@ fn the_reason_for_an_unfed_watchdog_ranks_above_the_watchdog() {
     assert!(below.consequence_of.is_some());
 }
 
-/// A host whose session is closed and comes back again and again, and its initiator's name.
+/// Returns the syslog and initiator name file of a host whose iSCSI session repeatedly closes and recovers.
 fn reconnecting(host: &str, name: &str) -> [(String, String); 2] {
     let mut log = String::new();
     for s in 0..8 {

@@ -1,15 +1,17 @@
-//! The HTML report in a real browser: its script runs without a word of complaint, every claim is one click from its line, the
-//! timeline zooms, and nothing is asked of any network.
+//! Tests the HTML report in a real browser. The script must run without errors or network requests. Every
+//! claim must link to its line, and the timeline must zoom.
 //!
-//! It needs Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and is left out where none is asked for:
-//! `HOLDFAST_BROWSER=chromium-headless-shell cargo test -p holdfast-diagnose --test browser -- --ignored`
+//! The test needs Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and is ignored
+//! by default. Run it with:
+//!
+//!     HOLDFAST_BROWSER=chromium-headless-shell cargo test -p holdfast-diagnose --test all browser -- --ignored
 
 use std::process::Command;
 
 use crate::common::story_report;
 use holdfast_diagnose::report::{Lang, html};
 
-/// Works the page as a reader does and leaves what it saw in an element.
+/// Script that operates the page like a user and writes its observations to the `verdict` element.
 const READER: &str = r##"<script>
 "use strict";
 const bad=[],say=t=>bad.push(t),$=q=>[...document.querySelectorAll(q)];

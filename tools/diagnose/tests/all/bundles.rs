@@ -1,4 +1,4 @@
-//! Whole bundles, as a user gives them: generated incidents and hostile input, through the public door.
+//! Tests of the public API with whole bundles: generated incidents and malicious input.
 
 use std::io::Write;
 use std::path::Path;
@@ -37,7 +37,8 @@ fn a_healthy_cluster_and_a_reset_without_a_word_get_no_cause() {
 
 #[test]
 fn every_story_gets_its_cause_on_one_seed() {
-    // The stories held back when the rules were written are here too: docs/diagnose.md has what they scored at first.
+    // Score all scenarios, including those that were first held out from rule writing. docs/diagnose.md
+    // records how those scored at first.
     let dir = tempfile::tempdir().expect("a folder");
     let scores = score::score(1, 77, dir.path()).expect("scored");
     for s in &scores {
@@ -135,7 +136,8 @@ fn half_an_archive_is_read_up_to_its_cut() {
 
 #[test]
 fn a_file_that_the_system_does_not_read_is_named_and_the_rest_is_read() {
-    // The first page of a process's memory is mapped for nobody: an open that works and a read that does not.
+    // Use `/proc/self/mem` to provoke a read error. Opening it succeeds, but reading at offset 0 fails,
+    // because that page is not mapped.
     let error = match analyse(&["/proc/self/mem".into()], &Options::default(), &Default::default()) {
         Err(e) => e.to_string(),
         Ok(report) => panic!("{}", report.summary.headline),

@@ -1,4 +1,4 @@
-//! `diagnose` as a user calls it: exit codes, every kind of output, and what it says when there is nothing to say.
+//! Command-line tests of `diagnose`: exit codes, output formats and inconclusive results.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -12,7 +12,7 @@ impl Bundle {
         Bundle { dir: tempfile::tempdir().expect("a folder") }
     }
 
-    /// A story in the folder `b`.
+    /// Generates the logs of the incident scenario `name` in the subdirectory `b`.
     fn story(name: &str) -> Bundle {
         let bundle = Bundle::new();
         let made = bundle.run(&["synth", name, "-o", "b"]);
@@ -134,7 +134,7 @@ fn every_kind_of_file_is_the_same_bytes_twice() {
             let output = bundle.run(&["b", "-o", file]);
             assert_eq!(output.status.code(), Some(0), "{}", err(&output));
             assert!(out(&output).ends_with(&format!("report: {file}\n")));
-            // The screen has the short form; the file has it all.
+            // Standard output gets the summary, and only the file gets the details.
             assert!(!out(&output).contains("== facts"));
         }
         let bytes = std::fs::read(bundle.path(name)).expect("written");
@@ -211,7 +211,7 @@ fn an_unmatched_line_with_an_error_keyword_is_shown_verbatim() {
             serde_json::from_slice(&bundle.run(&["b", "--json"]).stdout).expect("json");
         assert_eq!(report["alarms"][0]["evidence"]["text"] == line, bad, "{report}");
     }
-    // The head of a table that a command prints.
+    // The words `errors` and `dropped` in the table header of `ip link` must not be reported as trouble.
     let bundle = Bundle::with("b/syslog", "Mar  3 10:00:01 n1 widgetd: 12 flanges turned\n");
     bundle.put("b/commands/ip_link", "    RX:  bytes packets errors dropped  missed   mcast\n");
     let text = out(&bundle.run(&["b", "--brief"]));
@@ -249,7 +249,7 @@ fn alarms_are_sorted_by_severity_and_time_and_limited_to_the_window() {
 fn files_that_were_not_read_are_said_at_the_top() {
     let logged: String = (0..30).map(|s| format!("2026-03-03T10:00:{s:02}+08:00 n1 app: x\n")).collect();
     let bundle = Bundle::with("b/syslog", &logged);
-    // A file that opens and does not read, for root too.
+    // `/proc/self/mem` serves as the unreadable file. Reading it from the start fails even for root.
     let output = bundle.run(&["b", "/proc/self/mem", "--brief"]);
     let text = out(&output);
     let head = "No sign of an incident in what could be read; 1 files could not, or not whole\n";
@@ -341,8 +341,8 @@ fn a_terminal_sees_how_much_was_read_and_a_pipe_does_not() {
     let bundle = Bundle::new();
     let line = "2026-03-03T10:00:00+08:00 n1 app: nothing to see here, as in every line of this log\n";
     bundle.put("b/syslog", &line.repeat(300_000));
-    // `script` (bsdutils) gives a program a terminal of its own and copies what it writes there.
-    // What is a terminal without a name shows no progress.
+    // `script` (bsdutils) runs the program on a pseudo-terminal and copies its output. The progress bar only
+    // appears if `TERM` is set.
     let told = Command::new("script")
         .current_dir(bundle.dir.path())
         .env("TERM", "xterm")

@@ -1,4 +1,4 @@
-//! Hosts whose clocks differ, put into one order by what both ends of a connection saw.
+//! Tests of clock correction based on events that both ends of a connection log.
 
 use crate::common::{put, read};
 use holdfast_diagnose::model::Report;
@@ -9,7 +9,7 @@ fn stamp(seconds: i64) -> String {
     format!("Mar  3 {:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// Two hosts: what each logs, seconds after half past ten, and how far the clock of the second one is ahead.
+/// Analyses the logs of hosts a and b. Times are seconds after 10:30. The clock of b is `ahead` seconds fast.
 fn report(ahead: i64, a: &[(i64, String)], b: &[(i64, String)]) -> Report {
     let dir = tempfile::tempdir().expect("a folder");
     for (host, lines, ahead) in [("a", a, 0), ("b", b, ahead)] {
@@ -35,7 +35,8 @@ fn order(report: &Report) -> Vec<(&str, &str)> {
 const DOWN: &str = "kernel: [99.000001] ens1f0: NIC Link is Down";
 const FULL: &str = "app: No space left on device";
 
-/// Both ends of an o2net connection that comes up at these times.
+/// Returns the log lines of both ends of an OCFS2 cluster connection (o2net) that is established at each of
+/// `times`.
 fn o2net(times: &[i64]) -> [Vec<(i64, String)>; 2] {
     let of = |words: &str, peer: &str, number: u32| {
         let line =
@@ -49,7 +50,8 @@ fn o2net(times: &[i64]) -> [Vec<(i64, String)>; 2] {
 fn both_ends_of_an_o2net_connection_fit_two_clocks() {
     for ahead in [300, -47, 0] {
         let [mut a, mut b] = o2net(&[0, 600, 900]);
-        // The link of a fails first; by b's own clock its disk was full before that.
+        // The link of host a fails 20 s before the disk of host b fills up. The report must keep this order,
+        // even if b's slow clock suggests the opposite.
         a.push((1000, DOWN.into()));
         b.push((1020, FULL.into()));
         let report = report(ahead, &a, &b);
@@ -83,7 +85,8 @@ fn both_ends_of_a_drbd_handshake_fit_two_clocks() {
 
 #[test]
 fn hosts_with_different_connection_counts_are_not_paired() {
-    // The first one of b stood in a log that is not here: paired one by one, its clock would be 600 s off.
+    // The log of host b lacks the first connection, so no offset may be estimated. Pairing the lines by
+    // position would yield a false offset of 600 s.
     let [a, _] = o2net(&[0, 600, 1200]);
     let [_, b] = o2net(&[600, 1200]);
     assert_eq!(clock(&report(0, &a, &b)), "not fitted: no event that two hosts saw");

@@ -1,4 +1,4 @@
-//! `collect` as a user calls it: what it says when it is asked for something that is not there.
+//! Command-line tests of how `collect` reports missing directories and data.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -42,7 +42,7 @@ fn a_folder_without_a_nodes_events_is_named_and_the_rest_is_collected() {
         "{said}"
     );
     assert_eq!((output.status.code(), made), (Some(0), true));
-    // Nothing is missed where nothing was asked for: most hosts run no node.
+    // Without `--dir`, a missing Holdfast event log must not be reported, because most hosts run no node.
     std::fs::remove_file(dir.path().join("b.tar.gz")).expect("removed");
     let (output, _) = collect(dir.path(), &["--root", "tree"]);
     assert!(!String::from_utf8_lossy(&output.stdout).contains("left out"));

@@ -1,4 +1,4 @@
-//! What `collect` and `--live` take of a host, what they leave out, and that they say so.
+//! Tests of the files that `collect` and `--live` include, and of how they report omissions.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use holdfast_diagnose::collect::{Collected, collect};
 use holdfast_diagnose::{Options, analyse};
 
-/// Who has no right to anything.
+/// UID of the unprivileged user `nobody`.
 const NOBODY: u32 = 65_534;
 
 fn gz(bytes: &[u8]) -> Vec<u8> {
@@ -19,7 +19,7 @@ fn gz(bytes: &[u8]) -> Vec<u8> {
     out.finish().expect("packed")
 }
 
-/// A host's tree with these files.
+/// Creates a fake root file system with `files` and a host name, and returns its path.
 fn tree(dir: &Path, files: &[(&str, &[u8])]) -> PathBuf {
     let root = dir.join("tree");
     for (name, bytes) in [("etc/hostname", &b"n7\n"[..])].iter().chain(files) {
@@ -28,7 +28,7 @@ fn tree(dir: &Path, files: &[(&str, &[u8])]) -> PathBuf {
     root
 }
 
-/// The members of a bundle: names, link targets, and what is in them when it is unpacked.
+/// Returns the name, link target and decompressed content of each bundle member.
 fn members(bundle: &Path) -> Vec<(String, String, Vec<u8>)> {
     let packed = flate2::read::GzDecoder::new(fs::File::open(bundle).expect("it is there"));
     let mut out = Vec::new();
@@ -134,7 +134,8 @@ fn the_links_of_every_runlevel_are_taken_as_links() {
 fn a_long_log_is_truncated_at_a_line_boundary() {
     let first = format!("Mar  3 09:00:00 n7 app: password={}\n", "s3cret".repeat(20));
     let line = "Mar  3 10:00:00 n7 app: abcdefghijklmnopqrstuvwxyz 0123456789\n";
-    // The cut falls into the value of the first line.
+    // Size the log so that its last 64 MiB start inside the password in the first line. The rest of that line
+    // must not be collected.
     let rest = (64usize << 20) - 40;
     let mut text = first.into_bytes();
     text.extend(line.bytes().cycle().take(rest - 1));
@@ -157,7 +158,8 @@ fn unreadable_files_are_reported_by_collect_and_by_diagnose() {
     let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("set");
     mode(&root.join("var/log/kern.log"), 0o000);
     mode(dir.path(), 0o777);
-    // The program lies where everybody may look, and runs without rights even where this test has them.
+    // Copy the binary to a world-readable directory, so that it can run unprivileged even if the test runs as
+    // root.
     let program = dir.path().join("holdfast-diagnose");
     fs::copy(env!("CARGO_BIN_EXE_holdfast-diagnose"), &program).expect("copied");
     let mut command = Command::new(&program);
@@ -195,7 +197,8 @@ fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
             "__CURSOR={second}\\n__REALTIME_TIMESTAMP=177253200{second}000000\\nMESSAGE={message}\\n_HOSTNAME=livehost\\nSYSLOG_IDENTIFIER=kernel\\n\\n"
         )
     };
-    // As journalctl does with -r: the newest first; and far more than is taken.
+    // Fake `journalctl -r` with a script that prints the newest entry and then old entries forever. The
+    // newest entry must survive the truncation of the output.
     let journal = format!(
         "#!/bin/sh\nprintf '{}'\nwhile :; do printf '{}' || exit 1; done\n",
         entry(9, "Kernel panic - not syncing: live"),
@@ -229,7 +232,7 @@ fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
             .contains("things of this host could not be read or were left out")
     );
 
-    // --live asks no node, so it takes no word about one.
+    // `--live` does not contact a node, so it must reject options such as `--dir` that select one.
     assert_eq!(live(&["--live", "--dir", "/nonexistent"], dir.path()).status.code(), Some(2));
     let left: Vec<PathBuf> =
         fs::read_dir(dir.path()).expect("listed").map(|e| e.expect("an entry").path()).collect();

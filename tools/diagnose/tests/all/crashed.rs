@@ -1,4 +1,4 @@
-//! What a crash leaves beside the logs: a dump's messages, login records, and the report that a distribution's tool makes.
+//! Tests of crash evidence other than logs: kernel dumps, login records and sosreports.
 
 use crate::common::{put, read};
 
@@ -8,7 +8,7 @@ const DMESG: &str = "[    0.000000] Linux version 3.13.0-24-generic (x@y) #1\n\
 
 #[test]
 fn the_messages_of_a_dump_are_dated_by_its_folder_and_their_own_count() {
-    // The names of Debian's kdump-tools and of kexec-tools.
+    // Directory names used by Debian's kdump-tools and by kexec-tools.
     for folder in ["201601071820", "127.0.0.1-2016-01-07-18:20:11"] {
         let dir = tempfile::tempdir().expect("a folder");
         put(dir.path(), &format!("n1/var/crash/{folder}/vmcore-dmesg.txt"), DMESG.as_bytes());
@@ -37,7 +37,7 @@ fn a_folder_that_only_looks_like_a_time_dates_nothing() {
     }
 }
 
-/// A login record of glibc's layout.
+/// Builds a login record in glibc's layout.
 fn record(kind: u8, user: &str, seconds: i32) -> Vec<u8> {
     let mut raw = vec![0u8; 384];
     raw[0] = kind;
@@ -60,7 +60,8 @@ fn boots_without_any_log_are_known_from_login_records() {
     let report = read(dir.path());
     let boots: Vec<(&str, Option<bool>)> =
         report.hosts[0].boots.iter().map(|b| (b.at.as_str(), b.clean)).collect();
-    // Before the first one the records may not go back; after a shutdown; and without one.
+    // The first boot is unclassified, because earlier records may be missing. The second follows a shutdown,
+    // and the third does not.
     assert_eq!(
         boots,
         [
@@ -80,7 +81,7 @@ fn a_log_and_the_login_records_tell_of_one_boot() {
     let wtmp =
         [record(2, "reboot", T - 86_400), record(1, "shutdown", T - 60), record(2, "reboot", T)].concat();
     put(dir.path(), "n1/var/log/wtmp", &wtmp);
-    // The log has lost the words of the shutdown; the records have them.
+    // The log lacks the shutdown messages, but `wtmp` records the shutdown.
     put(
         dir.path(),
         "n1/var/log/syslog",
@@ -136,7 +137,8 @@ fn a_sosreport_is_one_host_with_its_logs_its_answers_and_its_name() {
     assert_eq!(names, ["db-01"]);
     let found: Vec<(&str, u64, Option<&str>)> =
         report.facts.iter().map(|f| (f.rule.as_str(), f.count, f.start.as_deref())).collect();
-    // What messages and dmesg both have is one fact; the kernel's count is tied to the time by the line that has both.
+    // The XFS line is in both `messages` and dmesg, but must yield only one fact. In `messages` it has a
+    // timestamp and an uptime. This pair must date the watchdog line, which has only an uptime.
     assert_eq!(
         found,
         [

@@ -1,5 +1,5 @@
-//! Where the evidence carries no cause, the report says which file would decide it: for every rule whose fact is an impact or an
-//! error, alone on its host.
+//! Tests that an inconclusive report names the missing evidence. Every rule for an impact or error is tested
+//! in isolation.
 
 use crate::common::{put, read, syslog};
 use holdfast_diagnose::facts::id_matches;
@@ -21,7 +21,7 @@ fn every_failure_gets_a_cause_or_a_request_for_evidence() {
     let rules = RuleSet::builtin().expect("rules");
     let mut alone = 0;
     for rule in rules.rules.iter().filter(|r| r.path.is_none() && needs_explanation(r.severity, r.role)) {
-        // Some facts need several lines.
+        // Repeat the rule's example line as often as the rule needs to produce a fact.
         let lines = format!("{}\n", rule.example).repeat(rule.at_least_lines as usize);
         let report = report(&[("var/log/syslog", &lines)]);
         let found = report.facts.iter().find(|f| f.rule == rule.id);

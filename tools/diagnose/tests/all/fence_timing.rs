@@ -1,4 +1,6 @@
-//! OCFS2 resets a host for its disk or for quorum: told apart by order and by the two time limits, 2 x (T - 1) s and 2 x (T + 2) s.
+//! Tests of whether a host reset by OCFS2 is attributed to a lost disk or to lost quorum. The order of the
+//! log lines and two timeouts decide. With the heartbeat threshold T, these are 2 x (T - 1) s for the disk
+//! and 2 x (T + 2) s for quorum.
 
 use holdfast_diagnose::model::{FactOut, Report};
 
@@ -42,7 +44,8 @@ fn sorry(at: &str) -> String {
     )
 }
 
-/// The disk lost at ten, the peers half a minute later, and two lines of the fence.
+/// Analyses the log of a host that loses its disk at 10:00:00 and its peers at 10:00:30. The lines `first`
+/// and `second` follow, and OCFS2 resets the host at `sorry_at`.
 fn fenced(first: &str, second: &str, sorry_at: &str) -> Report {
     report(&[ALIVE, DISK_LOST, &peers_lost("10:00:30"), first, second, &sorry(sorry_at), BOOT].concat())
 }
@@ -69,9 +72,10 @@ fn with_both_lines_the_first_decides_and_the_limits_agree() {
         ]
         .concat(),
     );
-    // In one second the place in the file decides.
+    // The quorum line and the disk line have the same timestamp. Quorum must be blamed, because its line is
+    // first in the file.
     assert_eq!(decided(&quorum).map(|f| f.rule.as_str()), Some("ocfs2.quorum-decided"));
-    // The reason that did not decide leads to no reset.
+    // In each report, the reason that was ruled out (`other`) must not act as a cause in any chain.
     for (report, other) in [(&disk, "ocfs2.quorum-fence"), (&quorum, "ocfs2.disk-timeout")] {
         let id = report.facts.iter().find(|f| f.rule == other).map(|f| f.id.clone()).expect("the fact");
         assert!(report.causes.iter().all(|c| c.chain.iter().all(|e| e.from != id)), "{other}");
@@ -100,12 +104,13 @@ fn the_threshold_is_that_of_the_disks_line() {
 #[test]
 fn without_a_line_of_the_fence_the_timer_that_fits_decides_and_the_threshold_is_called_assumed() {
     let last = |at: &str| format!("Mar  3 {at} n1 app: the last line\n");
-    // Both lost; the disk's 60 s end at 10:01:00, quorum's 66 s at 10:01:36.
+    // The host loses both its disk and its peers. The disk must be blamed: its timeout (60 s) expires at
+    // 10:01:00, and the quorum timeout (66 s) only at 10:01:36.
     let both = report(&[ALIVE, DISK_LOST, &peers_lost("10:00:30"), &last("10:00:58"), BOOT].concat());
     let fact = decided(&both).expect("decided");
     assert_eq!(fact.rule, "ocfs2.disk-decided");
     assert!(fact.title.contains("a threshold of 31 is assumed"), "{}", fact.title);
-    // The host lived on after the disk's limit, so the disk had come back.
+    // The host still logs after the disk timeout (10:01:00), so the reset must be blamed on quorum.
     let lived = report(&[ALIVE, DISK_LOST, &peers_lost("10:00:30"), &last("10:01:30"), BOOT].concat());
     assert_eq!(decided(&lived).map(|f| f.rule.as_str()), Some("ocfs2.quorum-decided"));
     let caused = lived.causes.iter().any(|c| {
@@ -113,9 +118,9 @@ fn without_a_line_of_the_fence_the_timer_that_fits_decides_and_the_threshold_is_
         c.chain.iter().any(|e| rule(&e.from) == Some("ocfs2.idle") && rule(&e.to) == Some("host.reset"))
     });
     assert!(caused, "{:?}", lived.causes.iter().map(|c| &c.id).collect::<Vec<_>>());
-    // Past both limits neither decided.
+    // The host still logs after both the disk timeout and the quorum timeout, so neither may be blamed.
     let past = report(&[ALIVE, DISK_LOST, &peers_lost("10:00:30"), &last("10:03:00"), BOOT].concat());
     assert!(decided(&past).is_none());
-    // Peers that are heard: nothing to tell apart.
+    // Only the disk is lost. There is no choice between disk and quorum, so no `*-decided` fact is expected.
     assert!(decided(&report(&[ALIVE, DISK_LOST, &last("10:00:58"), BOOT].concat())).is_none());
 }

@@ -1,11 +1,12 @@
-//! The full report on a bundle made from the excerpts in the field notes of the incident of 2016, and on its twin without the
-//! malware: what an operator reads, kept whole.
+//! Snapshot tests of the full report. The bundle is reconstructed from notes on an incident in 2016, in which
+//! malware led to the reset of all hosts of a cluster. A second variant omits the malware.
 
 use crate::common::{put, read};
 use holdfast_diagnose::model::Report;
 use holdfast_diagnose::report::{Lang, terminal};
 
-/// The product's own entries as they stood, then a hole of 64 bytes where another entry was being written.
+/// The crontab of the hosts before the incident. On one host, `bundle` appends 64 NUL bytes to simulate a
+/// torn write of another entry.
 const CRONTAB: &str = "\
 # /etc/crontab: system-wide crontab
 SHELL=/bin/sh
@@ -90,7 +91,7 @@ fn bundle(malware: bool) -> Report {
     read(dir.path())
 }
 
-/// Every id that a cause, an edge or a recommendation names is a fact with a line.
+/// Asserts that every fact has evidence and that causes and edges only refer to existing facts.
 fn assert_claims_have_evidence(report: &Report) {
     let known: std::collections::BTreeSet<&str> = report.facts.iter().map(|f| f.id.as_str()).collect();
     for fact in &report.facts {

@@ -1,4 +1,5 @@
-//! The first screen over the generated stories: it fits a screen, names only facts that it shows, and begins with what matters.
+//! Tests of the report's summary (its first screen) for generated incidents. The summary must fit a screen,
+//! refer only to facts that it shows, and start with the essentials.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +9,14 @@ use holdfast_diagnose::report::chinese;
 use holdfast_diagnose::report::{Lang, terminal};
 use holdfast_diagnose::synth::STORIES;
 
-/// A story, and its first screen.
+/// Generates and analyses the incident scenario `name`. Returns the report and the text of its first screen.
 fn screen(name: &str, seed: u64) -> (Report, String) {
     let report = story_report(name, seed);
     let text = terminal::render(&report, Lang::En, false);
     (report, text)
 }
 
-/// Facts named after an arrow, and facts shown before it.
+/// Asserts that every fact ID after a `<-` arrow appears on an earlier line.
 fn arrows_point_up(text: &str) {
     let mut shown: BTreeSet<String> = BTreeSet::new();
     for line in text.lines() {
@@ -35,7 +36,8 @@ fn the_first_screen_of_every_story_fits_and_names_only_what_it_shows() {
     for s in &STORIES {
         let (_, text) = screen(s.name, 3);
         let lines: Vec<&str> = text.lines().collect();
-        // The two longest chains have eleven steps on three hosts.
+        // Allow more lines for the two `incident` scenarios, whose causal chains have eleven steps on three
+        // hosts.
         let most = if s.name.starts_with("incident") { 54 } else { 36 };
         assert!(lines.len() <= most, "{}: {} lines\n{text}", s.name, lines.len());
         let widest = lines.iter().map(|l| l.chars().count()).max().unwrap_or(0);
@@ -52,7 +54,7 @@ fn a_step_on_another_host_says_so_and_a_delay_says_what_it_counts_from() {
     assert!(chain.iter().any(|e| host(&e.from) != host(&e.to)));
     assert!(text.contains(" on kvm"), "{text}");
     assert!(text.contains("after its last line"), "{text}");
-    // What the malware's own to-do asks for comes before the repair of a file.
+    // The advice to isolate the infected hosts must come before the advice to restore the crontab.
     let (isolate, restore) = (text.find("isolate the infected"), text.find("restore the crontab"));
     assert!(isolate < restore && isolate.is_some(), "{text}");
 }
@@ -111,7 +113,7 @@ fn without_a_cause_the_screen_says_what_failed_and_where() {
     assert!(report.causes.is_empty());
     let after = text.split("what failed\n").nth(1).expect("a list");
     assert!(after.contains("the host stopped without an orderly shutdown") && after.contains(" ["), "{text}");
-    // A cause that leaves an impact open says which in words.
+    // An impact that the cause does not explain is described in words, not only by ID.
     let (_, text) = screen("fencing-stuck", 3);
     assert!(text.contains("no way leads from fencing-failed to these impacts: kvm01 "), "{text}");
 }

@@ -1,5 +1,7 @@
-//! Holdfast's own logs and events, as real daemons wrote them: two of three nodes killed while a client writes, with the log as
-//! text and as JSON, and a node that starts on a disk whose superblocks were overwritten.
+//! Tests with logs and events recorded from real Holdfast daemons.
+//!
+//! In the first scenario, two of three nodes are killed while a client writes; the logs exist as text and as
+//! JSON. In the second, a node starts with a disk whose superblocks were overwritten.
 
 use std::path::Path;
 
@@ -14,7 +16,7 @@ fn rules_of(report: &Report, host: &str) -> Vec<String> {
     report.facts.iter().filter(|f| f.host == host).map(|f| f.rule.clone()).collect()
 }
 
-/// A field of every fact that a rule found on a host.
+/// Returns the value of `field` for every fact of a rule on a host.
 fn values<'a>(report: &'a Report, host: &str, rule: &str, field: &str) -> Vec<&'a str> {
     let found = report.facts.iter().filter(|f| f.host == host && f.rule == rule);
     found.map(|f| f.fields[field].as_str()).collect()
@@ -29,7 +31,7 @@ fn two_nodes_away_explain_why_writes_and_control_wait() {
     }
     assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-nodes-away"));
     let wait = report.facts.iter().find(|f| f.rule == "holdfast.quorum-wait").expect("a wait");
-    // 1795559990043 ms, to the millisecond, from the event itself.
+    // The fact must start exactly at the `time_ms` of the recorded event.
     assert_eq!(wait.start_micros, Some(1_795_559_990_043_000));
 }
 
@@ -47,11 +49,12 @@ fn a_refused_disk_explains_the_copy_that_left() {
 
 #[test]
 fn a_log_as_json_says_what_the_same_log_says_as_text() {
-    // Logs alone, without events: what is found was found in them.
+    // This bundle has no event log, so all facts must come from the daemons' JSON logs.
     let report = real("two-nodes-away-json");
     assert_eq!(values(&report, "node1", "holdfast.node-dead", "n3"), ["2", "3"]);
     let wait = report.facts.iter().find(|f| f.rule == "holdfast.no-majority").expect("no majority");
-    // Its three lines are one episode; the first was written at 20:06:11.059317.
+    // The three log lines about the missing majority must merge into one fact, which starts at
+    // 20:06:11.059317.
     assert_eq!((wait.count, wait.start_micros), (3, Some(1_795_637_171_059_317)));
     let runs = values(&report, "node2", "holdfast.started", "r3");
     assert_eq!(runs, ["1", "3"], "the run that was killed and the one after it");

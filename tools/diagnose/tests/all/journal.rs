@@ -1,5 +1,5 @@
-//! Journals of systemd: what a rule finds in a syslog line it finds in the same entry of an export and of JSON, whatever the
-//! order of the fields.
+//! Tests of systemd journals. An entry must yield the same facts whether it is a syslog line, a journal
+//! export or JSON. The order of its fields must not matter.
 
 use crate::common::report;
 use holdfast_diagnose::model::Report;
@@ -14,12 +14,13 @@ fn rules_of(report: &Report) -> Vec<(&str, &str, u64)> {
     found
 }
 
-/// An entry in the three forms: a syslog line, an export, JSON. The message goes into the export as bytes where `binary` says so.
+/// Returns one log entry in three formats: syslog line, journal export and journal JSON. If `binary` is set,
+/// the export has the message as a binary field.
 fn forms(at: &str, host: &str, program: &str, pid: Option<u32>, message: &str, binary: bool) -> [Vec<u8>; 3] {
     let micros = 1_772_532_000_000_000u64;
     let tag = pid.map_or(program.to_owned(), |p| format!("{program}[{p}]"));
     let text = format!("{at} {host} {tag}: {message}\n").into_bytes();
-    // A kernel's message has its own count as a field, not in its text.
+    // The journal stores the uptime of a kernel message in a separate field, not in the text.
     let (uptime, message) = match message.strip_prefix('[').and_then(|m| m.split_once("] ")) {
         Some((seconds, rest)) if program == "kernel" => {
             let (whole, part) = seconds.trim().split_once('.').expect("seconds");
@@ -52,7 +53,8 @@ fn forms(at: &str, host: &str, program: &str, pid: Option<u32>, message: &str, b
     [text, export, (serde_json::Value::Object(json).to_string() + "\n").into_bytes()]
 }
 
-/// The same as `journalctl -o json-pretty` writes it (systemd, src/libsystemd/sd-json/sd-json.c): a field a line, behind a tab.
+/// Reformats a JSON entry like `journalctl -o json-pretty`, with one tab-indented field per line (systemd,
+/// src/libsystemd/sd-json/sd-json.c).
 fn pretty(json: &[u8]) -> Vec<u8> {
     let fields: std::collections::BTreeMap<String, String> = serde_json::from_slice(json).expect("JSON");
     let text = |s: &String| serde_json::to_string(s).expect("text");
@@ -73,7 +75,7 @@ fn entries_of_a_pretty_journal_are_cited_where_their_messages_stand_and_bytes_ar
         entry("\"a \\\"quoted\\\" }\""),
         entry(&format!("\"{panic}\"")),
         entry(&format!("[\n{}\n\t]", bytes.join(",\n"))),
-        // Cut in its middle.
+        // A truncated entry, which must be ignored.
         entry(&format!("\"{panic}\""))[..60].to_owned(),
     ]
     .concat();
@@ -138,7 +140,7 @@ fn the_fields_of_an_export_may_stand_in_any_order() {
             order.reverse();
         }
         let body: String = order.iter().map(|i| format!("{}\n", fields[*i])).collect();
-        // The last entry has no empty line after it.
+        // The last entry lacks the terminating empty line, but must still be read.
         let text = format!("__CURSOR=a\n{body}\n__CURSOR=b\n{body}");
         let report = report(&[("journal.export", &text)]);
         assert_eq!(rules_of(&report), [("malware.cron-run", "n1", 2)], "{order:?}");
@@ -156,7 +158,8 @@ fn two_hosts_in_one_export_stay_two_and_a_long_binary_field_hides_nothing() {
     let entry = |host: &str, message: &str| {
         let mut out =
             format!("__CURSOR=s\n__REALTIME_TIMESTAMP=1452161591000000\nMESSAGE={message}\n").into_bytes();
-        // A core dump in a journal: a megabyte without a newline, and the bytes of other lines in it.
+        // Add a binary field with text that looks like other fields, followed by a megabyte without a
+        // newline. The parser must skip all of it and still read the real fields after it.
         let dump =
             [b"_HOSTNAME=fake\n\nMESSAGE=Kernel panic - not syncing: fake\n\n".to_vec(), vec![0xc3; 1 << 20]]
                 .concat();

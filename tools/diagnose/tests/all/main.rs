@@ -1,5 +1,5 @@
-//! All tests of the crate from outside, as one program: each program more is the whole library linked, and its generic code
-//! compiled, once more.
+//! All integration tests of the crate in one binary. Each additional binary would link the library and
+//! compile its generic code again.
 
 mod across_hosts;
 mod browser;

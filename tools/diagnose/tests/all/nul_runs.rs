@@ -1,4 +1,5 @@
-//! Logs as a crash leaves them: a torn line, NULs of any number, and the first line after the boot with no newline between.
+//! Tests of logs damaged by a crash: a torn line, a NUL run, and the first line of the next boot, without
+//! newlines in between.
 
 use crate::common::syslog;
 use holdfast_diagnose::model::Report;
@@ -14,7 +15,7 @@ fn report(before: &str, nuls: usize, after: &str) -> Report {
 
 #[test]
 fn the_boot_after_nuls_of_any_number_is_found_and_the_nuls_are_counted() {
-    // Around the reader's buffer of 256 KiB, and far beyond it.
+    // Include lengths near the reader's 256 KiB buffer size and far above it.
     for nuls in [5, 4096, 262_080, 262_144, 262_200, 300_000, 1_000_000] {
         for before in [BEFORE, ""] {
             let report = report(before, nuls, BOOT);

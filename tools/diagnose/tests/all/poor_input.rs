@@ -1,4 +1,4 @@
-//! Bad input: what is said of each, and where a silence begins to count.
+//! Tests of how bad input is reported, and of the threshold for silences.
 
 use crate::common::{read, syslog};
 use holdfast_diagnose::model::Report;
@@ -23,7 +23,8 @@ fn a_clock_that_goes_back_is_said_with_the_line() {
         b"Mar  3 10:00:00 h a: x\nMar  3 09:00:00 h a: y\nMar  3 09:00:30 h a: y\nMar  2 10:00:00 h a: z\n";
     let said = "syslog [TimeGoesBack] the time goes back by a minute or more 2 times, first at line 2";
     assert_eq!(remarks(&syslog(lines)), [said]);
-    // A relay's file has lines of many hosts, each with its own delay; a second back is nothing.
+    // No notice is expected in these cases: lines from different hosts, a step back of one second, and the
+    // start of a new year.
     for lines in [
         &b"Mar  3 10:00:00 h a: x\nMar  3 09:00:00 g a: y\n"[..],
         b"Mar  3 10:00:01 h a: x\nMar  3 10:00:00 h a: y\n",
@@ -76,7 +77,8 @@ fn links_among_the_logs_are_named_with_where_they_lead() {
     );
 }
 
-/// A log with a line each `every` seconds and one silence.
+/// Returns the silences reported for a log with a line every `every` seconds and one gap of `silence`
+/// seconds.
 fn silent(every: u64, silence: u64) -> Vec<String> {
     let mut text = String::new();
     let mut at = 8 * 3600;
@@ -90,7 +92,8 @@ fn silent(every: u64, silence: u64) -> Vec<String> {
 
 #[test]
 fn a_silence_counts_from_ninety_seconds_on_where_lines_are_dense_enough() {
-    // 20 times the mean gap: 90 s are silence in a log with a line each 4 s, 95 s are none with a line each 5 s.
+    // A gap is reported if it lasts at least 90 s and exceeds 20 times the mean interval between lines. With
+    // a line every 4 s, a gap of 90 s qualifies. With a line every 5 s, a gap of 95 s does not.
     assert_eq!(silent(4, 89), Vec::<String>::new());
     assert_eq!(
         silent(4, 90),
@@ -98,7 +101,7 @@ fn a_silence_counts_from_ninety_seconds_on_where_lines_are_dense_enough() {
     );
     assert_eq!(silent(5, 95), Vec::<String>::new());
     assert_eq!(silent(5, 110).len(), 1);
-    // A line a minute: a quarter of an hour is usual there.
+    // With one line per minute, a 15-minute gap is normal.
     assert_eq!(silent(60, 900), Vec::<String>::new());
 }
 
@@ -114,11 +117,12 @@ fn similar_but_harmless_lines_yield_no_fact() {
     ];
     let text: String = lines.iter().map(|l| format!("Mar  3 10:00:00 h {l}\n")).collect();
     assert_eq!(syslog(text.as_bytes()).facts.len(), 0);
-    // An uncorrected one is the processor's fault, and no second fact beside it.
+    // An uncorrected machine check yields only `kernel.mce`, and no second fact.
     let mce = "Mar  3 10:00:00 h kernel: [8.000001] mce: [Hardware Error]: CPU 1: Machine Check Exception: 4 Bank 0: f600000000010015\n";
     let facts = syslog(mce.as_bytes()).facts;
     assert_eq!(facts.iter().map(|f| f.rule.as_str()).collect::<Vec<_>>(), ["kernel.mce"]);
-    // The storage's own processes have a rule of their own.
+    // A killed storage daemon must match only `storage.daemon-exit`, and not also the general rule for killed
+    // services.
     let storage =
         "Mar  3 10:00:00 h systemd[1]: lichd.service: Main process exited, code=killed, status=9/KILL\n";
     let facts = syslog(storage.as_bytes()).facts;

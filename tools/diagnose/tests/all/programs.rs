@@ -1,4 +1,5 @@
-//! Incidents in the words of the programs that print them, one small bundle each: what must be named first, and what must not.
+//! Tests with short logs of real messages from the kernel, Corosync, Pacemaker and other programs. Most check
+//! which cause must or must not rank first.
 
 use crate::common::report;
 use holdfast_diagnose::model::Report;
@@ -11,7 +12,7 @@ fn rules(report: &Report) -> Vec<&str> {
     report.facts.iter().map(|f| f.rule.as_str()).collect()
 }
 
-/// Lines of `n1` from a syslog that has no year.
+/// Analyses `lines` as the syslog of host `n1`, with timestamps that have no year.
 fn n1(lines: &[&str]) -> Report {
     report(&[("n1/var/log/syslog", stamped("n1", lines))])
 }
@@ -151,7 +152,7 @@ fn damage_on_one_host_is_led_back_to_the_host_that_failed() {
     let files = [("n1/syslog", stamped("n1", &crashed)), ("n2/syslog", stamped("n2", &initiator))];
     let seen = crate::common::report(&files);
     assert_eq!(first(&seen), Some("storage-daemon-death"), "{:?}", rules(&seen));
-    // Without the target's log the initiator still says on whom to call.
+    // With only the initiator's log, the report must still blame the iSCSI target.
     let seen = crate::common::report(&files[1..]);
     assert_eq!(first(&seen), Some("storage-target-stopped"), "{:?}", rules(&seen));
 }
@@ -245,19 +246,19 @@ fn titles_contain_complete_names_and_addresses() {
 #[test]
 fn harmless_events_yield_no_cause() {
     for lines in [
-        // A member that leaves in order takes no token with it.
+        // A node leaves the Corosync cluster cleanly, without a token timeout.
         &[
             "10:00:08 corosync[1388]:   [TOTEM ] A new membership (1.2f) was formed. Members left: 2",
             "10:00:08 pacemaker-controld[1403]:  notice: Node n2 state is now lost",
             "10:00:08 corosync[1388]:   [KNET  ] link: host: 2 link: 0 is down",
         ][..],
-        // A target that was silent for a moment, and nothing came of it.
+        // An iSCSI target is briefly unresponsive, without consequences.
         &["10:00:08 kernel: [9.1]  connection1:0: detected conn error (1011)"],
-        // Somebody's program.
+        // An unrelated user program crashes.
         &[
             "10:00:08 kernel: [9.1] python3[2210]: segfault at 18 ip 000055d0c1b3a6f2 sp 00007ffd1d1c7a60 error 4 in python3.11",
         ],
-        // A second of a long poll.
+        // Open vSwitch warns of a stall, but it lasts only about one second.
         &["10:00:08 ovs-vswitchd: ovs|00123|timeval|WARN|Unreasonably long 1213ms poll interval"],
     ] {
         let report = n1(lines);

@@ -1,6 +1,7 @@
-//! Logs that strangers published: a fixed few of them, of different kinds. `./x diagnose-score` judges them all.
+//! Tests with a fixed, varied sample of published third-party logs. `./x diagnose-score` scores the full set.
 //!
-//! A better score is a change of `real/score.txt` like any other: it is read, and never made by a rule for one log.
+//! The results must match `real/score.txt`. If a change improves them, check the new result and update that
+//! file. Never improve the score with a rule that fits only one log.
 
 use std::path::{Path, PathBuf};
 
@@ -13,9 +14,10 @@ fn folder(name: &str) -> PathBuf {
 #[test]
 fn a_few_published_logs_score_as_recorded() {
     for (name, logs) in [
-        // Malware, a disk, the storage's network, a cluster's; and one that shows what failed, not why.
+        // These logs cover malware, a failing disk, faults in the storage and cluster networks, and a failure
+        // with no visible cause.
         ("real", &["trojan", "dying-hda", "asymmetric-route", "sles-tokens", "fence-race"][..]),
-        // Lines that look worse than they are.
+        // A log whose RAID controller messages look alarming but are harmless.
         ("real-after", &["megasas-harmless"]),
     ] {
         let scores = score_real(&folder(name), logs).expect("the logs are readable");
@@ -40,7 +42,9 @@ fn a_score_that_is_not_the_recorded_one_is_told_with_both_lines() {
 
 #[test]
 fn every_log_with_a_first_score_is_still_indexed() {
-    // What an unseen log got; a log that was tuned for afterwards stands in `real`.
+    // The `first-score*.txt` files record how logs scored before any rule was tuned for them. Each of these
+    // logs must still be in one of the two indexes. A log moves from `real-after` to `real` once a rule is
+    // tuned for it.
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let indexes = ["real", "real-after"]
         .map(|name| std::fs::read_to_string(tests.join(name).join("index.toml")).expect("an index"));

@@ -1,4 +1,5 @@
-//! What the rules tell apart that looks alike: each pair of bundles differs in the line that decides.
+//! Tests that the rules distinguish similar situations. They compare logs that differ only in the lines that
+//! should decide the diagnosis.
 
 use holdfast_diagnose::model::Report;
 
@@ -34,7 +35,7 @@ fn medium_errors_are_known_in_every_form_that_the_kernel_prints() {
         let cause = first(&format!("Mar  3 10:00:01 n1 kernel: [9.1] {line}\n"));
         assert_eq!(cause.as_deref(), Some("disk-failure"), "{line}");
     }
-    // Not ready, aborted and illegal requests are other keys.
+    // The sense keys Not Ready, Illegal Request and Aborted Command are not medium errors.
     for key in ["0x2", "0x5", "0xb", "Not Ready", "Illegal Request"] {
         let cause = first(&format!(
             "Mar  3 10:00:01 n1 kernel: [9.1] sd 4:0:4:0: [sdj] Sense Key : {key} [current]\n"
@@ -67,10 +68,11 @@ fn one_corrected_memory_error_is_possible_at_most_and_blamed_for_nothing_else() 
     let corrected = "Mar  3 09:00:01 n1 kernel: [9.1] EDAC MC1: 1 CE memory scrubbing error on CPU_SrcID#1_Ha#0_Chan#0_DIMM#0 (channel:0 slot:0 page:0xee30a0)\n";
     let alone = report(corrected);
     assert_eq!((alone.causes[0].id.as_str(), alone.causes[0].confidence), ("memory-failing", "possible"));
-    // Beside damage that it does not explain, it is a fact and no cause.
+    // An unrelated loss of quorum follows. The corrected memory error does not explain it, so no cause may be
+    // reported.
     let crash = "Mar  3 10:00:02 n1 corosync[9]:   [QUORUM] This node is within the non-primary component and will NOT provide any services.\n";
     assert_eq!(first(&format!("{corrected}{crash}")), None);
-    // Where an uncorrected error followed, that is the cause.
+    // If an uncorrected machine check follows the corrected error, the top cause must be `hardware-error`.
     let fatal = "Mar  3 10:00:02 n1 kernel: [99.1] mce: [Hardware Error]: CPU 1: Machine Check Exception: 4 Bank 0: f600000000010015\n";
     assert_eq!(first(&format!("{corrected}{fatal}")).as_deref(), Some("hardware-error"));
 }
@@ -83,7 +85,8 @@ fn a_split_brain_is_known_by_the_words_of_drbd_8_and_of_drbd_9() {
     assert_eq!(first(nine).as_deref(), Some("drbd-split-brain"));
     assert_eq!(first(eight).as_deref(), Some("drbd-split-brain"));
     assert_eq!(first(resync), None);
-    // With the moment when they lost each other in the evidence, that is the cause, and the split brain its consequence.
+    // If the log also shows that DRBD lost its connection earlier, the network partition must rank above the
+    // split brain.
     let apart = "Mar  3 09:00:01 n1 kernel: [5.1] drbd r0 n2: PingAck did not arrive in time.\n";
     assert_eq!(first(&format!("{apart}{nine}")).as_deref(), Some("network-partition-no-fencing"));
 }

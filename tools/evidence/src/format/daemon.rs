@@ -1,14 +1,15 @@
-//! Files that daemons write themselves: lich, Ceph, libvirt, QEMU, Open vSwitch, audit, dmesg, and anything that starts with a
-//! date and a year.
+//! Log formats that daemons write directly: lich (a closed-source storage system), Ceph, libvirt, QEMU, Open
+//! vSwitch, audit and dmesg. Also covers any line that starts with a full date.
 //!
-//! Promise: the program is set when the format itself names it. Sources: OVS lib/vlog.c, libvirt src/util/virlog.c, Ceph
+//! The program name is set if the format implies it. Sources: OVS lib/vlog.c, libvirt src/util/virlog.c, Ceph
 //! src/log/Entry.h, kernel printk and `dmesg -T`, lich lines as quoted in incident notes.
 
 use super::{Record, holdfast, number, record, skip_spaces, syslog, word};
 use crate::stamp;
 use crate::zone::{Offset, from_suffix};
 
-/// `[  12.345678] text`, `[Thu Jan  7 18:13:11 2016] text`, or journalctl's `[  12.345678] host tag: text`.
+/// Parses `[  12.345678] text`, `[Thu Jan  7 18:13:11 2016] text`, or journalctl's
+/// `[  12.345678] host tag: text`.
 pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
     if let Some((uptime, n)) = stamp::kernel_seconds(line) {
         let message = skip_spaces(&line[n..]);
@@ -32,7 +33,7 @@ pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
     Some(record(stamp, rest))
 }
 
-/// A line that starts with a digit: ISO dates and epoch seconds.
+/// Parses a line that starts with an ISO date or with epoch seconds.
 pub(super) fn numeric(line: &[u8]) -> Option<Record<'_>> {
     if let Some((stamp, len)) = stamp::iso(line) {
         return Some(after_iso(stamp, &line[len..]));
@@ -46,7 +47,8 @@ pub(super) fn numeric(line: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
-/// `Tue 2026-03-03 10:00:00 CET host tag: text` of `journalctl -o short-full`. Only UTC says how far it is from UTC.
+/// Parses `Tue 2026-03-03 10:00:00 CET host tag: text` from `journalctl -o short-full`. Zone abbreviations
+/// other than UTC yield no offset.
 pub(super) fn weekday(line: &[u8]) -> Option<Record<'_>> {
     const DAYS: [&[u8]; 7] = [b"Mon ", b"Tue ", b"Wed ", b"Thu ", b"Fri ", b"Sat ", b"Sun "];
     if !DAYS.contains(&line.get(..4)?) {
@@ -63,7 +65,7 @@ pub(super) fn weekday(line: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
-/// `kern  :err   : [  12.345678] text` of `dmesg -x`.
+/// Parses `kern  :err   : [  12.345678] text` from `dmesg -x`.
 pub(super) fn dmesg_decoded(line: &[u8]) -> Option<Record<'_>> {
     let mut fields = line.get(..40).unwrap_or(line).splitn(3, |b| *b == b':');
     let (facility, level, rest) = (fields.next()?, fields.next()?, fields.next()?);
@@ -74,7 +76,7 @@ pub(super) fn dmesg_decoded(line: &[u8]) -> Option<Record<'_>> {
     bracketed(&line[facility.len() + level.len() + 3..])
 }
 
-/// `debug 2026-03-03T10:00:00.123+0000 7f0b4c7f8700 -1 osd.3 12 text`: Ceph in a container.
+/// Parses `debug 2026-03-03T10:00:00.123+0000 7f0b4c7f8700 -1 osd.3 12 text`, which Ceph logs in a container.
 pub(super) fn ceph_container(line: &[u8]) -> Option<Record<'_>> {
     numeric(line.strip_prefix(b"debug ")?)
 }
@@ -102,7 +104,8 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
                 return holdfast::text(stamp, body);
             }
             let mut out = record(stamp, body);
-            // A first word with a colon is the tag itself, as in QEMU's `2026-03-03T10:00:32.1Z qemu-kvm: text`.
+            // If the first word ends in a colon, treat it as the syslog tag (program name) and not as a host.
+            // QEMU logs this way: `2026-03-03T10:00:32.1Z qemu-kvm: text`.
             if looks_like_tag(body) {
                 syslog::split_tag(&mut out, body);
             } else if looks_like_tag(after) {
@@ -114,7 +117,7 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
     }
 }
 
-/// Whether text starts with `program[12]:` or `program:`.
+/// Returns true if `text` starts with `program[12]:` or `program:`.
 fn looks_like_tag(text: &[u8]) -> bool {
     let (tag, _) = word(text);
     let tag = match tag.strip_suffix(b":") {
@@ -124,20 +127,20 @@ fn looks_like_tag(text: &[u8]) -> bool {
     !tag.is_empty() && tag.iter().all(|b| b.is_ascii_alphanumeric() || b"-_./@[]()".contains(b))
 }
 
-/// Whether text starts with `program[12]: `.
+/// Returns true if `text` starts with `program[12]: `.
 fn has_pid_tag(text: &[u8]) -> bool {
     let (tag, _) = word(text);
     looks_like_tag(text) && tag.ends_with(b"]:") && tag.contains(&b'[')
 }
 
-/// The first bracketed number of a lich message is its process.
+/// Returns the process ID in a message of the lich storage daemon. It is the first number in brackets.
 fn lich_pid(message: &[u8]) -> Option<u32> {
     let open = memchr::memchr(b'[', message)?;
     let close = memchr::memchr(b']', &message[open..])?;
     number(&message[open + 1..open + close])
 }
 
-/// `00012|bridge|INFO|text` after the stamp of Open vSwitch.
+/// Parses `00012|bridge|INFO|text`, which follows the timestamp in Open vSwitch logs.
 fn ovs(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
     let body = match memchr::memchr(b'|', rest) {
         Some(at) if number(&rest[..at]).is_some() => &rest[at + 1..],
@@ -148,7 +151,8 @@ fn ovs(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
     out
 }
 
-/// `1234: error : function:56 : text` after the stamp of libvirt and its QEMU logs.
+/// Parses `1234: error : function:56 : text`, which follows the timestamp in libvirt logs. A line without the
+/// process ID is from a QEMU log.
 fn libvirt(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
     let mut out = record(stamp, rest);
     if let Some(colon) = memchr::memchr(b':', rest)
@@ -163,7 +167,7 @@ fn libvirt(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
     out
 }
 
-/// `7f0b4c7f8700 -1 osd.3 12 text` or `mon.a (mon.0) 5 : cluster [WRN] text`.
+/// Parses `7f0b4c7f8700 -1 osd.3 12 text`, which follows the timestamp in Ceph logs.
 fn ceph<'a>(stamp: stamp::Stamp, _body: &'a [u8], after: &'a [u8]) -> Record<'a> {
     let (_level, message) = word(after);
     let mut out = record(stamp, message);
@@ -171,14 +175,14 @@ fn ceph<'a>(stamp: stamp::Stamp, _body: &'a [u8], after: &'a [u8]) -> Record<'a>
     out
 }
 
-/// `Thu Jan  7 18:13:11 2016 text` or `...: text`.
+/// Parses `Thu Jan  7 18:13:11 2016 text`, with an optional colon after the year.
 pub(super) fn ctime_line(line: &[u8]) -> Option<Record<'_>> {
     let (stamp, len) = stamp::ctime(line)?;
     let rest = &line[len..];
     Some(record(stamp, skip_spaces(rest.strip_prefix(b":").unwrap_or(rest))))
 }
 
-/// `type=SYSTEM_BOOT msg=audit(1452161591.123:45): text`.
+/// Parses `type=SYSTEM_BOOT msg=audit(1452161591.123:45): text`.
 pub(super) fn audit(line: &[u8]) -> Option<Record<'_>> {
     const MARK: &[u8] = b"msg=audit(";
     let head = &line[..line.len().min(120)];

@@ -1,15 +1,16 @@
-//! Holdfast's own lines: the event log of a node, and what the daemon logs as text or as JSON.
+//! Holdfast's own log formats: a node's event log, and the daemon's text and JSON logs.
 //!
-//! Promise: the program is `holdfast`; the message is what rules are written for. An event's message is its JSON as it stands,
-//! with kind, what and why. Sources: shell/api/src/events/files.rs (a checksum of eight hex digits, a space, JSON),
-//! tracing-subscriber's formats as bin/holdfast/src/log.rs sets them.
+//! The program name is `holdfast`. Rules match against the message. For an event, the message is the
+//! unmodified JSON, including `kind`, `what` and `why`. Sources: shell/api/src/events/files.rs (a checksum of
+//! eight hex digits, a space, JSON), and the tracing-subscriber formats configured in
+//! bin/holdfast/src/log.rs.
 
 use super::{Record, record, word};
 use crate::stamp::{self, Stamp};
 
 const PROGRAM: &[u8] = b"holdfast";
 
-/// `9a583239 {"seq":1,"time_ms":1795559988523,...}`.
+/// Parses an event log line: `9a583239 {"seq":1,"time_ms":1795559988523,...}`.
 pub(super) fn event(line: &[u8]) -> Option<Record<'_>> {
     let (sum, rest) = line.split_at_checked(8)?;
     let body = rest.strip_prefix(b" ")?;
@@ -29,7 +30,7 @@ fn event_body(body: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
-/// The node that logged an event, from the event's JSON.
+/// Extracts the ID of the logging node from an event's JSON.
 pub fn event_node(message: &[u8]) -> Option<u32> {
     const MARK: &[u8] = b",\"node\":";
     let rest = message.strip_prefix(b"{\"seq\":")?;
@@ -38,8 +39,9 @@ pub fn event_node(message: &[u8]) -> Option<u32> {
     (digits > 0).then_some(node)
 }
 
-/// A log line as JSON, `{"timestamp":"...","level":"INFO","fields":{...},"target":"holdfast_node::control"}`, or an event as
-/// the API gives it. A library in the daemon logs so too; then its crate is the program.
+/// Parses an event as returned by the API, or a JSON log line:
+/// `{"timestamp":"...","level":"INFO","fields":{...},"target":"holdfast_node::control"}`. If a library in the
+/// daemon logged the line, its crate name becomes the program name.
 pub(super) fn json(line: &[u8]) -> Option<Record<'_>> {
     if line.starts_with(b"{\"seq\":") {
         return event_body(line);
@@ -47,7 +49,8 @@ pub(super) fn json(line: &[u8]) -> Option<Record<'_>> {
     const TARGET: &[u8] = b"\"target\":\"";
     let rest = line.strip_prefix(b"{\"timestamp\":\"")?;
     let (stamp, _) = stamp::iso(rest)?;
-    // The message may quote anything; the target stands after it.
+    // Search for the `target` key from the end of the line. The message comes earlier and could contain the
+    // same text.
     let target = &line[memchr::memmem::rfind(line, TARGET)? + TARGET.len()..];
     let len = target.iter().take_while(|b| b.is_ascii_alphanumeric() || **b == b'_').count();
     let mut out = record(stamp, line);
@@ -55,12 +58,12 @@ pub(super) fn json(line: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
-/// Whether `LEVEL holdfast_node::control: text` follows a stamp.
+/// Returns true if the text after the timestamp has the form `LEVEL holdfast_node::control: text`.
 pub(super) fn is_text(level: &[u8], after: &[u8]) -> bool {
     matches!(level, b"TRACE" | b"DEBUG" | b"INFO" | b"WARN" | b"ERROR") && word(after).0.starts_with(PROGRAM)
 }
 
-/// The record of such a line.
+/// Builds the record for a line that `is_text` accepted.
 pub(super) fn text(stamp: Stamp, body: &[u8]) -> Record<'_> {
     let mut out = record(stamp, body);
     out.program = PROGRAM;

@@ -1,22 +1,22 @@
-//! Journals of systemd as `journalctl -o export`, `-o json` and `-o json-pretty` write them.
+//! Parsers for systemd journals written by `journalctl -o export`, `-o json` and `-o json-pretty`.
 //!
-//! Promise: an entry is whole before it is judged, whatever the order of its fields (a journal sorts them by their place on the
-//! disk); binary fields are read by their length; each value is bounded. Escapes of JSON are undone, so a message reads as it
-//! was logged. Source: systemd, docs/JOURNAL_EXPORT_FORMATS.md, src/shared/logs-show.c.
+//! An entry is read completely before it is evaluated, because its fields may come in any order. Binary
+//! fields are read by their length prefix, and each value is limited in size. JSON escapes are decoded, so a
+//! message appears as it was logged. Source: systemd, docs/JOURNAL_EXPORT_FORMATS.md, src/shared/logs-show.c.
 
 use serde::Deserialize;
 
 use super::{Record, number};
 use crate::stamp::Stamp;
 
-/// Longest value kept of a field.
+/// Maximum length of a field value in bytes. Longer values are truncated.
 const MAX_FIELD: usize = 16 * 1024;
 
-/// What matters of an entry.
+/// The fields of a journal entry that the analysis needs.
 #[derive(Debug, Default, Clone)]
 pub struct JournalEntry {
     realtime: Option<i64>,
-    /// The kernel's own count, which only its own messages have.
+    /// Time since boot in microseconds. Only used for kernel messages.
     uptime: Option<i64>,
     host: Vec<u8>,
     identifier: Vec<u8>,
@@ -26,7 +26,7 @@ pub struct JournalEntry {
 }
 
 impl JournalEntry {
-    /// Takes a field.
+    /// Stores a field. Unknown fields are ignored.
     pub fn set(&mut self, name: &[u8], value: &[u8]) {
         let count = || std::str::from_utf8(value).ok().and_then(|t| t.parse().ok());
         match name {
@@ -41,13 +41,14 @@ impl JournalEntry {
         }
     }
 
-    /// Whether a line is a field that only `journalctl -o json-pretty` writes so; used to recognise the file.
+    /// Returns true if the line is a field in the style of `journalctl -o json-pretty`. Used to detect the
+    /// file format.
     pub fn is_pretty(line: &[u8]) -> bool {
         let field = line.strip_prefix(b"\t\"__").unwrap_or_default();
         field.starts_with(b"CURSOR\" : \"") || field.starts_with(b"REALTIME_TIMESTAMP\" : \"")
     }
 
-    /// One line of `journalctl -o json`, or the lines of one entry of `-o json-pretty`; `None` for any other text.
+    /// Parses one entry of `journalctl -o json` or `-o json-pretty`. Returns `None` for any other text.
     pub fn from_json(line: &[u8]) -> Option<JournalEntry> {
         memchr::memmem::find(line, b"\"__REALTIME_TIMESTAMP\"")?;
         let fields: JsonFields = serde_json::from_slice(line).ok()?;
@@ -72,7 +73,7 @@ impl JournalEntry {
         if self.identifier.is_empty() { &self.command } else { &self.identifier }
     }
 
-    /// The entry as a record, if it has a time and a message.
+    /// Returns the entry as a record, or `None` if it lacks a time or a message.
     pub fn record(&self) -> Option<Record<'_>> {
         let stamp = Stamp::from_epoch_micros(self.realtime?);
         (!self.message.is_empty()).then_some(Record {
@@ -85,7 +86,7 @@ impl JournalEntry {
         })
     }
 
-    /// `host program[pid]: message`: what stands behind the time where syslog writes the same.
+    /// Formats the entry like a syslog line without the timestamp: `host program[pid]: message`.
     pub fn line(&self) -> Vec<u8> {
         let mut out = self.host.clone();
         if !out.is_empty() {
@@ -106,8 +107,8 @@ impl JournalEntry {
     }
 }
 
-/// A value as `journalctl -o json` writes it: text; bytes, where it is no printable text; several, where the field stands
-/// more than once; nothing, where it is long.
+/// A field value in `journalctl -o json`. Unprintable text is a byte array, a repeated field is a string
+/// array, and a long value is null.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum JsonValue {
@@ -146,21 +147,20 @@ struct JsonFields {
     message: Option<JsonValue>,
 }
 
-/// What the reader of an export meets.
+/// An item produced by the journal export parser.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Part<'a> {
-    /// A field of the entry, with the line and the offset at which it stands.
+    /// A field of the current entry, with its location.
     Field {
-        /// Its name.
         name: &'a [u8],
-        /// Its value, cut to a bound.
+        /// The value, truncated to `MAX_FIELD` bytes.
         value: &'a [u8],
-        /// Line of its name, from 1.
+        /// Line number of the field name, starting at 1.
         line: u64,
-        /// Offset of its name.
+        /// Byte offset of the field name.
         offset: u64,
     },
-    /// The entry ends.
+    /// The end of the current entry.
     End,
 }
 
@@ -173,11 +173,11 @@ enum State {
     Newline,
 }
 
-/// Reads an export piece by piece.
+/// Incremental parser for `journalctl -o export`.
 #[derive(Debug, Default)]
 pub struct JournalExport {
     state: State,
-    /// Offset of the next byte that is expected.
+    /// File offset of the next expected byte.
     at: u64,
     name: Vec<u8>,
     value: Vec<u8>,
@@ -187,13 +187,16 @@ pub struct JournalExport {
 }
 
 impl JournalExport {
-    /// Whether a line is a field that only an export file has; used to recognise the file.
+    /// Returns true if the line is a field that only occurs in a journal export. Used to detect the file
+    /// format.
     pub fn is_start(line: &[u8]) -> bool {
         line.starts_with(b"__CURSOR=") || line.starts_with(b"__REALTIME_TIMESTAMP=")
     }
 
-    /// Takes the piece of the file at `offset`, whose first byte is in line `line`. What was left out before it (a line too long
-    /// to be kept) is taken for a part of the value that is being read.
+    /// Parses the next `piece` of the file and calls `on` for each field and each end of an entry.
+    ///
+    /// The piece starts at byte `offset`, in line `line`. The caller may have skipped the rest of an overlong
+    /// line since the previous piece. Skipped bytes count towards the length of the current binary field.
     pub fn feed(&mut self, piece: &[u8], offset: u64, mut line: u64, mut on: impl FnMut(Part<'_>)) {
         let skipped = offset.saturating_sub(self.at);
         if skipped > 0 {
@@ -237,7 +240,8 @@ impl JournalExport {
                     n
                 }
                 State::Newline => {
-                    // Anything else than the newline that must follow is no export any more: go on at the next line.
+                    // A newline must follow the data. If it is missing, the input is malformed; resume
+                    // line-based parsing.
                     line += u64::from(rest[0] == b'\n');
                     self.state = State::Name;
                     usize::from(rest[0] == b'\n')

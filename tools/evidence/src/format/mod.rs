@@ -1,9 +1,9 @@
-//! One log line as a record: who wrote it, when, and what it says.
+//! Parses a log line into a record with its origin, timestamp and message.
 //!
-//! Promise: [`parse_line`] borrows from the line, allocates nothing on the hot path, and answers `None` only for a line that
-//! carries no stamp of its own (a continuation or a plain text file). It tries formats by the first bytes of the line, so a
-//! file that mixes them is read. Journals of systemd are no lines with a stamp: [`JournalEntry`] reads them. What a message
-//! means is not decided here.
+//! [`parse_line`] borrows from the line and does not allocate on the hot path. It returns `None` only for a
+//! line without a timestamp, such as a continuation line or plain text. The format is detected per line from
+//! the first bytes, so a file may mix formats. systemd journals are not line-based and are parsed by
+//! [`JournalEntry`]. Messages are not interpreted here.
 
 mod daemon;
 mod holdfast;
@@ -16,24 +16,23 @@ pub use syslog::repeat_count;
 
 use crate::stamp::{self, Stamp};
 
-/// A parsed line.
+/// A parsed log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// When the line says it was written; `None` for kernel seconds alone.
+    /// The line's timestamp. `None` if the line only has a kernel uptime.
     pub stamp: Option<Stamp>,
-    /// Microseconds since the kernel started, when the line has them.
+    /// Kernel uptime in microseconds, if the line has one.
     pub uptime: Option<i64>,
-    /// The host that the line names; empty when it names none.
+    /// Host name, or empty if the line has none.
     pub host: &'a [u8],
-    /// Program; empty when the line names none.
+    /// Program name, or empty if the line has none.
     pub program: &'a [u8],
-    /// Process id.
     pub pid: Option<u32>,
     /// The rest of the line.
     pub message: &'a [u8],
 }
 
-/// Parses one line without its newline.
+/// Parses a line, given without its trailing newline.
 pub fn parse_line(line: &[u8]) -> Option<Record<'_>> {
     let line = strip_leading_nuls(line);
     let first = *line.first()?;
@@ -54,7 +53,7 @@ pub fn parse_line(line: &[u8]) -> Option<Record<'_>> {
     }
 }
 
-/// A log that was open at a crash often holds NULs before the next line.
+/// Strips leading NULs. A log that was open during a crash often has them before the next line.
 fn strip_leading_nuls(line: &[u8]) -> &[u8] {
     let skip = line.iter().take_while(|b| **b == 0).count();
     &line[skip..]
@@ -69,7 +68,7 @@ pub(crate) fn skip_spaces(text: &[u8]) -> &[u8] {
     &text[skip..]
 }
 
-/// Splits off the word up to a space.
+/// Splits `text` into its first space-delimited word and the rest.
 pub(crate) fn word(text: &[u8]) -> (&[u8], &[u8]) {
     let end = memchr::memchr(b' ', text).unwrap_or(text.len());
     (&text[..end], skip_spaces(&text[end..]))

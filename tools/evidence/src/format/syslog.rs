@@ -1,12 +1,14 @@
-//! Syslog lines: RFC 3164 with its quirks and RFC 5424.
+//! Syslog lines: RFC 3164 with its quirks, and RFC 5424.
 //!
-//! Promise: reads lines without a host (`Jan  7 18:14:30  iscsid: ...`), with or without a PRI, with kernel seconds in the
-//! message, and corosync's and pacemaker's own files, which look alike. Sources: RFC 3164, RFC 5424, sysklogd, rsyslog.
+//! Handles lines without a host (`Jan  7 18:14:30  iscsid: ...`), an optional PRI, and a kernel uptime in the
+//! message. Also handles the similar log files of Corosync and Pacemaker. Sources: RFC 3164, RFC 5424,
+//! sysklogd, rsyslog.
 
 use super::{Record, number, record, skip_spaces, word};
 use crate::stamp;
 
-/// `<13>Jan  7 ...`, `<13>1 2016-...`, `<4>[   12.345678] ...`.
+/// Parses a line that starts with a syslog priority: `<13>Jan  7 ...`, `<13>1 2016-...` or
+/// `<4>[   12.345678] ...`.
 pub(super) fn with_priority(line: &[u8]) -> Option<Record<'_>> {
     let close = line.iter().take(6).position(|b| *b == b'>')?;
     let rest = &line[close + 1..];
@@ -22,7 +24,7 @@ pub(super) fn with_priority(line: &[u8]) -> Option<Record<'_>> {
     }
 }
 
-/// The part of an RFC 5424 line after `<PRI>1 `.
+/// Parses the part of an RFC 5424 line after `<PRI>1 `.
 fn rfc5424(text: &[u8]) -> Option<Record<'_>> {
     let (when, rest) = word(text);
     let (stamp, _) = stamp::iso(when)?;
@@ -43,7 +45,8 @@ fn rfc5424(text: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
-/// Skips `-` or `[id key="value"]...`, minding escapes.
+/// Skips the structured data of an RFC 5424 line (`-` or `[id key="value"]...`), honouring escapes. Returns
+/// the message after it.
 fn skip_structured_data(text: &[u8]) -> &[u8] {
     if let Some(rest) = text.strip_prefix(b"-") {
         return strip_bom(skip_spaces(rest));
@@ -68,10 +71,11 @@ fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }
 
-/// An RFC 3164 line or one of the files that look like it.
+/// Parses a line in RFC 3164 or a similar format.
 pub(super) fn bsd(line: &[u8]) -> Option<Record<'_>> {
     let (mut stamp, mut len) = stamp::bsd(line)?;
-    // Some templates write the year behind the time: `Jan  7 18:14:30 2016 host tag: text`.
+    // Accept a year after the time, as some syslog configurations write it:
+    // `Jan  7 18:14:30 2016 host tag: text`.
     if let Some([b' ', digits @ .., b' ']) = line.get(len..len + 6)
         && let Some(year @ 1970..2100) = number(digits)
     {
@@ -81,7 +85,7 @@ pub(super) fn bsd(line: &[u8]) -> Option<Record<'_>> {
     after_stamp(stamp, &line[len..])
 }
 
-/// The same with a month in Chinese or Japanese.
+/// Parses an RFC 3164 line whose month is written in Chinese or Japanese.
 pub(super) fn cjk(line: &[u8]) -> Option<Record<'_>> {
     let (stamp, len) = stamp::cjk(line)?;
     after_stamp(stamp, &line[len..])
@@ -91,12 +95,13 @@ fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
     let rest = rest.strip_prefix(b" ")?;
     let mut out = record(stamp, rest);
     if rest.first() == Some(&b' ') {
-        // Two spaces: the line names no host (sysklogd's own repeats are written so by some relays).
+        // Two spaces after the timestamp mean that the host name is missing. Some syslog relays write
+        // sysklogd's "message repeated" lines this way.
         split_tag(&mut out, skip_spaces(rest));
         return Some(out);
     }
     if rest.first() == Some(&b'[') {
-        // Corosync's old files: `Jan 07 18:13:11 [1234] host corosync notice  [TOTEM ] text`.
+        // Old Corosync format: `Jan 07 18:13:11 [1234] host corosync notice  [TOTEM ] text`.
         let close = memchr::memchr(b']', rest)?;
         out.pid = number(&rest[1..close]);
         let (host, after) = word(skip_spaces(&rest[close + 1..]));
@@ -108,7 +113,8 @@ fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
     }
     let (first, after) = word(rest);
     if first.ends_with(b":") || first == b"last" || first == b"message" {
-        // No host: the first word is already the tag, or a relay's repeat line.
+        // The line has no host name. Its first word is the tag (program name) or the start of a "message
+        // repeated" line.
         split_tag(&mut out, rest);
         return Some(out);
     }
@@ -117,14 +123,14 @@ fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
-/// A line whose stamp was read: `host tag: message` follows (high-precision rsyslog files).
+/// Parses the `host tag: message` that follows a timestamp, as in high-precision rsyslog files.
 pub(super) fn host_and_tag<'a>(out: &mut Record<'a>, rest: &'a [u8]) {
     let (host, after) = word(rest);
     out.host = host;
     split_tag(out, after);
 }
 
-/// Splits `program[pid]: message`; kernel seconds move to `uptime`.
+/// Splits `program[pid]: message`. Moves a leading kernel uptime from the message to `uptime`.
 pub(super) fn split_tag<'a>(out: &mut Record<'a>, text: &'a [u8]) {
     out.message = text;
     let limit = text.len().min(80);
@@ -169,7 +175,7 @@ pub(super) fn split_tag<'a>(out: &mut Record<'a>, text: &'a [u8]) {
     }
 }
 
-/// The count in `last message repeated 3 times` or rsyslog's `message repeated 3 times: [ ...]`.
+/// Returns the count in `last message repeated 3 times` or rsyslog's `message repeated 3 times: [ ...]`.
 pub fn repeat_count(message: &[u8]) -> Option<u32> {
     const MARK: &[u8] = b"message repeated ";
     let head = &message[..message.len().min(24)];

@@ -1,4 +1,4 @@
-//! Lines as the programs print them, and what must be read from each.
+//! Tests of the line parsers against sample output of each program.
 
 use super::*;
 
@@ -145,12 +145,13 @@ fn the_files_of_daemons_are_read() {
     }
 }
 
-/// The fields and ends that an export holds, fed in pieces of a size.
+/// Parses a journal export in pieces of `size` lines and returns its fields and end-of-entry markers.
 fn parts(export: &[u8], size: usize) -> Vec<(String, Vec<u8>, u64, u64)> {
     let mut out = Vec::new();
     let mut reader = JournalExport::default();
     let (mut offset, mut line) = (0, 1);
-    // Pieces end where lines do, as blocks do, but within a binary field also there.
+    // Split the export at newlines, as `for_each_block` does with a real file. This includes newlines inside
+    // a binary field.
     for piece in export.chunk_by(|a, _| *a != b'\n').collect::<Vec<_>>().chunks(size) {
         let piece = piece.concat();
         reader.feed(&piece, offset, line, |part| {
@@ -169,7 +170,8 @@ fn parts(export: &[u8], size: usize) -> Vec<(String, Vec<u8>, u64, u64)> {
 
 #[test]
 fn an_export_is_read_with_binary_fields_wherever_a_piece_ends() {
-    // Ten bytes: the length itself holds a newline.
+    // The binary `MESSAGE` value has ten bytes, so its length prefix contains 0x0a. The parser must not take
+    // that byte for the end of a line.
     let mut export = b"__CURSOR=a\nMESSAGE\n\x0a\0\0\0\0\0\0\0one\n\ntwo=3\n_PID=7\n\n".to_vec();
     export.extend_from_slice(b"__CURSOR=b\nMESSAGE=x=y\n\n");
     let text = |name: &str, value: &[u8], line, offset| (name.to_owned(), value.to_vec(), line, offset);

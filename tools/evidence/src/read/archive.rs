@@ -1,7 +1,7 @@
-//! Archives and compression, recognised by their first bytes and opened layer by layer.
+//! Detects archives and compression by their magic bytes and opens them layer by layer.
 //!
-//! Promise: streaming but for zip inside an archive (its index stands at the end; it is buffered up to a bound). Each layer
-//! that shrinks its input is watched for its ratio.
+//! Everything is streamed, except a zip inside another archive. A zip has its index at the end, so it is
+//! buffered up to a limit. The compression ratio of each layer is limited.
 
 use std::cell::Cell;
 use std::io::{self, Cursor, Read, Seek};
@@ -11,12 +11,12 @@ use std::sync::Arc;
 use super::pool::Worker;
 use super::{Limits, NoticeKind, Source, safe_name, zstd};
 
-/// Bytes needed to recognise every format (tar's mark stands at 257).
+/// Number of bytes needed to recognise every format. The tar magic is at offset 257.
 const HEAD: usize = 512;
-/// Largest zip held in memory when it comes out of another archive.
+/// Maximum size of a zip inside another archive. A nested zip is held in memory.
 const MAX_NESTED_ZIP: u64 = 64 << 20;
 
-/// A compressed or packed format.
+/// A compression or archive format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Layer {
     Gzip,
@@ -32,7 +32,8 @@ fn recognise(head: &[u8]) -> Layer {
     match head {
         [0x1f, 0x8b, 8, ..] => Layer::Gzip,
         [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Layer::Xz,
-        // The second is a skippable frame, which `pzstd` writes first.
+        // The second pattern is the magic number of a skippable zstd frame. Files written by `pzstd` start
+        // with one.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Layer::Zstd,
         [b'B', b'Z', b'h', b'1'..=b'9', ..] => Layer::Bzip2,
         [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => Layer::Zip,
@@ -41,7 +42,7 @@ fn recognise(head: &[u8]) -> Layer {
     }
 }
 
-/// A reader that counts what passes.
+/// A reader that counts the bytes read.
 struct Counting<R> {
     inner: R,
     count: Rc<Cell<u64>>,
@@ -55,15 +56,15 @@ impl<R: Read> Read for Counting<R> {
     }
 }
 
-/// The message of the error that refuses a bomb; recognised by [`is_bomb`].
+/// Prefix of the error message for a decompression bomb. [`is_bomb`] matches on it.
 const BOMB: &str = "decompression bomb";
 
-/// Whether an error is our own refusal.
+/// Returns true if the error reports a decompression bomb.
 pub(super) fn is_bomb(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::Other && error.to_string().starts_with(BOMB)
 }
 
-/// A decompressor that refuses to grow beyond the ratio.
+/// A decompressor that fails once the compression ratio exceeds the limit.
 struct RatioGuard<R> {
     inner: R,
     read_in: Rc<Cell<u64>>,
@@ -88,7 +89,7 @@ impl<R: Read> Read for RatioGuard<R> {
     }
 }
 
-/// Reads up to `HEAD` bytes and gives them with a reader that begins with them.
+/// Reads up to `HEAD` bytes. Returns them, a reader that replays them before the rest, and any read error.
 fn peek<'a>(mut body: Box<dyn Read + 'a>) -> (Vec<u8>, Box<dyn Read + 'a>, Option<io::Error>) {
     let mut head = vec![0; HEAD];
     let mut filled = 0;
@@ -113,7 +114,8 @@ fn peek<'a>(mut body: Box<dyn Read + 'a>) -> (Vec<u8>, Box<dyn Read + 'a>, Optio
     (head, body, error)
 }
 
-/// Opens layer after layer and gives the leaves to the worker's consumer.
+/// Unpacks `body` through all levels of compression and archives. Passes each resulting plain file to
+/// `Worker::leaf`.
 pub(super) fn open(
     worker: &Worker<'_>,
     path: &str,
@@ -191,14 +193,14 @@ fn guard<'a>(
     })
 }
 
-/// The modification time in a gzip header; zero means none.
+/// Returns the modification time in a gzip header, or `None` if the field is zero.
 fn gzip_mtime(head: &[u8]) -> Option<i64> {
     let bytes: [u8; 4] = head.get(4..8)?.try_into().ok()?;
     let seconds = i64::from(u32::from_le_bytes(bytes));
     (seconds > 0).then_some(seconds)
 }
 
-/// `a.tar.gz` reads as `a.tar`; a name without a known suffix stays.
+/// Strips a known compression suffix, so `a.tar.gz` becomes `a.tar`.
 fn inner_name(path: &str) -> String {
     for (suffix, with) in
         [(".tgz", ".tar"), (".txz", ".tar"), (".gz", ""), (".xz", ""), (".zst", ""), (".bz2", "")]
@@ -210,7 +212,8 @@ fn inner_name(path: &str) -> String {
     path.to_owned()
 }
 
-/// The folder that stands for an archive in logical paths.
+/// Strips `.tar` or `.zip` from an archive's path. The result is the directory name under which its members
+/// are reported.
 fn archive_dir(path: &str) -> &str {
     path.strip_suffix(".tar").or_else(|| path.strip_suffix(".zip")).unwrap_or(path)
 }
@@ -223,7 +226,7 @@ fn leaf(worker: &Worker<'_>, path: &str, mtime: Option<i64>, head: &[u8], body: 
     worker.leaf(Source { path: Arc::from(path), mtime, link: None, body: &mut *body });
 }
 
-/// UTF-16 as UTF-8.
+/// A reader that converts UTF-16 to UTF-8.
 struct Utf16<R> {
     inner: R,
     decoder: encoding_rs::Decoder,
@@ -305,7 +308,7 @@ fn member_name(worker: &Worker<'_>, folder: &str, raw: &str) -> String {
     name
 }
 
-/// Opens a zip; its index says where each member stands.
+/// Reads the members of a zip, locating them through its index.
 pub(super) fn zip<R: Read + Seek>(worker: &Worker<'_>, path: &str, body: R, depth: u32) {
     let folder = archive_dir(path).to_owned();
     let mut archive = match ::zip::ZipArchive::new(body) {
@@ -341,12 +344,12 @@ pub(super) fn zip<R: Read + Seek>(worker: &Worker<'_>, path: &str, body: R, dept
     }
 }
 
-/// Whether a file that begins so is compressed or an archive.
+/// Returns true if `head` is the start of a compressed file or an archive.
 pub fn is_packed(head: &[u8]) -> bool {
     recognise(head) != Layer::Plain
 }
 
-/// Whether a file on disk is a zip (it is opened with its own seek).
+/// Returns true if `head` is the start of a zip. A zip on disk is read by seeking instead of buffering.
 pub(super) fn is_zip(head: &[u8]) -> bool {
     recognise(head) == Layer::Zip
 }

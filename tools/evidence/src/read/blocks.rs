@@ -1,38 +1,38 @@
-//! A stream as blocks of whole lines.
+//! Splits a stream into blocks of whole lines.
 //!
-//! Promise: each block but the last ends in a newline, or in a NUL where a run of NULs has none for longer than the buffer (what a
-//! crash leaves in a log). Offsets and line numbers are those of the stream, memory is one buffer. A line longer than the buffer
-//! is given once, cut, and the rest of it is passed over.
+//! Only one buffer is allocated. A line longer than the buffer is truncated, and its remainder is skipped. A
+//! crash can leave a run of NULs that fills the buffer; that block then ends in a NUL. Every other block
+//! except the last ends in a newline. Offsets and line numbers count from the start of the stream.
 
 use std::io::{ErrorKind, Read};
 use std::ops::ControlFlow;
 
-/// Size of the buffer and so of the longest line kept whole.
+/// Buffer size in bytes. Longer lines are truncated.
 const BUFFER: usize = 256 * 1024;
 
-/// Whole lines of a stream.
+/// A block of whole lines from a stream.
 #[derive(Debug, Clone, Copy)]
 pub struct Block<'a> {
-    /// Lines, each with its newline (but perhaps the last).
+    /// The lines, including their newlines. The last line may lack one.
     pub bytes: &'a [u8],
     /// Offset of the first byte in the stream.
     pub offset: u64,
-    /// Number of the first line, from 1.
+    /// Number of the first line, starting at 1.
     pub first_line: u64,
 }
 
-/// How a stream ended.
+/// The result of reading a stream.
 #[derive(Debug)]
 pub struct BlockEnd {
     /// Bytes read.
     pub bytes: u64,
-    /// Lines that were cut because they did not fit.
+    /// Number of lines truncated because they exceeded the buffer.
     pub cut_lines: u64,
-    /// The error that ended the stream, if one did.
+    /// The error that ended the stream, if any.
     pub error: Option<std::io::Error>,
 }
 
-/// Reads a stream and gives its blocks to `consume`, until it ends or `consume` breaks.
+/// Passes the blocks of a stream to `consume` until the stream ends or `consume` breaks.
 pub fn for_each_block(
     body: &mut dyn Read,
     mut consume: impl FnMut(Block<'_>) -> ControlFlow<()>,
@@ -54,7 +54,8 @@ pub fn for_each_block(
         let fresh = filled;
         filled += n;
         if passing_over {
-            // The rest of a cut line: drop up to and with its newline, or up to a NUL, behind which another line may begin.
+            // Skip the rest of a truncated line, including its newline. Also stop at a NUL, because a new
+            // line may start after it.
             let cut = match memchr::memchr2(b'\n', 0, &buffer[..filled]) {
                 Some(at) => {
                     let is_newline = buffer[at] == b'\n';

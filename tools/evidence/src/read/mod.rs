@@ -1,8 +1,10 @@
-//! Reading a bundle: folders, archives in archives, compressed and rotated logs, on all cores, with bounded memory.
+//! Reads a bundle of logs on all cores: directories, nested archives, and compressed or rotated logs.
 //!
-//! Promise: every leaf file is given once to the consumer as a stream with its logical path. Nothing is written, no link is
-//! followed, no name leads out of the bundle, a bomb is refused by its ratio, and whatever could not be read is a [`Notice`]
-//! while the rest goes on. Memory is bounded by [`Limits`], not by the input.
+//! The caller receives every leaf file (a file that needs no further unpacking) once, as a stream. Each has a
+//! logical path, in which archives appear as directories. Nothing is written, links are not followed, and
+//! names cannot escape the bundle. Decompression bombs are rejected by their compression ratio. A read
+//! failure produces a [`Notice`], and reading continues. [`Limits`] bounds the memory use regardless of the
+//! input.
 
 mod archive;
 mod blocks;
@@ -17,20 +19,20 @@ pub use archive::is_packed;
 pub use blocks::{Block, BlockEnd, for_each_block};
 pub use pool::{Progress, error_kind, read_all};
 
-/// Bounds of one reading.
+/// Resource limits for reading a bundle.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Archives inside archives.
+    /// Maximum nesting depth of archives.
     pub max_depth: u32,
-    /// Members and files in all.
+    /// Maximum total number of files and archive members.
     pub max_files: u64,
-    /// Decompressed bytes per compressed byte, once `ratio_grace` bytes came out.
+    /// Maximum ratio of decompressed to compressed bytes. Enforced after `ratio_grace` bytes of output.
     pub max_ratio: u64,
-    /// Decompressed bytes before the ratio counts.
+    /// Number of decompressed bytes allowed before `max_ratio` applies.
     pub ratio_grace: u64,
-    /// A member up to this size is buffered and handed to another core.
+    /// Maximum size in bytes of an archive member that is buffered and passed to another thread.
     pub buffer_member: u64,
-    /// Worker threads.
+    /// Number of worker threads.
     pub threads: usize,
 }
 
@@ -48,76 +50,76 @@ impl Default for Limits {
     }
 }
 
-/// Why something was not read, or not read whole.
+/// The reason why a file was skipped or only partly read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NoticeKind {
-    /// The operating system refused (permission, I/O error).
+    /// The operating system returned an error (permission denied, I/O error).
     Unreadable,
-    /// The compressed data ended early; what came before was read.
+    /// The compressed data ended early. The data up to that point was read.
     Truncated,
-    /// The compressed data is damaged; what came before was read.
+    /// The compressed data is corrupt. The data before the damage was read.
     Damaged,
-    /// It grows beyond the ratio: a decompression bomb.
+    /// A decompression bomb: the output exceeded the maximum compression ratio.
     Bomb,
-    /// A name was absolute or led out of the bundle; it was read under a safe name.
+    /// The name of an archive member was absolute or contained `..` or a backslash. The file was read under a
+    /// sanitised name.
     UnsafeName,
-    /// A link; never followed.
+    /// A link. Links are never followed.
     Link,
-    /// A pipe, socket or device; never opened.
+    /// A pipe, socket or device. These are never opened.
     Special,
-    /// Too many archives in archives, or too many files.
+    /// Archives are nested too deeply, or there are too many files.
     Limit,
-    /// Not text.
+    /// The file is not text.
     Binary,
-    /// Lines longer than the buffer were cut.
+    /// Lines longer than the read buffer were truncated.
     LongLine,
     /// A binary journal or memory image, which needs its own tool.
     NeedsTool,
-    /// The same content was already read under another name.
+    /// Identical content was already read under another name.
     Duplicate,
-    /// Whoever made the bundle left it out, or only a part of it is there.
+    /// The file was omitted or truncated when the bundle was created.
     LeftOut,
-    /// Its times go back.
+    /// The timestamps in the file go backwards.
     TimeGoesBack,
 }
 
-/// A word on something that was not read as it stands.
+/// A problem encountered while reading a file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Notice {
-    /// Logical path.
+    /// Path of the file within the bundle. Archives appear as directories.
     pub path: String,
-    /// Kind.
     pub kind: NoticeKind,
-    /// What happened, for a person.
+    /// Human-readable description.
     pub detail: String,
 }
 
-/// A leaf of the bundle, streamed.
+/// A file of the bundle after all unpacking and decompression, as a stream.
 pub struct Source<'a> {
-    /// Logical path.
+    /// Path of the file within the bundle. Archives appear as directories.
     pub path: Arc<str>,
     /// Modification time in epoch seconds, from the archive or the file system, or from the gzip header.
     pub mtime: Option<i64>,
-    /// The target, when this is a link (then the body is empty).
+    /// The link target, if the file is a link. The body is then empty.
     pub link: Option<String>,
     /// Decompressed content.
     pub body: &'a mut dyn Read,
 }
 
-/// Why an input could not be used at all.
+/// An error that makes an input completely unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// It does not exist or may not be read.
+    /// The path does not exist or is not readable.
     #[error("{path}: {source}")]
     Open {
-        /// The path as given.
+        /// The path as given by the caller.
         path: PathBuf,
-        /// The system's word.
         source: std::io::Error,
     },
 }
 
-/// Makes a member's name safe: no root, no `..`, forward slashes. The flag says whether anything had to go.
+/// Sanitises the name of an archive member: removes a leading `/` and every `..`, and uses forward slashes.
+/// The returned flag is true if the name was unsafe.
 pub(crate) fn safe_name(raw: &str) -> (String, bool) {
     let mut unsafe_part = raw.starts_with('/') || raw.contains('\\');
     let mut parts = Vec::new();
@@ -131,7 +133,7 @@ pub(crate) fn safe_name(raw: &str) -> (String, bool) {
     (parts.join("/"), unsafe_part)
 }
 
-/// The logical name of a bundle given on the command line.
+/// Returns the last component of `path`, or `bundle` if there is none.
 pub(crate) fn bundle_name(path: &Path) -> String {
     path.file_name().map_or_else(|| "bundle".to_owned(), |n| n.to_string_lossy().into_owned())
 }

@@ -1,8 +1,8 @@
-//! The workers that read a bundle, and the queue between them.
+//! The worker threads that read a bundle, and their job queue.
 //!
-//! Promise: every file is read once; the order in which leaves reach the consumer is not fixed, so a consumer that wants
-//! fixed results sorts by path. The queue holds a bounded number of buffered members; a worker that finds it full does the
-//! work itself.
+//! Every file is read once. Unpacked files reach the `consume` callback in no fixed order, so the caller must
+//! sort by path for deterministic results. The queue holds a bounded number of buffered archive members. If
+//! it is full, a worker processes the member itself.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -13,9 +13,9 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 
 use super::{Limits, Notice, NoticeKind, Source, SourceError, archive, bundle_name};
 
-/// Buffered members waiting for a core.
+/// Maximum number of buffered archive members in the queue.
 const MAX_BUFFERED: usize = 4;
-/// Notices kept; a bundle of broken files must not fill memory.
+/// Maximum number of notices stored, so that a bundle of broken files cannot exhaust memory.
 const MAX_NOTICES: usize = 10_000;
 
 enum Job {
@@ -30,14 +30,14 @@ struct Queue {
     busy: usize,
 }
 
-/// How far a reading is.
+/// Progress counters for reading a bundle.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Bytes of files on disk in all.
+    /// Total on-disk size of all files, in bytes.
     pub total: AtomicU64,
-    /// Bytes of them read.
+    /// On-disk bytes read so far.
     pub done: AtomicU64,
-    /// Leaves given to the consumer.
+    /// Number of unpacked files passed to the `consume` callback of [`read_all`].
     pub leaves: AtomicU64,
 }
 
@@ -51,12 +51,12 @@ struct Shared<'a> {
     consume: &'a (dyn Fn(Source<'_>) + Sync),
 }
 
-/// A poisoned lock only means that another worker panicked; its data are still whole.
+/// Locks the mutex, ignoring poisoning. The data stays consistent if another worker panics.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
-/// What a reading thread can do.
+/// A reader thread's handle to the shared state.
 pub(super) struct Worker<'a> {
     shared: &'a Shared<'a>,
 }
@@ -88,7 +88,7 @@ impl Worker<'_> {
         self.leaf(Source { path: path.into(), mtime: None, link: Some(target), body: &mut empty });
     }
 
-    /// Counts a file; `false` when the bundle has too many.
+    /// Counts a file. Returns false if the bundle exceeds `max_files`.
     pub(super) fn count_file(&self, path: &str) -> bool {
         let seen = self.shared.files.fetch_add(1, Ordering::Relaxed);
         if seen == self.limits().max_files {
@@ -101,7 +101,8 @@ impl Worker<'_> {
         seen < self.limits().max_files
     }
 
-    /// Gives a buffered member to whichever core is free.
+    /// Queues an in-memory archive member for another thread. Processes it inline if the queue is full or
+    /// there is only one thread.
     pub(super) fn submit_member(&self, logical: String, mtime: Option<i64>, bytes: Vec<u8>, depth: u32) {
         let job = Job::Member { logical, mtime, bytes, depth };
         let mut queue = lock(&self.shared.queue);
@@ -150,7 +151,7 @@ impl Worker<'_> {
     }
 }
 
-/// What an I/O error on a stream means for the reader of the report.
+/// Maps an I/O error on a stream to the kind and text of a notice.
 pub(super) fn classify(error: &io::Error) -> (NoticeKind, String) {
     if archive::is_bomb(error) {
         return (NoticeKind::Bomb, error.to_string());
@@ -180,7 +181,8 @@ impl<R: Read> Read for Metered<'_, R> {
     }
 }
 
-/// Reads all bundles and gives every leaf to `consume`, from several threads. Returns the notices in a fixed order.
+/// Reads all bundles and passes every unpacked file to `consume`, from several threads. Returns the sorted
+/// notices about files that were skipped or caused problems.
 pub fn read_all(
     bundles: &[PathBuf],
     limits: &Limits,
@@ -211,7 +213,7 @@ pub fn read_all(
         }
     }
     progress.total.store(files.iter().map(|(len, _)| len).sum(), Ordering::Relaxed);
-    // Large files first, so that the last worker is not left alone with one.
+    // Start with the largest files, so that the workers finish at about the same time.
     files.sort_by_key(|(len, _)| std::cmp::Reverse(*len));
     lock(&shared.queue).files = files.into_iter().map(|(_, job)| job).collect();
     std::thread::scope(|scope| {
@@ -248,7 +250,7 @@ fn work(shared: &Shared<'_>) {
     }
 }
 
-/// Lists a folder in name order without following links.
+/// Lists a directory recursively in name order, without following links.
 fn list(worker: &Worker<'_>, folder: &Path, prefix: &str, files: &mut Vec<(u64, Job)>) {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -280,7 +282,7 @@ fn list(worker: &Worker<'_>, folder: &Path, prefix: &str, files: &mut Vec<(u64, 
     }
 }
 
-/// The kind of notice that an error in the middle of a stream deserves.
+/// Returns the notice kind for an error in the middle of a stream.
 pub fn error_kind(error: &io::Error) -> NoticeKind {
     classify(error).0
 }

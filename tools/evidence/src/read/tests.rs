@@ -1,4 +1,4 @@
-//! Bundles as strangers make them: nested, cut, hostile.
+//! Tests with nested, truncated and malicious bundles.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -37,7 +37,8 @@ fn tar_of(members: &[(&str, &[u8])]) -> Vec<u8> {
     let mut out = ::tar::Builder::new(Vec::new());
     for (name, bytes) in members {
         let mut header = ::tar::Header::new_gnu();
-        // set_path refuses hostile names, so the raw field is written.
+        // Write the name directly into the header. The tests need unsafe names such as `../../out`, which
+        // `set_path` rejects.
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         header.set_size(bytes.len() as u64);
         header.set_mtime(1_452_161_591);
@@ -140,7 +141,7 @@ fn a_bomb_of_every_format_is_refused_by_its_ratio() {
         ("bomb.bz2", "bomb", bz.finish().unwrap()),
         ("bomb.zst", "bomb", zstd::packed(&flat)),
         ("b.zip", "b/bomb", zip.clone()),
-        // The zip inside an archive is opened from memory.
+        // A zip inside a tar is read from memory instead of from disk. The ratio limit must apply there too.
         ("t.tar", "t/b/bomb", tar_of(&[("b.zip", &zip)])),
     ] {
         let dir = tempfile::tempdir().unwrap();

@@ -1,18 +1,20 @@
-//! Zstandard (RFC 8878), frame after frame: `zstd` appends frames, and `pzstd` writes many, with skippable ones between.
+//! Decoder for Zstandard streams (RFC 8878) with multiple frames. `zstd` appends frames, and `pzstd` writes
+//! many with skippable frames in between.
 //!
-//! Promise: what was decoded of a damaged stream is handed out before the error; a frame whose content checksum is wrong
-//! ends in one. The window, and so the memory, is bounded by the decoder (128 MiB, as in the reference).
+//! For a corrupt stream, the data decoded so far is returned before the error. A wrong content checksum
+//! causes an error at the end of the frame. The decoder limits the window, and thus memory, to 128 MiB, like
+//! the reference implementation.
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-/// All frames of a stream as one text.
+/// A reader that concatenates the decoded frames of a stream.
 pub(super) struct Frames<R> {
     source: BufReader<R>,
     decoder: FrameDecoder,
-    /// Between the header of a frame and its last byte handed out.
+    /// True from reading a frame's header until its last byte has been returned.
     in_frame: bool,
 }
 
@@ -21,7 +23,7 @@ impl<R: Read> Frames<R> {
         Self { source: BufReader::new(source), decoder: FrameDecoder::new(), in_frame: false }
     }
 
-    /// Reads the header of the next frame that holds data; false at the end of the stream.
+    /// Reads the header of the next data frame. Returns false at the end of the stream.
     fn next_frame(&mut self) -> io::Result<bool> {
         while !self.source.fill_buf()?.is_empty() {
             match self.decoder.reset(&mut self.source) {
@@ -72,7 +74,7 @@ impl<R: Read> Read for Frames<R> {
     }
 }
 
-/// One frame, for tests.
+/// Compresses `text` into one frame.
 #[cfg(test)]
 pub(super) fn packed(text: &[u8]) -> Vec<u8> {
     ruzstd::encoding::compress_to_vec(text, ruzstd::encoding::CompressionLevel::Fastest)
@@ -110,7 +112,8 @@ mod tests {
             assert!(text.starts_with(b"first\n"), "{cut}");
             assert!(end.is_err(), "{cut}");
         }
-        // The checksum is the last four bytes of a frame.
+        // Corrupt the checksum, which is the last four bytes of a frame. The data must still be returned,
+        // followed by an error.
         *second.last_mut().unwrap() ^= 1;
         let (text, end) = unpacked(&[&first[..], &second].concat());
         assert_eq!(text, b"first\nsecond\n");
@@ -123,7 +126,8 @@ mod tests {
         assert!(end.is_err());
     }
 
-    /// What the reference writes: `seq 4000 | sed 's/$/ zstd by the reference/' | zstd -19 --check`.
+    /// The test file comes from the reference implementation:
+    /// `seq 4000 | sed 's/$/ zstd by the reference/' | zstd -19 --check`.
     #[test]
     fn a_frame_of_the_reference_is_read() {
         const FRAME: &[u8] = include_bytes!("testdata/reference.zst");

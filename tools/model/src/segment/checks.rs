@@ -1,30 +1,31 @@
-//! What must hold whatever happens: the invariants of `docs/replication.md` §2, as far as the model can see them.
+//! Checks for the invariants of `docs/replication.md` §2 that the model can observe.
 
 use super::rules::{Mutation, Rules};
 use super::state::{Epoch, Record, State};
 
-/// A promise that was broken. LSNs and epochs are those of the history.
+/// An invariant violation. LSNs and epochs refer to the explored history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// I1.
+    /// A committed record changed (violates invariant I1).
     Changed { lsn: usize, was: Record, is: Record },
-    /// I2.
+    /// An epoch was activated although its log lacks a committed record (violates invariant I2).
     Missing { epoch: Epoch, lsn: usize, record: Record },
-    /// I4.
+    /// A committed log has a gap (violates invariant I4).
     Hole { lsn: usize },
-    /// I6.
+    /// A copy has to truncate a record that it has already applied (violates invariant I6).
     AppliedIsCut { copy: usize, lsn: usize },
-    /// I6, by a copy that applied what its owner did not commit.
+    /// A copy applied a record that its owner did not commit (violates invariant I6).
     AppliedIsOther { copy: usize },
-    /// I9.
+    /// A write took effect twice (violates invariant I9).
     Twice { write: u8 },
-    /// I10.
+    /// An owner can read stale data under its leases (violates invariant I10).
     StaleRead { epoch: Epoch, reads: usize, committed: usize },
-    /// I2, by a reader who saw what a crash may take back.
+    /// A read returned a record that a crash may undo (violates invariant I2).
     UncommittedRead { lsn: usize },
 }
 
-/// An owner considers its log committed up to `committed`. It becomes a part of the history.
+/// Checks the owner's log up to `committed` against the global history, and appends the new records to the
+/// history.
 pub fn commit(state: &mut State, epoch: Epoch) -> Result<(), Fault> {
     let ownership = *state.ownership(epoch);
     for (index, record) in ownership.log.records()[..ownership.committed].iter().enumerate() {
@@ -47,7 +48,7 @@ pub fn commit(state: &mut State, epoch: Epoch) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Whoever is activated has everything that was ever committed.
+/// Checks that the log of an activated epoch contains every record that was ever committed.
 pub fn activated_log_has_all(state: &State, epoch: Epoch) -> Result<(), Fault> {
     let matched = state.history.matches(&state.ownership(epoch).log);
     match state.history.records().get(matched) {
@@ -56,7 +57,7 @@ pub fn activated_log_has_all(state: &State, epoch: Epoch) -> Result<(), Fault> {
     }
 }
 
-/// An owner that may read now, by its leases, would read what was committed last.
+/// Checks that every owner whose leases allow reading would read the latest committed state.
 pub fn reads(state: &State, rules: Rules) -> Result<(), Fault> {
     let committed = state.history.len();
     for epoch in state.epochs() {
@@ -74,7 +75,8 @@ pub fn reads(state: &State, rules: Rules) -> Result<(), Fault> {
             }
         }
         if rules.has(Mutation::AppliesByNumber) {
-            // A copy hears "committed up to N" and applies its own records up to there.
+            // With this mutation, a copy that hears "committed up to N" applies its own first N records
+            // unchecked. Report a fault if they differ from the committed history.
             let applies = |copy: &usize| {
                 let replica = &state.replicas[*copy];
                 replica.promised <= epoch && replica.log.len() >= ownership.committed

@@ -1,4 +1,4 @@
-//! Histories in words, for people who want to see how a promise is broken.
+//! Human-readable formatting of steps and invariant violations.
 
 use super::checks::Fault;
 use super::state::{CopySet, Record};

@@ -1,10 +1,12 @@
-//! One segment: three copies, any number of owners of whom all but one were replaced and may not know it, control's two
-//! configurations, and a network that loses, delays, reorders and repeats. Daemons crash, disks come back empty, read leases
-//! run out.
+//! A model of one segment. It has three copies, the control plane's granted and active epochs, and any number
+//! of owners. All owners but one have been replaced and may not know it. The network loses, delays, reorders
+//! and duplicates messages. Daemons crash, disks are wiped and read leases expire.
 //!
-//! It explores the rules of `docs/replication.md` §1 and checks the invariants of §2. Each rule can be left out, and then a
-//! history is found that loses or invents a write. Not in it: the bytes of the journal, extents and their resync, other numbers of
-//! copies than three, faults of control itself. The simulator has those, with the real code.
+//! The model explores the rules of `docs/replication.md` §1 and checks the invariants of §2. Omitting any
+//! rule yields a history that loses or invents a write.
+//!
+//! Not modelled: the journal's bytes, extents and their resync, copy counts other than three, and control
+//! plane faults. The simulator covers these with the real code.
 
 pub mod checks;
 pub mod history;

@@ -1,18 +1,18 @@
-//! Every change of the rules that must be found to lose something, and where it is found. Thus a rule that the model
-//! stopped to need, or to keep, is noticed.
+//! The rule mutations, each with a history in which it violates an invariant. If such a history stops
+//! failing, the model no longer needs or enforces that rule.
 
 use super::rules::{Bounds, Mutation, Rules};
 use super::search::{self, Counterexample};
 use super::state::CopySet;
 use super::steps::Step;
 
-/// A change, and a history in which it breaks a promise.
+/// A rule mutation and a history in which it violates an invariant.
 #[derive(Clone, Copy, Debug)]
 pub struct Mutant {
     pub change: Mutation,
-    /// How the command line calls it.
+    /// The name used on the command line.
     pub name: &'static str,
-    /// The rule of `docs/replication.md` that it breaks.
+    /// The rule of `docs/replication.md` that the mutation breaks.
     pub rule: &'static str,
     bounds: Bounds,
     reproducer: Reproducer,
@@ -20,9 +20,10 @@ pub struct Mutant {
 
 #[derive(Clone, Copy, Debug)]
 enum Reproducer {
-    /// In the random history of this seed. When the model's steps have changed, `segment walk --change NAME` finds another.
+    /// The seed of a random history. If the model's steps change, `segment walk --change NAME` finds a new
+    /// seed.
     BySeed(u64),
-    /// In this history, which is too rare to be met at random.
+    /// An explicit history that is too rare to find at random.
     ByHistory(&'static [Step]),
 }
 
@@ -83,7 +84,7 @@ const fn mutant(
 }
 
 impl Mutant {
-    /// The history in which it breaks a promise; none if it does not.
+    /// Returns the counterexample for this mutation, or `None` if its history violates no invariant.
     pub fn find(&self) -> Option<Counterexample> {
         let rules = Rules::default().with(self.change);
         match self.reproducer {
@@ -93,12 +94,16 @@ impl Mutant {
     }
 }
 
-/// Figure 8 of the Raft paper: epoch 3 commits a write of epoch 1, and then the tail of epoch 2, which nobody acknowledged,
-/// outranks it. With a START record of epoch 3 behind the write it does not. Two million random histories have one such.
+/// A history that loses a committed record if epochs have no START record (figure 8 of the Raft paper).
+///
+/// Epoch 3 commits a record of epoch 1. Epoch 4 then prefers a log that ends in an unacknowledged record of
+/// epoch 2. A START record of epoch 3 prevents this, because it ranks higher. About one in two million random
+/// histories has this pattern.
 const FIGURE_8: &[Step] = &[
     Step::Write { epoch: 1, write: 1 },
     Step::Append { epoch: 1, copy: 2 },
-    // Epoch 2 does not hear of it: its owner adopts an empty log, and orders the client's repeat.
+    // The owner of epoch 2 seals only copies that lack write 1. It adopts an empty log and appends the
+    // client's retry.
     Step::Grant { owner: 2, set: CopySet::ALL },
     Step::Seal { epoch: 2, copy: 0, answered: true },
     Step::Seal { epoch: 2, copy: 1, answered: true },
@@ -106,7 +111,7 @@ const FIGURE_8: &[Step] = &[
     Step::Activate { epoch: 2 },
     Step::Write { epoch: 2, write: 1 },
     Step::Append { epoch: 2, copy: 1 },
-    // Epoch 3 adopts the write as epoch 1 ordered it, brings it to a quorum, and commits it.
+    // Epoch 3 adopts the record from epoch 1, replicates it to a quorum and commits it.
     Step::Grant { owner: 1, set: CopySet::ALL },
     Step::Seal { epoch: 3, copy: 0, answered: true },
     Step::Seal { epoch: 3, copy: 2, answered: true },
@@ -114,7 +119,8 @@ const FIGURE_8: &[Step] = &[
     Step::Append { epoch: 3, copy: 0 },
     Step::Append { epoch: 3, copy: 2 },
     Step::Activate { epoch: 3 },
-    // Epoch 4 compares the write of epoch 1 with that of epoch 2, and takes the wrong one.
+    // The owner of epoch 4 prefers the log that ends in epoch 2, and so loses the committed record of
+    // epoch 1.
     Step::Grant { owner: 1, set: CopySet(0b110) },
     Step::Seal { epoch: 4, copy: 0, answered: true },
     Step::Seal { epoch: 4, copy: 1, answered: true },

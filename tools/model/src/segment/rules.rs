@@ -1,24 +1,24 @@
-//! The rules as a list of what can be changed about them. Without a change they are those of `docs/replication.md`; each
-//! change leaves one rule out, or does what seems to be as good.
+//! The possible mutations of the rules. Without mutations, the model follows `docs/replication.md`. Each
+//! mutation omits one rule or replaces it with a plausible alternative.
 
-/// How much may happen in the histories that are explored.
+/// Limits on the events in an explored history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
-    /// Epochs that control grants, the first one included.
+    /// Maximum number of epochs granted, including the first.
     pub epochs: u8,
-    /// Different writes of clients. Each may be sent again at any time, to any owner.
+    /// Maximum number of distinct client writes. Each may be retried at any time, with any owner.
     pub writes: u8,
-    /// Daemons that crash and start again.
+    /// Maximum number of daemon crashes, each followed by a restart.
     pub crashes: u8,
-    /// Disks that come back empty.
+    /// Maximum number of disk wipes.
     pub wipes: u8,
-    /// Owners read from their own copy under leases.
+    /// True if owners read from their own copy under leases.
     pub leases: bool,
-    /// Control also grants sets of one copy.
+    /// True if the control plane may also grant sets with a single copy.
     pub single_copies: bool,
 }
 
-/// Changes to the rules.
+/// The set of active rule mutations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules(u32);
 
@@ -27,62 +27,64 @@ impl Rules {
         Rules(self.0 | 1 << change as u32)
     }
 
-    /// Whether this change was made.
+    /// Returns true if the mutation is active.
     pub fn has(self, change: Mutation) -> bool {
         self.0 >> change as u32 & 1 == 1
     }
 }
 
-/// A rule that is left out or done otherwise. [`super::mutants`] has the names.
+/// An omitted or altered rule. [`super::mutants`] defines the command-line names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// An owner seals a quorum of the set that was granted to it, and not of the one that was active before.
+    /// An owner seals a quorum of its newly granted set instead of the previously active set.
     SealsNewSet,
     /// No START record is written when an epoch begins.
     NoStartRecord,
     /// The longest log is adopted, whatever the epoch of its last record.
     LongestLog,
-    /// The log of the copy with the highest promise is adopted.
+    /// A new owner adopts the log of the copy that had promised the highest epoch, whatever the epoch of its
+    /// last record.
     TailByPromise,
-    /// Before an epoch is activated, the sealed copies have its log, and not w(S') of the granted set.
+    /// Activation waits for the sealed copies to have the log, instead of a write quorum of the newly granted
+    /// set.
     EqualisesSealed,
-    /// A restarted owner goes on in its epoch, with what its own copy kept.
+    /// A restarted owner continues in its old epoch, with the log of its own copy.
     OwnerKeepsEpoch,
-    /// A wiped disk counts under its old identity.
+    /// A wiped disk still counts towards quorums, as if it had kept its data.
     WipedCounts,
-    /// A wiped disk gives a read lease to an owner whose set lists what it was before.
+    /// A wiped disk grants a read lease to an owner whose set lists the disk's previous incarnation.
     WipedLeases,
-    /// Acknowledgements count of copies that are not in S.
+    /// Acknowledgements from copies outside the in-sync set S count towards the quorum.
     LearnersCount,
-    /// An owner serves before control recorded its epoch as active.
+    /// An owner serves requests before the control plane has recorded its epoch as active.
     ServesEarly,
-    /// Control records an epoch as active although a later one was granted.
+    /// The control plane activates an epoch although a later one was granted.
     ActivatesBlindly,
-    /// A copy applies what its owner calls committed by number, without having compared its log.
+    /// A copy applies records up to the owner's commit LSN without first comparing the logs.
     AppliesByNumber,
     /// A copy applies a record when it receives it.
     AppliesOnReceipt,
-    /// A copy stores a record although it lacks the one before.
+    /// A copy stores a record although the preceding record is missing.
     TakesGaps,
-    /// A restarted copy has forgotten the read lease that it gave.
+    /// A restarted copy forgets the read lease that it granted.
     ForgetsLeases,
-    /// A new owner waits for no lease of an earlier one.
+    /// A new owner does not wait for the leases of earlier owners to expire.
     IgnoresLeases,
-    /// A new owner waits until one sealed copy has no lease left, and not r(S).
+    /// A new owner waits for only one sealed copy to be free of leases, instead of `seal_quorum` copies.
     OneFreeCopy,
-    /// One copy's lease is enough to read.
+    /// A lease from a single copy is enough to read.
     OneLease,
-    /// A copy's clock runs so fast that its lease ends before the owner thinks so.
+    /// A copy's clock runs so fast that a lease expires at the copy before it expires at the owner.
     ClocksDrift,
-    /// An owner reads what it has not committed.
+    /// An owner reads uncommitted records.
     ReadsUncommitted,
-    /// Repeats of a write are recognised by the owner that ordered it, and not by its log.
+    /// Retries are deduplicated only in the memory of the write's original owner, not through the log.
     DedupInMemory,
-    /// One promise is enough to go on, and not r(S).
+    /// A new owner proceeds after sealing one copy instead of `seal_quorum` copies.
     SealsOne,
-    /// A restarted copy has forgotten what it promised.
+    /// A restarted copy forgets its promised epoch.
     ForgetsPromise,
-    /// A copy takes appends of an epoch below the one that it promised.
+    /// A copy accepts appends from an epoch below its promised epoch.
     TakesOldEpochs,
     /// A copy acknowledges before it has flushed.
     AcknowledgesEarly,

@@ -1,4 +1,4 @@
-//! Two ways to look for a broken promise: every state within some bounds, or long histories drawn at random.
+//! Two searches for invariant violations: exhaustive exploration within bounds, and long random histories.
 
 use super::checks::Fault;
 use super::rules::{Bounds, Rules};
@@ -7,22 +7,22 @@ use super::steps::{self, Step};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// Steps of one random history.
+/// Maximum number of steps in one random history.
 const WALK_STEPS: usize = 300;
-/// Between looks at the clock, in states.
+/// Number of states to visit between checks of the time limit.
 const CLOCK_EVERY: u64 = 1 << 16;
 
-/// How an exploration ended.
+/// The reason why an exploration ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Every state was seen.
+    /// Every state was visited.
     Complete,
-    /// There were more states, or it took longer, than allowed.
+    /// The state limit or the time limit was exceeded.
     Stopped,
     Fault(Fault),
 }
 
-/// What an exploration saw.
+/// The result of an exploration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Explored {
     pub states: usize,
@@ -30,7 +30,8 @@ pub struct Explored {
     pub end: End,
 }
 
-/// Visits every state that can be reached within the bounds, depth first. States that differ only in the names of the copies are one.
+/// Visits every state reachable within the bounds, depth first. States that differ only by a permutation of
+/// the copies count as one.
 pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Duration) -> Explored {
     let (began, mut visited, mut transitions) = (Instant::now(), 0_u64, 0);
     let (mut seen, mut open, mut possible) = (HashSet::new(), vec![State::new()], Vec::new());
@@ -56,7 +57,7 @@ pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Durati
     Explored { states: seen.len(), transitions, end: End::Complete }
 }
 
-/// A history that ends in a broken promise.
+/// A history that ends in an invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counterexample {
     pub steps: Vec<Step>,
@@ -88,7 +89,8 @@ pub fn walk(bounds: &Bounds, rules: Rules, seed: u64) -> Result<usize, Counterex
     Ok(taken.len())
 }
 
-/// Leaves out steps, many at a time and then one by one, for as long as what is left is possible and ends in a fault.
+/// Shrinks a counterexample by removing ever smaller runs of steps, as long as the rest is valid and ends in
+/// a fault.
 fn shortened(bounds: &Bounds, rules: Rules, mut found: Counterexample) -> Counterexample {
     let mut size = found.steps.len();
     while size > 0 {
@@ -108,7 +110,7 @@ fn shortened(bounds: &Bounds, rules: Rules, mut found: Counterexample) -> Counte
     found
 }
 
-/// The history up to its fault; none if it has no fault or a step is not possible.
+/// Replays `history` up to its first fault. Returns `None` if there is no fault or a step is not possible.
 pub fn replay(bounds: &Bounds, rules: Rules, history: &[Step]) -> Option<Counterexample> {
     let (mut state, mut possible) = (State::new(), Vec::new());
     for (index, step) in history.iter().enumerate() {
@@ -123,7 +125,7 @@ pub fn replay(bounds: &Bounds, rules: Rules, history: &[Step]) -> Option<Counter
     None
 }
 
-/// SplitMix64: numbers that follow from the seed, the same on every machine.
+/// SplitMix64, a seeded random number generator with the same output on every platform.
 struct Random(u64);
 
 impl Random {
@@ -135,11 +137,11 @@ impl Random {
     }
 }
 
-/// The ways to name three copies: which number each of them gets.
+/// All permutations of three copies. Each entry maps a copy to its new index.
 const PERMUTATIONS: [[usize; COPIES]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-/// A number that is the same for states which differ only in the names of the copies, and for no others: 64 bits make a
-/// mistake unlikely, at 10^8 states about one in 4,000.
+/// Returns a 64-bit hash of the state that is invariant under permutation of the copies. With 10^8 states,
+/// the chance of any collision is about one in 4,000.
 fn fingerprint(state: &State) -> u64 {
     let counters = [state.granted, state.active, state.writes, state.crashes, state.wipes];
     let unnamed = mix(packed(counters.map(usize::from)), log_hash(&state.history));
@@ -177,7 +179,7 @@ fn fingerprint(state: &State) -> u64 {
     PERMUTATIONS.iter().map(named).min().unwrap_or_default()
 }
 
-/// Small numbers side by side, five bits for each.
+/// Packs small numbers into one word, five bits each.
 fn packed<const COUNT: usize>(numbers: [usize; COUNT]) -> u64 {
     numbers.iter().fold(0, |packed, number| packed << 5 | *number as u64)
 }

@@ -1,44 +1,45 @@
-//! Everything that can differ between two moments in the life of one segment: what its three copies keep, what each owner
-//! that was ever granted knows, and what control recorded.
+//! The model state of one segment: the three copies, the knowledge of every owner ever granted, and the
+//! control plane's records.
 //!
-//! Nothing here decides anything; [`super::steps`] does.
+//! The transitions are in [`super::steps`].
 
-/// Copies, each on a node of its own. A node has the number of its copy.
+/// Number of copies. Each copy is on its own node, which has the same index.
 pub const COPIES: usize = 3;
-/// The highest epoch that a state has room for.
+/// The highest epoch that a state can represent.
 pub const MAX_EPOCHS: Epoch = 7;
-/// Different writes of clients. A log has room for them and for a START record of each epoch after the first.
+/// Maximum number of distinct client writes. A log can hold these plus a START record for each epoch after
+/// the first.
 pub const MAX_WRITES: u8 = 6;
-/// Records in a log.
+/// Maximum number of records in a log.
 pub const MAX_LOG_LEN: usize = MAX_WRITES as usize + MAX_EPOCHS as usize - 1;
 
-/// A generation of ownership. The first one that is granted is 1; zero is "none".
+/// A generation of ownership. Epochs start at 1; zero means "none".
 pub type Epoch = u8;
 
-/// An entry of a log. Its LSN is its place there, from 1 on.
+/// A log entry. The LSN is the entry's position in the log, starting at 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// The epoch in which an owner ordered it.
+    /// The epoch in which an owner created the record.
     pub epoch: Epoch,
-    /// Which of the clients' writes, from 1 on; zero is a START record.
+    /// The ID of the client write, starting at 1. Zero marks a START record.
     pub write: u8,
 }
 
 impl Record {
-    /// What a log has where a record was left out. Only a changed rule makes holes.
+    /// A placeholder for a skipped record. Only a mutated rule creates holes.
     pub const HOLE: Record = Record { epoch: 15, write: 15 };
 }
 
-/// A log, or a part of one from its beginning.
+/// A log or a prefix of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Log {
-    /// Empty beyond `length`.
+    /// The records. Entries beyond `length` have the default value.
     records: [Record; MAX_LOG_LEN],
     length: usize,
 }
 
 impl Log {
-    /// How many records it has, which is the LSN of the last one.
+    /// Returns the number of records, which equals the last LSN.
     pub fn len(&self) -> usize {
         self.length
     }
@@ -51,7 +52,7 @@ impl Log {
         self.length == MAX_LOG_LEN
     }
 
-    /// The epoch of the last record; zero when there is none.
+    /// Returns the epoch of the last record, or zero if the log is empty.
     pub fn last_epoch(&self) -> Epoch {
         self.records().last().map_or(0, |record| record.epoch)
     }
@@ -69,7 +70,7 @@ impl Log {
         }
     }
 
-    /// Up to which LSN both logs have the same records.
+    /// Returns the length of the common prefix of both logs.
     pub fn matches(&self, other: &Log) -> usize {
         self.records().iter().zip(other.records()).take_while(|(a, b)| a == b).count()
     }
@@ -102,98 +103,100 @@ impl CopySet {
         (0..COPIES).filter(move |copy| self.contains(*copy))
     }
 
-    /// w(S): so many copies of S must have a record before it is committed.
+    /// Returns w(S): the number of copies of the in-sync set S that must have a record before it is
+    /// committed.
     pub fn write_quorum(self) -> usize {
         self.len() / 2 + 1
     }
 
-    /// r(S): so many copies of S meet every write quorum of S.
+    /// Returns r(S): the number of copies of the in-sync set S needed to intersect every write quorum.
     pub fn seal_quorum(self) -> usize {
         self.len() - self.write_quorum() + 1
     }
 }
 
-/// One copy of the segment, on its disk.
+/// The on-disk state of one copy of the segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
     pub log: Log,
-    /// Up to which LSN the log survives a crash. Only a changed rule lets it be less than the whole log.
+    /// The LSN up to which the log survives a crash. Only a mutated rule leaves part of the log unflushed.
     pub flushed: usize,
-    /// The highest epoch that it promised: it takes nothing of older ones.
+    /// The highest promised epoch. The copy rejects messages from older epochs.
     pub promised: Epoch,
-    /// The disk's incarnation: the epoch that was granted last when the disk was wiped, or zero. Only grants after that one
-    /// list the copy as it is now.
+    /// The disk's incarnation: the latest granted epoch when the disk was wiped, or zero. Only later grants
+    /// list the current incarnation.
     pub wiped_in: Epoch,
-    /// The epoch whose owner has a read lease of this copy, or zero.
+    /// The epoch whose owner holds a read lease from this copy, or zero.
     pub lease: Epoch,
 }
 
-/// How far an owner is.
+/// The life cycle phase of an owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     #[default]
     NotGranted,
-    /// It collects promises and looks for the best log.
+    /// The owner seals copies and selects the most up-to-date of their logs.
     Sealing,
-    /// It sends that log to the copies of its set.
+    /// The owner replicates the adopted log to the copies of its set.
     Equalising,
-    /// It serves clients.
+    /// The owner serves clients.
     Active,
-    /// It crashed, or its node owns the segment in a later epoch. What it sent may still arrive.
+    /// The owner crashed, or its node owns the segment in a later epoch. Its messages may still arrive.
     Ended,
 }
 
-/// What was granted for one epoch, and what its owner knows. There is one for each epoch, as an owner that was replaced may
-/// not have heard of it.
+/// The grant for one epoch and the state of its owner. The model keeps one for every epoch, because a
+/// replaced owner may not know that it was replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ownership {
     /// The owner's node.
     pub owner: usize,
-    /// The set S' that was granted with the epoch.
+    /// The in-sync set that was granted with the epoch (S' in replication.md).
     pub set: CopySet,
     /// The epoch that was active when this one was granted.
     pub base_epoch: Epoch,
-    /// The set of that epoch: who has what was committed before.
+    /// The set of `base_epoch`, which holds the previously committed records.
     pub base_set: CopySet,
     pub phase: Phase,
-    /// It has begun to send its log. A message once sent can arrive at any time, any number of times or never, so "all
-    /// messages ever sent" is simply `log`, kept after the owner has ended.
+    /// True once the owner has started sending its log. A sent message may arrive at any time, repeatedly or
+    /// never. `log` therefore represents all messages ever sent, and is kept after the owner has ended.
     pub sends: bool,
-    /// Whose promises it counted.
+    /// The sealed copies whose replies the owner has counted.
     pub seals: CopySet,
     pub log: Log,
-    /// Up to which LSN it considers its log committed.
+    /// The LSN up to which the owner considers its log committed.
     pub committed: usize,
-    /// Up to which LSN each copy acknowledged the log. That the owner has not received an acknowledgement yet is the same as
-    /// that it has not committed yet.
+    /// The LSN that each copy has acknowledged. A delayed acknowledgement is modelled as a delayed commit
+    /// step.
     pub acknowledged: [usize; COPIES],
-    /// Which copies' read leases it believes to have.
+    /// The copies from which the owner believes it holds a read lease.
     pub leases: CopySet,
-    /// What the copy whose log was adopted had promised before. Only [`super::rules::Change::TailByPromise`] looks at it.
+    /// The previously promised epoch of the copy whose log was adopted. Only
+    /// [`super::rules::Mutation::TailByPromise`] uses this field.
     pub tail_promise: Epoch,
 }
 
-/// One moment.
+/// The complete state of the model at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct State {
     pub replicas: [Replica; COPIES],
-    /// By epoch; the one of epoch zero is not used.
+    /// Ownerships indexed by epoch. Index zero is unused.
     pub ownerships: [Ownership; MAX_EPOCHS as usize + 1],
-    /// Control: the epoch that was granted last.
+    /// The latest epoch that the control plane granted.
     pub granted: Epoch,
-    /// Control: the epoch that was activated last.
+    /// The latest epoch that the control plane activated.
     pub active: Epoch,
-    /// What any owner ever committed. It is taken for acknowledged to its client and read by others at once, which is the
-    /// strictest view.
+    /// All records that any owner ever committed. The model makes the strictest assumption: each is
+    /// immediately acknowledged to its client and read by others.
     pub history: Log,
-    /// The highest number of a write that any client has sent.
+    /// The highest write ID that any client has sent.
     pub writes: u8,
     pub crashes: u8,
     pub wipes: u8,
 }
 
 impl State {
-    /// A new segment: epoch 1 is active with all three copies, and node 0 owns it.
+    /// Creates a new segment: epoch 1 is active with all three copies, and node 0 is the owner.
     pub fn new() -> State {
         let mut state = State {
             replicas: [Replica { promised: 1, ..Replica::default() }; COPIES],
@@ -217,7 +220,6 @@ impl State {
         state
     }
 
-    /// What was granted for an epoch.
     pub fn ownership(&self, epoch: Epoch) -> &Ownership {
         &self.ownerships[usize::from(epoch)]
     }
@@ -226,7 +228,7 @@ impl State {
         &mut self.ownerships[usize::from(epoch)]
     }
 
-    /// The epochs that were granted so far.
+    /// Returns the epochs granted so far.
     pub fn epochs(&self) -> impl Iterator<Item = Epoch> + use<> {
         1..=self.granted
     }

@@ -1,44 +1,45 @@
-//! What can happen next, and what comes of it: the rules of `docs/replication.md` §1, each with the changes that leave it out.
+//! The model's transitions: the rules of `docs/replication.md` §1, each with its mutations.
 //!
-//! Any step that is possible may be the next one, or never come. So a pause is a step that does not come, a lost message
-//! is one that never does, and a late one comes after others. Time exists only as leases that end.
+//! Any possible step may happen next, later or never. This models pauses, delayed messages and lost messages.
+//! Time appears only as lease expiry.
 
 use super::checks::{self, Fault};
 use super::rules::{Bounds, Mutation, Rules};
 use super::state::{COPIES, CopySet, Epoch, Log, Phase, Record, Replica, State};
 
-/// One thing that happens.
+/// An atomic event in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Control grants the next epoch.
+    /// The control plane grants the next epoch.
     Grant { owner: usize, set: CopySet },
-    /// A copy promises an epoch to its owner. The answer may get lost.
+    /// An owner seals a copy, which promises to refuse older epochs. `answered` is false if the reply is
+    /// lost.
     Seal { epoch: Epoch, copy: usize, answered: bool },
-    /// An owner has enough promises: the best log is its own from now on.
+    /// An owner has sealed enough copies and adopts the most up-to-date of their logs.
     Adopt { epoch: Epoch },
     /// A copy receives an append: the first record in which its log differs from the owner's.
     Append { epoch: Epoch, copy: usize },
-    /// Control records an epoch as active.
+    /// The control plane records an epoch as active.
     Activate { epoch: Epoch },
-    /// A client's write reaches an owner, for the first time or as a repeat.
+    /// A client's write reaches an owner, for the first time or as a retry.
     Write { epoch: Epoch, write: u8 },
-    /// An owner hears enough acknowledgements to commit its next record.
+    /// An owner receives enough acknowledgements to commit its next record.
     Commit { epoch: Epoch },
-    /// A node's daemon crashes and starts again.
+    /// A node's daemon crashes and restarts.
     Crash { node: usize },
-    /// A node's disk comes back empty.
+    /// A node's disk is wiped.
     Wipe { node: usize },
-    /// A copy flushes what it acknowledged already.
+    /// A copy flushes records that it has already acknowledged.
     Flush { copy: usize },
-    /// A copy gives an owner a read lease. The answer may get lost.
+    /// A copy grants an owner a read lease. The reply may be lost.
     Lease { epoch: Epoch, copy: usize, answered: bool },
-    /// An owner's lease of a copy ends by the owner's clock.
+    /// A lease expires according to the owner's clock.
     OwnersLeaseEnds { epoch: Epoch, copy: usize },
-    /// The lease that a copy gave ends by the copy's clock.
+    /// A lease expires according to the clock of the copy that granted it.
     CopysLeaseEnds { copy: usize },
 }
 
-/// The sets that control may grant: those of one copy come last.
+/// The sets that the control plane may grant. Single-copy sets come last.
 const SETS: [CopySet; 7] = [
     CopySet::ALL,
     CopySet(0b011),
@@ -50,7 +51,7 @@ const SETS: [CopySet; 7] = [
 ];
 const SETS_OF_MORE_THAN_ONE: usize = 4;
 
-/// Lists what can happen next.
+/// Fills `steps` with all steps that are possible in `state`.
 pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<Step>) {
     steps.clear();
     for epoch in state.epochs() {
@@ -69,7 +70,8 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
         }
     }
     for (copy, replica) in state.replicas.iter().enumerate() {
-        // H10: a lease is shorter at its owner than at the copy, by more than clocks drift.
+        // Let a lease expire at the copy only after it has expired at the owner. The owner's lease ends
+        // earlier by more than the clock drift (rule H10). The `ClocksDrift` mutation removes this guarantee.
         let in_use = replica.lease != 0 && state.ownership(replica.lease).leases.contains(copy);
         if replica.lease != 0 && (!in_use || rules.has(Mutation::ClocksDrift)) {
             steps.push(Step::CopysLeaseEnds { copy });
@@ -92,7 +94,8 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
     }
 }
 
-/// Activation, steps 2 and 3: promises are collected until r(S) of the set that was active have given one.
+/// Adds the possible `Seal` steps, and `Adopt` once a seal quorum of the previously active set has replied
+/// (replication.md, activation steps 2 and 3).
 fn sealing(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
     let ownership = state.ownership(epoch);
     for (copy, replica) in state.replicas.iter().enumerate() {
@@ -112,7 +115,8 @@ fn sealing(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
     }
 }
 
-/// Appends that would change something at a copy, or at the owner by their acknowledgement.
+/// Adds an `Append` step for each copy where it has an effect: on the copy, or on the owner through the
+/// acknowledgement.
 fn appending(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
     let ownership = state.ownership(epoch);
     for (copy, replica) in state.replicas.iter().enumerate() {
@@ -128,16 +132,18 @@ fn appending(state: &State, epoch: Epoch, rules: Rules, steps: &mut Vec<Step>) {
     }
 }
 
-/// Whether a copy's log goes on after the owner's, with records of an earlier epoch.
+/// Returns true if the copy's log extends beyond the owner's log with records of an earlier epoch.
 fn has_old_tail(replica: &Replica, owners: &Log, epoch: Epoch) -> bool {
     replica.log.len() > owners.len() && replica.log.last_epoch() < epoch
 }
 
-/// Activation, steps 4 to 6: enough copies have the log, no earlier owner can still read, and no later epoch was granted.
+/// Returns true if enough copies have the log, no earlier owner can still read, and no later epoch was
+/// granted (replication.md, activation steps 4 to 6).
 fn may_activate(state: &State, epoch: Epoch, rules: Rules) -> bool {
     let ownership = state.ownership(epoch);
     let is_newest = state.granted == epoch || rules.has(Mutation::ActivatesBlindly);
-    // H3: the log, with the START record at its end, is on w(S') copies of the set that was granted.
+    // Require the whole log, including its START record, on a write quorum of the granted set (rule H3). The
+    // `EqualisesSealed` mutation checks the sealed copies instead.
     let equal = if rules.has(Mutation::EqualisesSealed) {
         let has_all = |copy| ownership.acknowledged[copy] >= ownership.log.len();
         ownership.seals.iter().all(has_all) && ownership.seals.contains(ownership.owner)
@@ -147,8 +153,9 @@ fn may_activate(state: &State, epoch: Epoch, rules: Rules) -> bool {
     is_newest && equal && leases_have_ended(state, epoch, rules)
 }
 
-/// H9, as decision 0015 has it: an earlier owner reads under w(S) leases. Copies that promised this epoch renew none, so once
-/// r(S) of them have given none that still runs, too few are left.
+/// Returns true if no earlier owner can still read (rule H9, decision 0015). Reading requires leases from a
+/// write quorum, and sealed copies renew no older lease. Once `seal_quorum` sealed copies have no such lease
+/// running, the other copies are too few for a write quorum.
 fn leases_have_ended(state: &State, epoch: Epoch, rules: Rules) -> bool {
     let ownership = state.ownership(epoch);
     let is_free = |copy: &usize| [0, epoch].contains(&state.replicas[*copy].lease);
@@ -159,13 +166,16 @@ fn leases_have_ended(state: &State, epoch: Epoch, rules: Rules) -> bool {
     ownership.seals.iter().filter(is_free).count() >= needed
 }
 
-/// An active owner takes writes, commits what enough copies acknowledged, and renews the leases under which it reads.
+/// Adds the steps of an active owner: accepting writes, committing acknowledged records and renewing read
+/// leases.
 fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &mut Vec<Step>) {
     let ownership = state.ownership(epoch);
-    // Only with repeats that are not recognised can a log become full.
+    // Accept writes only while the log has room. It can fill up only if a mutation breaks the deduplication
+    // of retries.
     if !ownership.log.is_full() {
         for write in 1..=bounds.writes.min(state.writes + 1) {
-            // H12: a repeat is found in the log, whoever ordered it.
+            // Skip a write that is already in the log, whichever owner appended it (rule H12). The
+            // `DedupInMemory` mutation finds only writes of the owner's own epoch.
             let found = |record: &Record| {
                 record.write == write && (record.epoch == epoch || !rules.has(Mutation::DedupInMemory))
             };
@@ -183,7 +193,8 @@ fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &m
     }
     for (copy, replica) in state.replicas.iter().enumerate() {
         let has_lease = ownership.leases.contains(copy);
-        // H5: the owner takes a lease only of the incarnation that its set lists.
+        // The owner accepts a lease only from the disk incarnation that its set lists (rule H5). The
+        // `WipedLeases` mutation also accepts one from a wiped disk.
         let listed =
             ownership.set.contains(copy) && (is_listed(replica, epoch) || rules.has(Mutation::WipedLeases));
         let may_give = replica.promised <= epoch && [0, epoch].contains(&replica.lease);
@@ -199,12 +210,13 @@ fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &m
     }
 }
 
-/// H5: whether a set that was granted with an epoch lists the copy's disk as it is now.
+/// Returns true if the copy's disk has not been wiped since `epoch` was granted, so that the grant refers to
+/// its current incarnation (rule H5).
 fn is_listed(replica: &Replica, epoch: Epoch) -> bool {
     replica.wiped_in < epoch
 }
 
-/// H6: whether w(S) copies of the epoch's set acknowledged everything up to an LSN.
+/// Returns true if a write quorum of the epoch's set has acknowledged all records up to `lsn` (rule H6).
 fn is_on_quorum(state: &State, epoch: Epoch, lsn: usize, rules: Rules) -> bool {
     let ownership = state.ownership(epoch);
     let counted = if rules.has(Mutation::LearnersCount) { CopySet::ALL } else { ownership.set };
@@ -212,7 +224,7 @@ fn is_on_quorum(state: &State, epoch: Epoch, lsn: usize, rules: Rules) -> bool {
     have >= ownership.set.write_quorum()
 }
 
-/// Carries a step out. It is an error if something that was promised is lost by it.
+/// Executes a step. Returns an error if the step violates an invariant.
 pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
     match step {
         Step::Grant { owner, set } => {
@@ -226,12 +238,14 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
         Step::Adopt { epoch } => {
             let ownership = state.ownership_mut(epoch);
             ownership.tail_promise = 0;
-            // H2: from here on the tail of this epoch outranks every older one.
+            // Append a START record, so that later owners prefer this log to any log that ends in an older
+            // epoch (rule H2).
             if !ownership.log.is_full() && !rules.has(Mutation::NoStartRecord) {
                 ownership.log.push(Record { epoch, write: 0 });
             }
             ownership.sends = true;
-            // H7: nothing is served before control recorded the epoch.
+            // The owner serves nothing before the control plane has activated the epoch (rule H7). The
+            // `ServesEarly` mutation breaks this rule by making the owner active at once.
             let serves = rules.has(Mutation::ServesEarly);
             ownership.phase = if serves { Phase::Active } else { Phase::Equalising };
         }
@@ -254,7 +268,8 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
         Step::Crash { node } => crash(state, node, rules),
         Step::Wipe { node } => {
             state.wipes += 1;
-            // The lease that it gave is remembered: a copy that has just started reports a full one (H9).
+            // Keep the lease across the wipe. A real copy forgets its leases, but after a start it reports a
+            // lease of full duration (rule H9).
             let lease = state.replicas[node].lease;
             state.replicas[node] = Replica { wiped_in: state.granted, lease, ..Replica::default() };
             for epoch in state.epochs() {
@@ -278,9 +293,10 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
     checks::reads(state, rules)
 }
 
-/// A copy promises an epoch, and the owner compares its log with the best one so far.
+/// Seals a copy at `epoch`. If the reply arrives and counts, the owner keeps the copy's log if it is the most
+/// up-to-date so far.
 fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rules) {
-    // Activation, step 1: the node's own older epochs end first.
+    // First end all older epochs that the same node owns (replication.md, activation step 1).
     for older in 1..epoch {
         if state.ownership(older).owner == state.ownership(epoch).owner {
             end(state, older);
@@ -290,7 +306,9 @@ fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rul
     let promised_before = std::mem::replace(&mut replica.promised, epoch);
     let replica = *replica;
     let ownership = state.ownership_mut(epoch);
-    // H1: who counts is the set that was active, in the incarnation that it listed (H5). A learner's log may be hollow (H6).
+    // Count only copies of the previously active set (rule H1), and only if they have not been wiped since
+    // its grant (rule H5). A learner's log may be incomplete (rule H6). The mutations `SealsNewSet` and
+    // `WipedCounts` break the first two rules.
     let (counted, listed_in) = if rules.has(Mutation::SealsNewSet) {
         (ownership.set, epoch)
     } else {
@@ -301,7 +319,8 @@ fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rul
     if !answered || !counts {
         return;
     }
-    // H2: the best log is that with the highest epoch in its last record, and of those the longest.
+    // Rank logs by the epoch of their last record, then by length (rule H2). The mutations `TailByPromise`
+    // and `LongestLog` replace the first criterion.
     let rank = |log: &Log, promise: Epoch| {
         let first = if rules.has(Mutation::TailByPromise) {
             promise
@@ -322,7 +341,8 @@ fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rul
     ownership.seals.insert(copy);
 }
 
-/// A copy takes the first record in which its log differs from the owner's, or cuts what is left of earlier epochs.
+/// Gives a copy the first record in which its log differs from the owner's, or truncates leftover records of
+/// earlier epochs.
 fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<(), Fault> {
     let ownership = &mut state.ownerships[usize::from(epoch)];
     let replica = &mut state.replicas[copy];
@@ -347,7 +367,8 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     } else if has_old_tail(replica, &owners, epoch) {
         replica.log.cut_after(owners.len());
     }
-    // I7: a copy acknowledges what it has flushed.
+    // Flush the whole log before acknowledging, because a copy may acknowledge only flushed records
+    // (invariant I7). The `AcknowledgesEarly` mutation breaks this rule by skipping the flush.
     let acknowledges_early = rules.has(Mutation::AcknowledgesEarly);
     let durable = if acknowledges_early { replica.flushed } else { usize::MAX };
     replica.flushed = durable.min(replica.log.len());
@@ -358,7 +379,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     Ok(())
 }
 
-/// A node's daemon starts again with what its disk has.
+/// Restarts a node's daemon from the state on its disk.
 fn crash(state: &mut State, node: usize, rules: Rules) {
     state.crashes += 1;
     let replica = &mut state.replicas[node];
@@ -372,7 +393,8 @@ fn crash(state: &mut State, node: usize, rules: Rules) {
     let log = replica.log;
     for epoch in state.epochs() {
         let ownership = state.ownership_mut(epoch);
-        // An owner that has no promise yet begins as one that was just granted.
+        // Skip the epochs of other nodes, and those whose owner has counted no seal yet. The latter have no
+        // state to lose in a crash.
         if ownership.owner != node || ownership.seals.len() == 0 {
             continue;
         }
@@ -380,7 +402,7 @@ fn crash(state: &mut State, node: usize, rules: Rules) {
             (ownership.log, ownership.leases) = (log, CopySet::default());
             ownership.committed = ownership.committed.min(log.len());
         } else {
-            // H4: a restarted owner needs a new epoch.
+            // End the epoch, because a restarted owner needs a new one (rule H4).
             end(state, epoch);
         }
     }
@@ -391,8 +413,8 @@ fn end(state: &mut State, epoch: Epoch) {
     (ownership.phase, ownership.leases) = (Phase::Ended, CopySet::default());
 }
 
-/// An owner that has ended is only what it sent. When no copy can take that any more it is nothing, and states that differ in
-/// it are one.
+/// Clears irrelevant state of ended owners, so that equivalent states merge. Only an ended owner's sent
+/// messages matter, and only while a copy can still accept them.
 fn forget_ended(state: &mut State, rules: Rules) {
     if rules.has(Mutation::TakesOldEpochs) {
         return;

@@ -1,12 +1,13 @@
-//! The rules hold, and each of them is needed.
+//! Tests that the rules preserve the invariants and that every rule is necessary.
 
 use super::mutants::MUTANTS;
 use super::rules::{Bounds, Rules};
 use super::search::{self, End, Explored};
 use std::time::Duration;
 
-/// Another number of states or transitions means that the model allows more or less than it did: find out what, and whether
-/// `docs/replication.md` says so. Without leases they are those of the first program that explored the rules.
+/// Asserts that an exhaustive exploration finds no fault and has the expected numbers of states and
+/// transitions. Different numbers mean that the model's behaviour changed; check the change against
+/// `docs/replication.md`.
 #[track_caller]
 fn complete(bounds: Bounds, states: usize, transitions: u64) {
     let explored = search::explore(&bounds, Rules::default(), 1_000_000, Duration::MAX);

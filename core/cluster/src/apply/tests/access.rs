@@ -1,4 +1,5 @@
-//! Tokens of the API, requests that are repeated, tasks that make nothing, and changes of what was seen.
+//! Tests for API tokens, idempotent requests, task results, and commands that are conditional on the map
+//! version.
 
 use super::*;
 
@@ -34,7 +35,7 @@ fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
     };
     let begin = |key, request: IdempotentRequest| Command::BeginRequest { key, request: request.into() };
     ok(&mut map, begin(key, attempt(1, NOW)));
-    // The proposal's own repeat is no other attempt.
+    // A retried proposal has the same attempt ID and is accepted.
     ok(&mut map, begin(key, attempt(1, NOW)));
     assert_eq!(apply(&mut map, begin(key, attempt(2, NOW))), Err(CommandError::RequestKnown));
     let answer = |n, body: &str| IdempotentRequest { status: 200, body: body.into(), ..attempt(n, NOW) };

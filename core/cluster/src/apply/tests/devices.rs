@@ -1,4 +1,4 @@
-//! What a virtual machine has changes.
+//! Tests for changes to a VM's hardware.
 
 use super::vms::{NOW, end, new_vm, run_of, start};
 use super::*;
@@ -22,7 +22,7 @@ fn remove(volume: u64) -> Command {
     Command::RemoveVmDevice { vm: VmId(1), device: VmDevice::Disk(VolumeId(volume)) }
 }
 
-/// The volumes of the machine's disks, and where they are plugged in.
+/// Returns the volume ID and the slot of each of the VM's disks.
 fn disks(map: &ClusterMap) -> Vec<(u64, u8)> {
     let disks = vm(map).definition.disks.iter().enumerate();
     disks.map(|(position, disk)| (disk.volume.0, slot(disk.place, position))).collect()
@@ -51,7 +51,7 @@ fn a_running_machine_gets_disks_and_lets_them_go_and_the_others_stay_in_their_pl
     assert_eq!(disks(&map), [(1, 0), (3, 2), (2, 1)]);
     assert!(refused(&mut map, attach(2)).contains("is the disk of virtual machine web"));
 
-    // What it has not let go by then goes with its process.
+    // A disk that the guest has not released is detached when the process exits.
     ok(&mut map, remove(3));
     ok(&mut map, end(process, VmExitKind::Crashed, 1010));
     assert_eq!(disks(&map), [(1, 0), (2, 1)]);
@@ -94,7 +94,7 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     ok(&mut map, change(VmChange { cpus: Some(2), priority: Some(3), ..VmChange::default() }));
     assert_eq!((vm(&map).definition.memory_mib, vm(&map).memory_at_start()), (512, 1024));
     assert_eq!(vm(&map).priority, 3);
-    // Its host is dead.
+    // Restart the VM on node 2, as after a host failure. The pending CPU and memory changes must take effect.
     let first = run_of(&map).process;
     ok(&mut map, start(1, Some(first), 2));
     let definition = &vm(&map).definition;

@@ -1,4 +1,4 @@
-//! Machines that move while they run.
+//! Tests for the live migration commands.
 
 use super::vms::{NOW, end, new_vm, run_of, start};
 use super::*;
@@ -21,7 +21,7 @@ fn loaded(process: ProcessId) -> Command {
     Command::VmLoaded { vm: VmId(1), process, now: NOW }
 }
 
-/// A machine that runs on node 1 and moves to node 2: the map, the source, and the target.
+/// Starts migrating a VM from node 1 to node 2. Returns the map, the source and the target.
 fn moving() -> (ClusterMap, VmRun, Migration) {
     let mut map = cluster(3);
     ok(&mut map, Command::RaiseFormat { to: Format::MIGRATION });
@@ -33,7 +33,7 @@ fn moving() -> (ClusterMap, VmRun, Migration) {
     (map, source, target)
 }
 
-/// Who has the disks, and who may read them already.
+/// Returns the process that owns the disks, and the migration target that may already read them.
 fn disks(map: &ClusterMap) -> (Option<ProcessId>, Option<ProcessId>) {
     let mut writers = map.writers.values().map(|w| **w);
     let first = writers.next().expect("it has disks");
@@ -67,7 +67,7 @@ fn a_machine_moves_in_three_steps_and_one_process_has_its_disks_at_each() {
     let vm = &map.vms[&VmId(1)];
     assert_eq!((vm.migration, vm.run), (None, Some(VmRun { loading_memory: false, ..run })));
     assert_eq!(error_of(&map), "");
-    // W5. The source has nothing to say any more.
+    // The migration is complete, so the exit of the source process must not affect the VM (rule W5).
     ok(&mut map, end(source.process, VmExitKind::Stopped, 1010));
     assert_eq!(run_of(&map).process, target.process);
 }

@@ -1,4 +1,4 @@
-//! Networks of virtual machines.
+//! Tests for the VM network commands.
 
 use super::*;
 

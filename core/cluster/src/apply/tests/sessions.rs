@@ -1,4 +1,5 @@
-//! Sessions of initiators: which of two logins is the later one, and what it has to fence (replication.md H13).
+//! Tests for initiator sessions: the ordering of logins, and the sessions that a new login must fence
+//! (replication.md H13).
 
 use super::*;
 
@@ -23,7 +24,7 @@ fn fenced(node: u16) -> Command {
     Command::SessionFenced { nexus, gateway, session: SESSION, volume: VolumeId(1) }
 }
 
-/// A login whose gateway knows the latest map.
+/// Registers a login whose gateway knows the latest map. Returns the sessions to fence.
 fn log_in(map: &mut ClusterMap, node: u16) -> Vec<FenceTarget> {
     let seen = map.version;
     let CommandResult::Fence(targets) = ok(map, register(node, seen)) else {
@@ -59,10 +60,12 @@ fn a_login_that_asks_late_does_not_take_the_place_of_a_later_one() {
     let mut map = cluster(2);
     ok(&mut map, create("demo", 1 << 30, 2));
     let seen = map.version;
-    // Node 1 is frozen between the login and its registration; the initiator goes to node 2.
+    // Node 1 freezes between a login and its registration, and the initiator fails over to node 2. The late
+    // registration from node 1 must be rejected.
     assert_eq!(log_in(&mut map, 2), []);
     assert!(refused(&mut map, register(1, seen)).contains("is not the one registered"));
-    // That it logged out there again, or was forgotten since, makes the first login no newer.
+    // The late registration from node 1 must still be rejected after the session on node 2 has ended, and
+    // after it was evicted from the map.
     ok(&mut map, end(2));
     assert!(refused(&mut map, register(1, seen)).contains("is not the one registered"));
     map.sessions_forgotten = map.sessions.pop_first().expect("there is one").1.registered;
@@ -70,7 +73,7 @@ fn a_login_that_asks_late_does_not_take_the_place_of_a_later_one() {
     assert_eq!(log_in(&mut map, 1), [], "an initiator that logs in anew is newer");
 }
 
-/// The session of node 1 under `nexus`, registered under number 1 of its gateway, goes on under number 2.
+/// Returns a command that moves node 1's session for `nexus` from gateway incarnation 1 to 2.
 fn renew(nexus: &str) -> Command {
     let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(2) };
     let was = gateway_of(1);
@@ -95,7 +98,7 @@ fn a_session_whose_initiator_stayed_goes_on_under_its_gateways_next_number() {
     let version = map.version;
     assert_eq!(ok(&mut map, renew("iqn.a,i,0x1")), CommandResult::Fence(vec![]), "a repeat");
     assert_eq!(map.version, version);
-    // A later login of the nexus fences it under the number that it has now.
+    // A later login of the same nexus must be told to fence the renewed session under gateway incarnation 2.
     let seen = map.version;
     let (nexus, gateway, volume) = ("iqn.a,i,0x1".into(), gateway_of(2), VolumeId(1));
     let later = Command::RegisterSession { nexus, gateway, session: SESSION, volume, seen };
@@ -115,7 +118,8 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
             let (nexus, gateway) = ("iqn.a,i,0x2".into(), gateway_of(2));
             let end = Command::EndSession { nexus, gateway, session: SESSION, volume: VolumeId(1) };
             ok(&mut map, end);
-            // So many come and go that the other path is forgotten.
+            // End enough sessions to evict the initiator's ended session on node 2 from the map. The renewal
+            // on node 1 must still fail.
             for n in 0..MAX_ENDED_SESSIONS {
                 let nexus = format!("iqn.{n}");
                 log_in_as(&mut map, &nexus, 2);
@@ -185,7 +189,8 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
         SiblingSessions::default(),
         "it has one session"
     );
-    // Its node changed, and the earlier session is not fenced yet.
+    // The sibling nexus logs in again through node 3. Its session on node 1 is not fenced yet, so both
+    // sessions must be listed as fence targets.
     log_in_as(&mut map, "iqn.a,i,0x1", 3);
     assert_eq!(beside(&map, seen).open.into_values().collect::<Vec<_>>(), [vec![target(1), target(3)]]);
     assert!(beside(&map, seen).is_overtaken);
@@ -195,7 +200,8 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     assert_eq!(beside(&map, seen), SiblingSessions { open: [].into(), is_overtaken: true });
 }
 
-/// Its own that are not open, and those of nodes that are gone, by the first one.
+/// Each node ends its own abandoned sessions. The node with the lowest ID also ends the sessions of removed
+/// nodes.
 #[test]
 fn an_abandoned_session_is_ended_by_its_node() {
     let mut map = cluster(3);

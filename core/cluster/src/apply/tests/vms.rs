@@ -1,4 +1,4 @@
-//! Virtual machines, their disks, images and tasks.
+//! Tests for the commands on VMs, their disks, images and tasks.
 
 use super::*;
 
@@ -69,7 +69,7 @@ fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
     assert!(second.process > first.process && second.generation > first.generation);
     let writer = VolumeWriter { generation: second.generation, process: Some(second.process), next: None };
     assert_eq!(map.writers.values().map(|w| **w).collect::<Vec<_>>(), [writer, writer]);
-    // What the first one has to say is of no interest any more.
+    // Reports about the superseded first process are ignored.
     let before = map.version;
     ok(&mut map, end(first.process, VmExitKind::Crashed, 1010));
     assert_eq!((map.version, run_of(&map)), (before, second));

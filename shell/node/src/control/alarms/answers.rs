@@ -1,4 +1,4 @@
-//! Alarms, as the API shows and changes them.
+//! API handlers for alarms, mutes and notification targets.
 
 use super::send;
 use crate::control::api::NodeBackend;
@@ -12,10 +12,10 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::Command;
 use holdfast_types::{Growing, UnixSeconds};
 
-/// The longest time that alarms are muted for.
+/// Maximum duration of a mute, in seconds.
 const MAX_MUTE_SECONDS: u64 = 30 * 86_400;
 
-/// One alarm.
+/// Converts an alarm to its API representation.
 pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Option<UnixSeconds>) -> Alarm {
     let who = Some(alarm.acknowledged_by.clone()).filter(|who| !who.is_empty());
     Alarm {
@@ -35,7 +35,7 @@ pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Opti
 }
 
 fn target(target: &holdfast_alarm::NotificationTarget) -> AlarmTarget {
-    // The path of a webhook is a secret often.
+    // Show only the host, because the path of a webhook often contains a secret.
     let host = |url: &str| url.splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
     let (kind, to) = match &target.kind {
         DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
@@ -46,7 +46,7 @@ fn target(target: &holdfast_alarm::NotificationTarget) -> AlarmTarget {
     AlarmTarget { name: target.name.clone(), kind: kind.into(), to, least: target.min_severity }
 }
 
-/// Checks what a target is told by, as far as that shows.
+/// Checks the syntax of a target's delivery settings and converts them.
 fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
     let invalid = |field: &str, what: String, next: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(next.to_owned()).field(field))
@@ -112,7 +112,7 @@ impl Alarms for NodeBackend {
         Box::pin(async move {
             let ((book, revision), now) = (self.alarm_registry(), unix_seconds());
             let all = book.alarms.values().map(|one| alarm(one, book.muted_until(one, now))).collect();
-            // The newest first.
+            // Sort the newest alarm first.
             query.page(all, revision, |alarm: &Alarm| format!("{:020}", u64::MAX - alarm.id))
         })
     }

@@ -1,4 +1,5 @@
-//! Messages on their way: by SMTP and HTTP, both with curl(1), which knows this host's proxies and authorities (docs/decisions/0044).
+//! Delivers alarm messages over SMTP and HTTP. Both use curl(1), which knows this host's proxies and
+//! certificate authorities (docs/decisions/0044).
 
 use super::text;
 use crate::control::Shared;
@@ -11,10 +12,10 @@ use std::process::Stdio;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// How long one message may take.
+/// Timeout for sending one message, in seconds.
 const SEND_TIMEOUT_SECONDS: &str = "20";
 
-/// Sends a message. What is wrong, if it is not taken.
+/// Sends a message to one target. Returns the reason if delivery fails.
 pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
     let map = shared.map();
     let from = text::Sender { cluster: &map.name, node: shared.node.0, api: shared.config.api_address() };
@@ -26,7 +27,8 @@ pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message
                 config.set("mail-rcpt", to);
             }
             match user.as_str() {
-                // As mail servers do it among each other: encrypted where it can be.
+                // Without credentials, use TLS if the server offers it and do not verify the certificate.
+                // Mail servers do the same between each other.
                 "" => config.flag("ssl").flag("insecure"),
                 user => config.flag("ssl-reqd").set("user", &format!("{user}:{password}")),
             };
@@ -50,8 +52,9 @@ pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message
             text::alertmanager(&from, message)
         }
     };
-    // The message is in memory: a data folder that is full, or does not answer, may be what it is about. Secrets go over a pipe, and
-    // stand on no command line.
+    // Pass the message to curl in an in-memory file, because the alarm may be about a full or hung data
+    // directory. Secrets go in `config`, which curl reads from a pipe, so they never appear on its command
+    // line.
     let memory =
         rustix::fs::memfd_create("alarm", rustix::fs::MemfdFlags::empty()).map_err(|e| e.to_string())?;
     let path = format!("/proc/self/fd/{}", memory.as_raw_fd());
@@ -61,7 +64,7 @@ pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message
         DeliveryMethod::Mail { .. } => config.set("upload-file", &path),
         _ => config.set("data-binary", &format!("@{path}")),
     };
-    // curl has it for as long as the file is open here.
+    // Keep the file open until curl has finished reading it.
     let sent = run(&config.0).await;
     drop(file);
     sent
@@ -73,7 +76,7 @@ async fn run(config: &str) -> Result<(), String> {
     curl.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = curl.spawn().map_err(|e| format!("curl does not start: {e}; apt-get install curl"))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // One that has ended already says why below.
+        // Ignore write errors. If curl has already exited, its stderr gives the reason.
         let _ = stdin.write_all(config.as_bytes()).await;
     }
     let output = child.wait_with_output().await.map_err(|e| e.to_string())?;
@@ -82,7 +85,7 @@ async fn run(config: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(last.to_owned()) }
 }
 
-/// Lines of curl's configuration.
+/// Builder for a curl configuration file.
 #[derive(Default)]
 struct Config(String);
 

@@ -1,4 +1,4 @@
-//! Alarms in words: as a letter, as a line for a chat, as JSON, and as an Alertmanager takes them.
+//! Formats alarm messages as e-mail, chat text, JSON and Alertmanager alerts.
 
 use super::answers::alarm;
 use holdfast_alarm::{Alarm, Message, MessageKind, Severity};
@@ -6,13 +6,12 @@ use holdfast_api::why::format_utc;
 use serde_json::json;
 use std::net::SocketAddr;
 
-/// Who tells.
+/// The node that sends a message.
 pub(super) struct Sender<'a> {
     /// The cluster's name.
     pub(super) cluster: &'a str,
-    /// The node.
     pub(super) node: u16,
-    /// Its API, for links.
+    /// The node's API address, used for the documentation links in messages.
     pub(super) api: SocketAddr,
 }
 
@@ -24,7 +23,7 @@ fn severity(severity: Severity) -> &'static str {
     }
 }
 
-/// One line that says it all.
+/// Returns a one-line summary of the message.
 fn headline(from: &Sender<'_>, message: &Message) -> String {
     let Some(first) = message.alarms.first() else {
         return format!("[{}] This is a test: alarms arrive here", from.cluster);
@@ -41,7 +40,7 @@ fn headline(from: &Sender<'_>, message: &Message) -> String {
     format!("[{}] {what}: {}{more}", from.cluster, first.summary)
 }
 
-/// For people.
+/// Formats the message as human-readable text.
 pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
     let mut text = format!("{}\n", headline(from, message));
     for alarm in &message.alarms {
@@ -66,12 +65,12 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
     text + &format!("\nCluster {}, told by node {}.\n", from.cluster, from.node)
 }
 
-/// A letter (RFC 5322).
+/// Formats the message as an e-mail (RFC 5322).
 pub(super) fn email(from: &Sender<'_>, message: &Message, sender: &str, to: &[String]) -> String {
     let now = time::OffsetDateTime::now_utc();
     let date = now.format(&time::format_description::well_known::Rfc2822).unwrap_or_default();
     let id = format!("{:x}.{}@{}", now.unix_timestamp_nanos(), from.node, from.cluster);
-    // One thread for all that is said of an alarm.
+    // Group all e-mails about the same alarm into one thread.
     let thread = message
         .alarms
         .first()
@@ -87,7 +86,7 @@ pub(super) fn email(from: &Sender<'_>, message: &Message, sender: &str, to: &[St
     head + &plain(from, message).replace('\n', "\r\n")
 }
 
-/// For programs.
+/// Formats the message as JSON for a webhook.
 pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
     let about = match message.kind {
         MessageKind::Raised => "raised",
@@ -107,7 +106,7 @@ pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
     .to_string()
 }
 
-/// As `POST /api/v2/alerts` takes them.
+/// Formats the message for Alertmanager's `POST /api/v2/alerts`.
 pub(super) fn alertmanager(from: &Sender<'_>, message: &Message) -> String {
     let time = |seconds: u64| {
         let at = i64::try_from(seconds).ok().and_then(|s| time::OffsetDateTime::from_unix_timestamp(s).ok());
@@ -182,7 +181,7 @@ mod tests {
             "holdfast@example.org",
             &["night@example.org".into()],
         );
-        // The moment that it is written.
+        // Mask the headers that depend on the current time.
         for field in ["Date: ", "Message-ID: "] {
             let at = text.find(field).unwrap() + field.len();
             let end = at + text[at..].find('\r').unwrap();

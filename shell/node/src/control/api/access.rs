@@ -1,4 +1,4 @@
-//! The tokens of the API, and requests that may be repeated.
+//! API handlers for tokens and idempotency keys.
 
 use super::{NodeBackend, unexpected_result};
 use crate::control::{unix_seconds, view};
@@ -68,7 +68,8 @@ impl Access for NodeBackend {
             self.propose(Command::RotateAdminToken { hash: TokenHash(token.secret.hash()) }).await?;
             self.audit("admin-token-rotated", "the admin token was replaced".into());
             let map = self.newest_map().await;
-            // Another one may have been quicker: then this node gets that one, as the others do.
+            // Do not save the token if a concurrent rotation has already replaced it. This node then fetches
+            // the newer token from its peers.
             if map.admin_token != Some(TokenHash(token.secret.hash())) {
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! The state of the cluster, as the API shows it.
+//! API handler for the cluster status.
 
 use super::NodeBackend;
 use crate::control::{health, view};
@@ -9,7 +9,8 @@ impl Clusters for NodeBackend {
     fn status(&self) -> Answer<'_, Status> {
         Box::pin(async move {
             let shared = &self.0;
-            // Who hears no majority, or cannot write what it decides, need not wait for its answer.
+            // Skip the linearizable read if this node has no quorum or cannot write its Raft state, because
+            // the read would only wait.
             let fresh = match view::Connectivity::now(shared).lost_majority() {
                 true => None,
                 false if shared.control.write_stall_reason().is_some() => Some(shared.map()),

@@ -1,4 +1,4 @@
-//! Disks, as the API shows and changes them.
+//! API handlers for disks.
 
 use super::{NodeBackend, accept_loss_suffix, unexpected_result};
 use crate::config::{DEFAULT_POOL, LocalDisk};
@@ -16,7 +16,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 impl NodeBackend {
-    /// By the whole id or the start of one, or by path; of disks at one path those of this node come first.
+    /// Finds a disk by ID, ID prefix or path. If several disks have the same path, this node's disks take
+    /// precedence.
     fn find_disk(&self, text: &str) -> Result<holdfast_cluster::Disk, ApiError> {
         let map = self.0.map();
         let start = text.to_ascii_lowercase();
@@ -57,7 +58,8 @@ impl NodeBackend {
         }
         let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
         let wipe = request.wipe;
-        // First: a disk that is still being looked for at that path would be opened there as soon as a file is made.
+        // Lock the disks before creating a file at this path. If a missing disk had the same path, the task
+        // that keeps trying to open it could otherwise open the new file.
         let mut disks = shared.disks.lock().await;
         let adding =
             Arc::new(PreparingDisk { node: shared.node, path: spec.path.clone(), pool: pool.clone() });
@@ -77,7 +79,7 @@ impl NodeBackend {
         let added = async {
             disks.add(shared, &shared.data, &disk, &pool).await?;
             let mut listed = shared.dir.load_disks()?;
-            // What was at that path before is not there any more.
+            // The new disk replaces any earlier disk at this path.
             listed.retain(|d| d.path != disk.path);
             listed.push(disk.clone());
             anyhow::Ok(shared.dir.save_disks(&listed)?)
@@ -98,14 +100,15 @@ fn refused(why: impl ToString) -> ApiError {
     ApiError::new(ErrorKind::Refused, why.to_string())
 }
 
-/// Runs work that may block on a disk outside the control thread.
+/// Runs `work` on a separate thread, so that a hung disk cannot block the control thread.
 async fn on_disk_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DiskRefused> + Send + 'static,
 ) -> Result<T, ApiError> {
     tokio::task::spawn_blocking(work).await.map_err(refused)?.map_err(refused)
 }
 
-/// Refuses to wipe a disk that the cluster still counts on. The lock alone is not enough: the disk's daemon may be stopped.
+/// Refuses to wipe a disk that the cluster still needs. The file lock on a disk is not enough protection,
+/// because a stopped daemon does not hold it.
 pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiError> {
     let Some(disk) = map.disks.get(&id) else { return Ok(()) };
     let (why, next) = match disk.state {

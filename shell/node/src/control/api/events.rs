@@ -1,4 +1,4 @@
-//! The events of all nodes as one list.
+//! API handlers that merge the events of all nodes into one list.
 
 use super::NodeBackend;
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
@@ -13,15 +13,16 @@ use holdfast_types::NodeId;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// So many events of each node are looked at when nobody says how many.
+/// Default number of events to read from each node.
 const DEFAULT_EVENTS_PER_NODE: usize = 1000;
-/// A node that takes longer is left out.
+/// Timeout for a node's reply. The events of a slower node are omitted.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Other nodes are asked for news so often.
+/// Interval at which other nodes are polled for new events.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl NodeBackend {
-    /// `since_ms`: of nodes that were not read before, only what is of that time and later.
+    /// Returns the events after the cursor `read_to`. For nodes that are not in the cursor, skips events
+    /// before `since_ms`.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
         let map = view::observed_map(&self.0);
         let is_asked = |node: &&NodeId| query.node.is_none_or(|only| node.0 == only);
@@ -59,12 +60,12 @@ fn read_to(query: &EventQuery) -> Result<EventCursor, ApiError> {
     })
 }
 
-/// Somebody who follows: which events were told already, and which are asked for.
+/// The cursor and query of a client that follows the event stream.
 struct Follower {
     node: NodeBackend,
     read_to: EventCursor,
     query: EventQuery,
-    /// When that began. Zero: it has not yet.
+    /// Time of the last poll, in Unix milliseconds. Zero before the first poll.
     since_ms: u64,
 }
 
@@ -73,13 +74,14 @@ impl Follower {
         let mut news = self.node.0.events.log().subscribe();
         loop {
             if self.since_ms > 0 {
-                // Own events are told at once. The log lives as long as the node.
+                // Wait for the next poll, or until this node logs an event. The result can be ignored,
+                // because the event log's channel stays open as long as the node runs.
                 let _ = timeout(POLL_INTERVAL, news.changed()).await;
             }
             news.borrow_and_update();
             let events = self.node.events_after(&self.read_to, &self.query, self.since_ms).await;
             self.since_ms = self.since_ms.max(unix_seconds().as_millis());
-            // Later ones are all asked for, however many the first answer was to have.
+            // The limits of the query apply only to the first response.
             (self.query.last, self.query.since_ms) = (None, None);
             self.read_to = EventCursor::parse(&events.next).unwrap_or_default();
             if !events.items.is_empty() {

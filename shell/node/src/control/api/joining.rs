@@ -1,4 +1,4 @@
-//! Hosts that join the cluster, and the account of initiators.
+//! API handlers for joining the cluster and for the CHAP credentials of initiators.
 
 use super::disks::check_may_wipe;
 use super::{NodeBackend, unexpected_result};
@@ -29,13 +29,15 @@ impl NodeBackend {
         })?;
         let before = shared.map();
         let hash = TokenHash(secret.hash());
-        // Control lets the node that spent it try again; not for ever.
+        // Check the join token's expiry here. The control plane lets a node retry with a token that it
+        // already used, but retries must end when the token expires.
         if before.tokens.get(&hash).is_some_and(|t| t.expires <= unix_seconds()) {
             return Err(CommandError::TokenExpired.into());
         }
         if !request.disks_to_wipe.is_empty() {
             let map = self.confirmed_map().await?;
-            // A caller without a token learns nothing about the disks.
+            // Check the join token first, so that a caller without a valid token learns nothing about the
+            // disks.
             map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
             let ids: BTreeSet<&String> = request.disks_to_wipe.iter().collect();
             let mut known = map.disks.keys().filter(|id| ids.contains(&id.to_string()));
@@ -62,7 +64,7 @@ impl NodeBackend {
     }
 }
 
-/// A node, as one that joins is told of it.
+/// Returns the details that a joining node needs about an existing node.
 fn peer(node: &Node) -> Peer {
     Peer { address: node.address.clone(), key: node.key }
 }

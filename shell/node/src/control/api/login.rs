@@ -1,4 +1,4 @@
-//! The way into the web console.
+//! API handlers for login links to the web console.
 
 use super::NodeBackend;
 use holdfast_api::backend::Answer;

@@ -1,12 +1,12 @@
-//! What people call by its name, whatever it is: a virtual machine, a node or a volume, looked for in this order. `volume:web` is the
-//! volume.
+//! Resolves a name to a VM, a node or a volume, in this order of precedence. A prefix selects the type, as in
+//! `volume:web`.
 
 use super::NodeBackend;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Vm, Volume};
 use holdfast_types::{Growing, NodeId};
 
-/// See the module's text.
+/// The object to which a name resolves.
 pub(in crate::control) enum Named<'a> {
     Vm(&'a Growing<Vm>),
     Node(NodeId),

@@ -1,4 +1,4 @@
-//! Nodes, as the API shows and changes them.
+//! API handlers for nodes.
 
 use super::{NodeBackend, accept_loss_suffix};
 use crate::control::node_requests::NodeRequest;
@@ -11,7 +11,7 @@ use holdfast_cluster::Command;
 use holdfast_types::NodeId;
 use std::time::Duration;
 
-/// How long a removed node's vote is waited for.
+/// Maximum time to wait for a removed node to leave the Raft group.
 const VOTER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeBackend {
@@ -41,7 +41,7 @@ impl Nodes for NodeBackend {
     fn nodes(&self, query: ListQuery) -> Answer<'_, List<Node>> {
         Box::pin(async move {
             let map = view::observed_map(&self.0);
-            // In the order of their numbers.
+            // Sort by node ID.
             query.page(view::nodes(&map, self.0.control.leader()), map.version, |node| {
                 format!("{:05}", node.id)
             })

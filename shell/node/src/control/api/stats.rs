@@ -1,4 +1,5 @@
-//! The last hours as charts: every node adds up what its recorder has of them.
+//! API handler for load charts, which cover up to 24 hours. Every node aggregates the data from its own
+//! flight recorder.
 
 use super::NodeBackend;
 use super::named::Named;
@@ -11,22 +12,23 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_recorder::{MINUTE_MS, StatsRequest, Sums, records, stats};
 use std::time::Duration;
 
-/// A host that reads its record under load needs some seconds.
+/// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// By then every node has on record what it served in a minute that is over.
+/// Time that nodes are allowed for recording a minute's usage after that minute has ended.
 const RECORDING_LAG_MS: u64 = 5000;
 const MAX_HOURS: u8 = 24;
-/// Up to so many hours each minute is a step.
+/// Longest time range, in hours, for which a chart has one point per minute.
 const MAX_FINE_STEP_HOURS: u8 = 4;
-/// Minutes that are a step beyond.
+/// Time between the points of a chart that covers more than `MAX_FINE_STEP_HOURS`.
 const COARSE_STEP_MINUTES: u64 = 5;
 
-/// What this node has on record. None: it cannot be read.
+/// Aggregates this node's flight recorder data. Returns `None` if the recorder cannot be read.
 pub async fn read_local(shared: &Shared, asked: StatsRequest) -> Option<Vec<Sums>> {
     recorder::read(shared, move |ring| stats(records(ring), &asked)).await
 }
 
-/// The steps of the last hours. The one that goes on is the last.
+/// Builds the flight recorder query that divides the last `hours` into equal time steps, one per chart point.
+/// The last step contains `now_ms`.
 fn steps(hours: u8, now_ms: u64) -> StatsRequest {
     let minutes = if hours <= MAX_FINE_STEP_HOURS { 1 } else { COARSE_STEP_MINUTES };
     let step_ms = minutes * MINUTE_MS;
@@ -74,7 +76,8 @@ impl NodeBackend {
             sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_workload(other));
         }
         if !silent.is_empty() {
-            // Where nobody did anything, one that does not answer may have done it.
+            // Show time steps without load as gaps in the chart (zero recorded minutes), because a node that
+            // did not reply may have had load then.
             sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
         }
         let mut charts = match (only, asked.vm) {
@@ -97,11 +100,12 @@ fn chart(title: &str, unit: Unit, lines: Vec<Line>) -> Chart {
     Chart { title: title.to_owned(), unit, lines }
 }
 
-/// A line of what is `part` in each `of`, times a factor. Where that is nothing there is no point.
+/// Builds a chart line with one point per entry of `sums`. `of` returns a numerator and a denominator, and
+/// the point is their quotient times `factor`. A zero denominator leaves a gap.
 fn line(name: &str, sums: &[Sums], factor: f64, of: impl Fn(&Sums) -> (u64, u64)) -> Line {
     let point = |sums: &Sums| {
         let (part, of) = of(sums);
-        // More digits tell nobody more.
+        // Three decimal places are enough for a chart.
         (of > 0).then(|| (part as f64 / of as f64 * factor * 1000.0).round() / 1000.0)
     };
     Line { name: name.to_owned(), points: sums.iter().map(point).collect() }
@@ -131,7 +135,7 @@ fn vm_charts(sums: &[Sums], cpus: u16) -> Vec<Chart> {
     vec![chart("Processors", Unit::Percent, processors), chart("Network", Unit::BytesPerSecond, network)]
 }
 
-/// What initiators had done.
+/// Builds the charts of initiator I/O.
 fn io_charts(sums: &[Sums]) -> Vec<Chart> {
     let requests = vec![
         line("reads", sums, 1.0, |s| (s.io.reads, s.minutes * 60)),

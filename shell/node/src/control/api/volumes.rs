@@ -1,4 +1,4 @@
-//! Volumes, as the API shows and changes them.
+//! API handlers for volumes and pools.
 
 use super::{NodeBackend, default_copies, unexpected_result};
 use crate::config::DEFAULT_POOL;
@@ -21,7 +21,8 @@ impl NodeBackend {
         map.volume_named(name).cloned().ok_or_else(|| ApiError::not_found("volume", name))
     }
 
-    /// Collects the reports of all nodes that have ever run. Also returns the nodes that are down or did not answer.
+    /// Collects the reports of all nodes that have ever run. Also returns the nodes that are down or did not
+    /// answer.
     async fn reports(&self, map: &ClusterMap) -> (Vec<NodeReport>, Vec<NodeId>) {
         let nodes = || map.nodes.values().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
         let asked = nodes().map(|node| self.call_node_if_up(map, node, &NodeRequest::Report, REPORT_TIMEOUT));
@@ -36,7 +37,8 @@ impl NodeBackend {
         (reports, silent)
     }
 
-    /// Refuses unless the volume is known to have no clients. Clients of a silent node wait for it, and then continue.
+    /// Fails unless the volume is known to have no clients. Also fails if a node does not reply, because
+    /// clients may be waiting for that node to return.
     async fn check_no_clients(&self, volume: VolumeId, name: &str) -> Result<(), ApiError> {
         let map = self.confirmed_map().await?;
         if let Some(used_by) = map.used_by(volume) {
@@ -45,7 +47,8 @@ impl NodeBackend {
         let (reports, silent) = self.reports(&map).await;
         let mut sessions = sessions_to(name, reports);
         if sessions.is_empty() {
-            // Initiators may have logged in or out while the nodes were asked.
+            // No node reported a session. Also check a fresh cluster map, because initiators may have logged
+            // in or out while the nodes were queried.
             sessions = recorded_sessions(&*self.confirmed_map().await?, volume, name);
         }
         if !sessions.is_empty() {
@@ -153,7 +156,8 @@ impl Volumes for NodeBackend {
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
             self.propose_if_match(revision, SingleCommand::DeleteVolume { volume }).await?;
             self.audit("volume-deleted", format!("volume {name} deleted"));
-            // Who asks here next does not find it any more, whichever node leads.
+            // Update the local map, so that the next request to this node no longer finds the volume, even on
+            // a follower.
             self.newest_map().await;
             Ok(())
         })

@@ -1,4 +1,4 @@
-//! What the API can be asked about virtual machines.
+//! API handlers for VMs.
 
 use super::view::{self, Reports};
 use super::{devices, images};
@@ -30,14 +30,15 @@ use holdfast_vm::{Seed, SeedUser, uuid_text};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The memory of a machine for which none was given.
+/// Default memory size of a VM, in bytes.
 const DEFAULT_MEMORY: u64 = 1 << 30;
-/// How long a machine that is deleted may take to end; beyond that it is fenced and deleted all the same.
+/// Time that deletion waits for the VM's process to exit. After that, the VM is fenced and deleted anyway.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl NodeBackend {
-    /// What the nodes say of the machines, of those that run any.
+    /// Fetches reports from the nodes that run VMs or tasks. Returns the process reports by node, and the
+    /// full reports.
     pub(crate) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, Vec<NodeReport>) {
         let mut nodes: Vec<_> = map.vms.values().filter_map(|vm| vm.run).map(|run| run.node).collect();
         nodes.extend(map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.node));
@@ -135,7 +136,8 @@ impl NodeBackend {
         let made = format!("virtual machine {} {of}", request.name);
         self.audit_with("vm-created", made, [("vm", &request.name)]);
         let map = self.newest_map().await;
-        // It may have ended already: an empty disk is made in no time.
+        // Find the task that creates the VM's disks. Search finished tasks too, because an empty disk is
+        // created almost instantly.
         let task = map.tasks.values().rfind(|task| task.what == what).ok_or_else(unexpected_result)?;
         Ok(view::task(task, None))
     }
@@ -153,7 +155,8 @@ impl NodeBackend {
         let until = Instant::now() + EXIT_TIMEOUT;
         while let Some(process) = self.process_of(id).await {
             if Instant::now() >= until {
-                // Its host does not answer. From here on its disks take nothing of it.
+                // The VM's host has not reported the exit in time, so record it on the host's behalf. This is
+                // safe, because after `VmEnded` the disks reject all I/O from the process.
                 let why = "deleted by force".to_owned();
                 let ended =
                     VmExit { ending: VmExitKind::Stopped, why, at: unix_seconds(), ..VmExit::default() };
@@ -247,7 +250,8 @@ pub(super) fn does_not_run(name: &str) -> ApiError {
         .hint(format!("`holdfast vm start {name}` starts it"))
 }
 
-/// What a guest is told when it boots first, as the map keeps it, and the size of the disk that says so; empty and zero: nothing.
+/// Returns the cloud-init seed as JSON for the cluster map, and the size of the seed disk. Returns an empty
+/// string and zero without cloud-init.
 fn seed(name: &str, uuid: u128, told: Option<&CloudInit>) -> Result<(String, u64), ApiError> {
     let Some(told) = told else { return Ok((String::new(), 0)) };
     let CloudInit { user, ssh_keys, password_hash, user_data } = told.clone();
@@ -259,11 +263,11 @@ fn seed(name: &str, uuid: u128, told: Option<&CloudInit>) -> Result<(String, u64
         network: Vec::new(),
     };
     let image = seed.image().map_err(|e| ApiError::new(ErrorKind::Invalid, e.to_string()))?;
-    // Texts and lists: it can be written.
+    // Serialising strings and lists cannot fail.
     Ok((serde_json::to_string(&seed).unwrap_or_default(), image.len() as u64))
 }
 
-/// Refuses what no host could ever run, so that nobody waits for it.
+/// Rejects a VM that no host could run, because it would stay pending forever.
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
     let Some(largest) = map.hosts.values().map(|host| usable_mib(host) << 20).max() else {
         let what = "no host has said yet whether it can run virtual machines";
@@ -289,14 +293,15 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
     Ok(())
 }
 
-/// A random UUID (RFC 9562, version 4).
+/// Returns a random UUID (RFC 9562, version 4).
 fn new_uuid() -> u128 {
     let mut random = [0; 16];
     holdfast_net::pin::random(&mut random);
     u128::from_be_bytes(random) & !(0xf << 76) & !(0x3 << 62) | 4 << 76 | 2 << 62
 }
 
-/// The size of the disk that is made from the image.
+/// Returns the size of the VM disk that is copied from `request.image`. Fails if the image is missing,
+/// unfinished or larger than the requested size.
 fn size_by_image(map: &ClusterMap, request: &CreateVm) -> Result<u64, ApiError> {
     let image = map.images.get(&request.image);
     let image = image.ok_or_else(|| ApiError::not_found("image", &request.image))?;
@@ -313,7 +318,7 @@ fn size_by_image(map: &ClusterMap, request: &CreateVm) -> Result<u64, ApiError> 
     Ok(size)
 }
 
-/// The size of a disk that is made from a file or empty, that file, and its format.
+/// Returns the size, source file and format of a new disk. Source and format are empty for a blank disk.
 async fn size_by_source(disk: &CreateDisk) -> Result<(u64, String, String), ApiError> {
     let invalid = |what: String, next: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(next));
     let Some(source) = &disk.source else {
@@ -332,7 +337,7 @@ async fn size_by_source(disk: &CreateDisk) -> Result<(u64, String, String), ApiE
     Ok((size, source.clone(), format))
 }
 
-/// The size of the volume for the variables of a UEFI. All hosts have the same.
+/// Returns the size of the volume for UEFI variables. The size is the same on all hosts.
 async fn uefi_bytes() -> Result<u64, ApiError> {
     let file = tokio::fs::metadata(UEFI_VARIABLES).await;
     file.map(|file| volume_bytes(file.len())).map_err(|_| {
@@ -342,7 +347,7 @@ async fn uefi_bytes() -> Result<u64, ApiError> {
     })
 }
 
-/// A UUID as people write it.
+/// Parses a hexadecimal UUID, with or without hyphens.
 fn parse_uuid(text: &str) -> Result<u128, ApiError> {
     let digits = text.replace('-', "");
     let uuid = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32);
@@ -352,7 +357,8 @@ fn parse_uuid(text: &str) -> Result<u128, ApiError> {
     })
 }
 
-/// An interface on each of the networks, and those that were asked for one by one.
+/// Returns one interface per entry of `request.networks`, followed by `request.interfaces`. Defaults to one
+/// interface on the user network.
 fn interfaces(request: &CreateVm) -> Result<Vec<Growing<Interface>>, ApiError> {
     let on = |network: &str| CreateInterface { network: network.into(), ..CreateInterface::default() };
     let mut all: Vec<_> = request.networks.iter().map(|network| on(network)).collect();
@@ -363,7 +369,8 @@ fn interfaces(request: &CreateVm) -> Result<Vec<Growing<Interface>>, ApiError> {
     all.iter().map(|interface| Ok(devices::interface(interface)?.into())).collect()
 }
 
-/// A random address that is locally administered, as `52` says. All but that is random: guests of many machines meet.
+/// Returns a locally administered MAC address with the prefix `52`. All other five bytes are random, to make
+/// collisions unlikely on a network with many guests.
 pub(super) fn new_mac() -> [u8; 6] {
     let mut mac = [0; 6];
     holdfast_net::pin::random(&mut mac);

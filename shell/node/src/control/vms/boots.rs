@@ -1,17 +1,19 @@
-//! The last boots of this host. One that is reset again and again, by a fault of its own or by what a guest makes it do, starts its storage
-//! and gets no virtual machines for a while: so it stays up long enough to be looked at, and what resets it does not follow.
+//! Detects a host that repeatedly reboots unexpectedly, whether due to its own fault or triggered by a guest.
+//!
+//! The host still serves storage, but receives no VMs for a while. If a guest triggers the reboots, the host
+//! then stays up long enough for diagnosis.
 
 use super::Shared;
 use crate::config::Boot;
 use crate::control::unix_seconds;
 
-/// After so many boots that nobody asked for, within so many seconds, a host gets no machines for as long.
+/// Number of unexpected reboots within `RESET_WINDOW_SECONDS` at which a host stops receiving VMs.
 const RESET_LIMIT: usize = 3;
 const RESET_WINDOW_SECONDS: u64 = 30 * 60;
-/// The kernel's name for its own run.
+/// File that holds the kernel's unique ID for the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Takes note that the daemon runs, and says which boots came before that nobody asked for.
+/// Records the daemon's start. Returns the times of recent unexpected reboots.
 pub(super) fn record_start(shared: &Shared) -> Vec<u64> {
     let id = std::fs::read_to_string(BOOT_ID).unwrap_or_default();
     let boots = boots_with(load(shared), id.trim(), unix_seconds().0);
@@ -19,7 +21,7 @@ pub(super) fn record_start(shared: &Shared) -> Vec<u64> {
     resets(&boots)
 }
 
-/// The daemon ends in good order: what happens to its host after that is nothing that it has to explain.
+/// Records a clean daemon shutdown, so that a following reboot does not count as unexpected.
 pub(crate) fn record_clean_stop(shared: &Shared) {
     let mut boots = load(shared);
     boots.last_mut().into_iter().for_each(|boot| boot.ended_well = true);
@@ -45,17 +47,18 @@ fn boots_with(mut boots: Vec<Boot>, id: &str, now: u64) -> Vec<Boot> {
         Some(boot) => boot.ended_well = false,
         None => boots.push(Boot { id: id.to_owned(), began: now, ended_well: false }),
     }
-    // One more than counts: the first says how the second came about.
+    // Keep one boot more than `RESET_LIMIT`. To tell whether a reboot was unexpected, `resets` needs
+    // `ended_well` of the boot before it.
     let old = boots.len().saturating_sub(RESET_LIMIT + 1);
     boots.split_off(old)
 }
 
-/// When the host was reset: it booted, and its daemon had not ended before.
+/// Returns the times of the boots that did not follow a clean daemon shutdown.
 fn resets(boots: &[Boot]) -> Vec<u64> {
     boots.windows(2).filter(|pair| !pair[0].ended_well).map(|pair| pair[1].began).collect()
 }
 
-/// Why the host gets no machines now. None: it may have some.
+/// Returns the reason why the host must not receive VMs, or `None` if it may.
 pub(super) fn quarantine_reason(resets: &[u64], now: u64) -> Option<String> {
     let recent = resets.iter().filter(|at| now < **at + RESET_WINDOW_SECONDS).count();
     (recent >= RESET_LIMIT).then(|| {
@@ -76,7 +79,7 @@ mod tests {
         for (id, now) in [("a", 1000), ("b", 1300), ("c", 1600)] {
             boots = boots_with(boots, id, now);
         }
-        // The daemon alone was started again.
+        // A daemon restart within the same boot must not count as a reset.
         boots = boots_with(boots, "c", 1700);
         assert_eq!((resets(&boots), quarantine_reason(&resets(&boots), 1700)), (vec![1300, 1600], None));
         boots = boots_with(boots, "d", 1900);

@@ -1,6 +1,7 @@
-//! Images that distributions publish for machines like ours, by name. What they sum to is read from where they publish that.
+//! Catalogue of the cloud images that can be fetched by name. Checksums come from the lists that the
+//! distributions publish.
 
-/// An image and its list of checksums, both under one address.
+/// An image file and its checksum list under a common base URL.
 pub(super) struct Published {
     name: &'static str,
     base_url: &'static str,
@@ -36,22 +37,21 @@ const ALL: [Published; 4] = [
 ];
 
 impl Published {
-    /// Where the image is.
+    /// Returns the URL of the image.
     pub(super) fn source(&self) -> String {
         format!("{}/{}", self.base_url, self.file)
     }
-    /// Where its checksum is.
+    /// Returns the URL of the checksum list.
     pub(super) fn checksums(&self) -> String {
         format!("{}/{}", self.base_url, self.checksums)
     }
 }
 
-/// The image of that name.
 pub(super) fn find(name: &str) -> Option<&'static Published> {
     ALL.iter().find(|image| image.name == name)
 }
 
-/// Every name, for people.
+/// Returns all image names, separated by commas.
 pub(super) fn names() -> String {
     ALL.map(|image| image.name).join(", ")
 }

@@ -1,4 +1,5 @@
-//! Serial consoles and screens, from whichever node is asked to the one that runs the machine.
+//! Proxies serial consoles and VNC screens between the node that serves the API request and the node that
+//! runs the VM.
 
 use super::remote;
 use crate::control::Shared;
@@ -12,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 
-/// The console of a process, or its screen, wherever it runs.
+/// Opens the serial console or screen of a local or remote VM process.
 pub(super) async fn open(
     shared: &Shared,
     map: &ClusterMap,

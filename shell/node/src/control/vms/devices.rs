@@ -1,4 +1,4 @@
-//! What a machine has changes: what the API can be asked about that, and what this host's agent makes of it while the guest runs.
+//! Changes to a VM's hardware: the API handlers, and the agent's hot-plugging for running guests.
 
 use super::backend::{fits_a_host, new_mac};
 use super::view;
@@ -19,13 +19,13 @@ use holdfast_vm::{DeviceChange, Launch};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long whoever takes a device away waits for the guest.
+/// Time that a detach request waits for the guest to release the device.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a device may take to come or to go before anything else has its turn with the process.
+/// Timeout for one attach or detach attempt, so that it cannot block other actions on the process.
 const HOTPLUG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A device that is to go, and that the process has let go.
+/// Returns a device that is marked for removal and that the process has already released.
 pub(super) fn find_detached(vm: &holdfast_cluster::Vm, has: &Launch) -> Option<VmDevice> {
     let definition = &vm.definition;
     let mut disks = definition.disks.iter().enumerate().filter(|(_, disk)| disk.detaching);
@@ -36,12 +36,12 @@ pub(super) fn find_detached(vm: &holdfast_cluster::Vm, has: &Launch) -> Option<V
     disk.map(|(_, disk)| VmDevice::Disk(disk.volume)).or(interface.map(|i| VmDevice::Interface(i.mac)))
 }
 
-/// Gives a guest a device or takes one away. What does not work is tried again.
+/// Attaches or detaches a device. After a failure, the next reconciliation retries.
 pub(super) async fn hotplug(processes: &Processes, process: &Process, change: &DeviceChange) {
     match timeout(HOTPLUG_TIMEOUT, processes.change_device(process, change)).await {
         Ok(Ok(true)) => {}
         Ok(Ok(false)) => tracing::debug!(?change, "a guest has not let a device go yet"),
-        // QEMU waits for a volume that does not answer. Meanwhile somebody may want the process to end.
+        // QEMU is waiting for an unresponsive volume. Return, so that a stop request is not blocked.
         Err(_) => tracing::debug!(?change, "a device does not come yet"),
         Ok(Err(error)) => {
             let vm = &process.launch().name;
@@ -50,12 +50,13 @@ pub(super) async fn hotplug(processes: &Processes, process: &Process, change: &D
     }
 }
 
-/// Tells control that a guest has let a device go.
+/// Reports to the control plane that a guest has released a device.
 pub(super) async fn report_detached(shared: &Shared, vm: VmId, device: VmDevice, process: ProcessId) {
     if let Err(error) = shared.propose_until_done(Command::VmDeviceGone { vm, device, process }).await {
         tracing::warn!(process = process.0, %error, "control does not take that a device is gone");
     }
-    // By the map that this node has so far it would be told again.
+    // Wait until the local map shows that the device is gone. With a stale map, the agent would report it
+    // again.
     shared.wait_for_newest_map().await;
 }
 
@@ -67,12 +68,12 @@ fn boot_from(device: &BootDevice) -> BootFrom {
     }
 }
 
-/// What is booted from, as control has it.
+/// Converts a boot order from the API to the cluster map's representation.
 pub(super) fn boot(order: &[BootDevice]) -> Vec<BootFrom> {
     order.iter().map(boot_from).collect()
 }
 
-/// An interface as control has it.
+/// Converts an interface request to the cluster map's representation, generating a MAC address if needed.
 pub(super) fn interface(request: &CreateInterface) -> Result<Interface, ApiError> {
     let mac = request.mac.as_deref().map(parse_mac).transpose()?.unwrap_or_else(new_mac);
     let network = if request.network == USER_NETWORK { String::new() } else { request.network.clone() };
@@ -83,7 +84,7 @@ pub(super) fn interface(request: &CreateInterface) -> Result<Interface, ApiError
 fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
     let bytes =
         text.split([':', '-']).map(|byte| u8::from_str_radix(byte, 16).ok()).collect::<Option<Vec<_>>>();
-    // The lowest bit of the first byte says that a packet is for many.
+    // Reject multicast addresses, which have the lowest bit of the first byte set.
     bytes.and_then(|bytes| <[u8; 6]>::try_from(bytes).ok()).filter(|mac| mac[0] & 1 == 0).ok_or_else(|| {
         let what = format!("{text:?} is no hardware address of an interface");
         ApiError::new(ErrorKind::Invalid, what).hint("it is like 52:54:00:12:34:56")
@@ -110,7 +111,7 @@ impl NodeBackend {
         self.audit_and_show(name, "was changed".into()).await
     }
 
-    /// Takes note of a change, and shows what the machine is like by now.
+    /// Logs a change and returns the updated VM.
     async fn audit_and_show(&self, name: &str, what: String) -> Result<Vm, ApiError> {
         let what = format!("virtual machine {name} {what}");
         self.audit_with("vm-changed", what, [("vm", &name)]);
@@ -143,7 +144,8 @@ impl NodeBackend {
         self.audit_and_show(name, format!("has disk {volume}")).await
     }
 
-    /// Takes a device away, and waits for the guest. False: it has not let it go.
+    /// Detaches a device and waits for the guest. Returns false if the guest does not release the device in
+    /// time.
     async fn detach_device(&self, name: &str, device: VmDevice) -> Result<bool, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
@@ -176,13 +178,14 @@ impl NodeBackend {
     }
 }
 
-/// The guest has its say in what is taken from it.
+/// Returns the error for a device that the guest has not released. Detaching needs the guest's cooperation.
 fn not_released(name: &str, what: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, format!("the guest of {name} has not let {what} go yet"))
         .hint("it goes once the guest lets it, or with the end of the machine's process")
 }
 
-/// A name for another disk of a machine: `web-2`, `web-3` ...
+/// Returns the first unused volume name for an additional disk of `vm`. For a VM named `web`, tries `web-2`,
+/// `web-3` and so on.
 fn free_name(map: &ClusterMap, vm: &str) -> String {
     let names = (2..).map(|number| format!("{vm}-{number}"));
     names.into_iter().find(|name| map.volume_named(name).is_none()).unwrap_or_default()

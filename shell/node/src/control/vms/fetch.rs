@@ -1,5 +1,7 @@
-//! Images from elsewhere: looked at by their first bytes, fetched to a file, and compared with what they should sum to. curl(1) fetches, with this host's
-//! proxies and authorities; sha256sum(1) and sha512sum(1) sum.
+//! Probes, downloads and verifies remote images.
+//!
+//! Downloads use curl(1), which knows this host's proxies and certificate authorities. Verification uses
+//! sha256sum(1) and sha512sum(1).
 
 use super::images::last_stderr_line;
 use holdfast_api::tasks::Progress;
@@ -10,13 +12,13 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 
-/// Never another protocol, also where one leads on.
+/// Arguments that restrict curl to HTTP and HTTPS, including redirects.
 const ONLY_HTTP: [&str; 4] = ["--proto", "=http,https", "--proto-redir", "=http,https"];
-/// So many bytes say what a file is.
+/// Number of bytes read to detect a file's format.
 const HEAD_BYTES: u64 = 4096;
-/// The longest list of checksums that is read.
+/// Maximum number of bytes read from a checksum list.
 const LIST_BYTES: u64 = 1 << 20;
-/// How long a first answer may take.
+/// Timeout for connecting to the server.
 const CONNECT_TIMEOUT_SECONDS: &str = "20";
 const STALL_TIMEOUT_SECONDS: &str = "60";
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,17 +29,17 @@ fn curl(url: &str) -> Command {
         .args(["-fsSL", "--connect-timeout", CONNECT_TIMEOUT_SECONDS])
         .args(ONLY_HTTP)
         .args(["--url", url]);
-    // Whoever sends nothing for so long has gone.
+    // Abort if the server stops sending data.
     command.args(["--speed-limit", "1", "--speed-time", STALL_TIMEOUT_SECONDS]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
 }
 
-/// The first bytes behind a URL, and how many there are in all, if the server says so.
+/// Downloads the first `most` bytes of a URL. Also returns the total length, if the server reports it.
 async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), ApiError> {
     let failed = |what: String| ApiError::new(ErrorKind::Refused, format!("{url}: {what}"));
     let mut command = curl(url);
-    // The heads of all answers go before the content.
+    // Print the headers of all responses, including redirects, before the body.
     command.args(["-D", "-"]);
     let mut child = command
         .spawn()
@@ -65,7 +67,7 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
     Ok((content[..content.len().min(most as usize)].to_vec(), length))
 }
 
-/// The size of the disk behind a URL, and its format.
+/// Returns the virtual size and the format of the disk image at `url`.
 pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
     let (head, length) = fetch_prefix(url, HEAD_BYTES).await?;
     detect_format(&head, length).ok_or_else(|| {
@@ -77,7 +79,9 @@ pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
     })
 }
 
-/// By the first bytes: qcow2 has its disk's size at byte 24 (docs/interop/qcow2.txt of QEMU); anything else that is a known format has it elsewhere.
+/// Detects the virtual size and format of a qcow2 or raw image from its first bytes. qcow2 stores the size at
+/// byte 24 (QEMU's docs/interop/qcow2.txt), and a raw image's size is the file's `length`. Returns `None` for
+/// other image formats, compressed files and text.
 fn detect_format(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
     const OTHERS: [&[u8]; 8] = [
         b"KDMV",
@@ -98,7 +102,7 @@ fn detect_format(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
     length.filter(|length| is_raw && *length > 0).map(|length| (length, "raw".into()))
 }
 
-/// What a file should sum to, by the list that is published at `list`.
+/// Looks up the checksum of `source` in the checksum list at the URL `list`.
 pub(super) async fn published_checksum(list: &str, source: &str) -> Result<String, ApiError> {
     let (text, _) = fetch_prefix(list, LIST_BYTES).await?;
     let file = source.rsplit('/').next().unwrap_or_default();
@@ -117,7 +121,7 @@ fn find_checksum(list: &str, file: &str) -> Option<String> {
     })
 }
 
-/// A checksum as it is kept, if it is one.
+/// Validates a `sha256:` or `sha512:` checksum and converts it to lower case.
 pub(super) fn normalise_checksum(text: String) -> Option<String> {
     let (kind, digits) = text.split_once(':')?;
     let len = match kind {
@@ -129,7 +133,7 @@ pub(super) fn normalise_checksum(text: String) -> Option<String> {
     is_one.then(|| text.to_ascii_lowercase())
 }
 
-/// Fetches what is behind a URL to a file.
+/// Downloads `url` to `file`, reporting progress through `tell`.
 pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)) -> Result<(), String> {
     let (_, length) = fetch_prefix(url, 1).await.map_err(|e| e.to_string())?;
     let mut child = curl(url)
@@ -155,13 +159,13 @@ pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)
     }
 }
 
-/// Compares a file with what it should sum to.
+/// Verifies a file against `checksum`. An empty checksum skips the verification.
 pub(super) async fn verify(file: &Path, checksum: &str) -> Result<(), String> {
     let Some((kind, wanted)) = checksum.split_once(':') else { return Ok(()) };
     let mut command = Command::new(format!("{kind}sum"));
     let output = command.arg("--").arg(file).kill_on_drop(true).output().await.map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    // A name with odd characters has a backslash before its line.
+    // The output line starts with a backslash if the file name contains special characters.
     let found = said.trim_start_matches('\\').split_whitespace().next().unwrap_or_default();
     match found == wanted {
         true => Ok(()),

@@ -1,5 +1,7 @@
-//! The file systems of guests stand still for a moment, so that a copy of their disks is whole. However that ends, they go on: after the time
-//! that was said, with the next daemon, and before a machine moves.
+//! Freezes a guest's file systems through the QEMU guest agent, so that a copy of its disks is consistent.
+//!
+//! The file systems are always thawed again: after the requested time, after a daemon restart, and before a
+//! migration.
 
 use super::backend::does_not_run;
 use crate::control::Shared;
@@ -13,13 +15,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The longest that file systems stand still: whatever runs in the guest waits for them.
+/// Maximum duration of a freeze, because programs in the guest block until the thaw.
 const MAX_FREEZE: Duration = Duration::from_secs(60);
-/// An agent that gives no answer is asked again after so long, and so often: it may be gone for good.
+/// Delay between attempts to thaw a guest's file systems. The number of attempts is limited, because the
+/// guest agent may never reply again.
 const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_THAW_ATTEMPTS: usize = 60;
 
-/// Has the file systems of a guest of this host stand still for so long at most. How many, or why none.
+/// Freezes a local guest's file systems for at most `time`. Returns the number of frozen file systems.
 pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> Result<u64, String> {
     let process = shared.vms.process(process).ok_or("the machine has no process yet")?;
     let frozen = process.freeze().await.map_err(|e| e.to_string())?;
@@ -29,7 +32,7 @@ pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> R
         sleep(time).await;
         thaw_with_retries(process).await;
     });
-    // The time that was said last counts.
+    // Cancel the timer of any earlier freeze, so that it cannot end this freeze early.
     let mut timers = shared.vms.thaws.lock().unwrap_or_else(|e| e.into_inner());
     timers.retain(|_, timer| !timer.is_finished());
     if let Some(earlier) = timers.insert(number, timer.abort_handle()) {
@@ -38,13 +41,14 @@ pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> R
     Ok(frozen)
 }
 
-/// Lets them go on. How many stood still, or why that is not known.
+/// Thaws a local guest's file systems. Returns the number of thawed file systems.
 pub(crate) async fn thaw(shared: &Shared, process: ProcessId) -> Result<u64, String> {
     let process = shared.vms.process(process).ok_or("the machine has no process yet")?;
     process.thaw().await.map_err(|e| e.to_string())
 }
 
-/// Lets the file systems of a guest go on, however often its agent has to be asked. One without an agent never stood still.
+/// Thaws a guest's file systems, retrying if the guest agent fails. A guest without an agent cannot be frozen
+/// and is skipped.
 pub(super) async fn thaw_with_retries(process: Arc<Process>) {
     use holdfast_qemu::AgentError::{None, Qemu};
     for _ in 0..MAX_THAW_ATTEMPTS {

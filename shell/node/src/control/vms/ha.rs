@@ -1,4 +1,4 @@
-//! High availability, as the API shows and changes it. What it does is the leader's plan (holdfast-director).
+//! API handlers for high availability. The leader plans the actual failovers (holdfast-director).
 
 use super::maintenance::leaving;
 use crate::control::api::NodeBackend;

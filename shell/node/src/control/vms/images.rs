@@ -1,6 +1,8 @@
-//! Images, and the copying of disks. `qemu-img` does it, over the same NBD as everybody else: it knows every format that people bring along.
+//! Creates images and fills new disks. The data is copied with `qemu-img`, which supports all common formats
+//! and connects as an ordinary NBD client.
 //!
-//! What is to be copied is in the map, and the map is what copies are begun by: whoever asked for one may be gone by then, or never have had its answer.
+//! Copy tasks are recorded in the cluster map and started from it, not from the API request. A task therefore
+//! runs even if the API client has disconnected or never received a response.
 
 use super::{catalogue, fetch, view};
 use crate::config::DEFAULT_POOL;
@@ -22,10 +24,10 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Child;
 
 const PROGRAM: &str = "qemu-img";
-/// Formats of files that images are made from.
+/// Supported formats of source files.
 const FORMATS: [&str; 5] = ["raw", "qcow2", "vmdk", "vhdx", "vpc"];
 
-/// What `qemu-img info` says of a file.
+/// The output of `qemu-img info`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Info {
@@ -42,7 +44,7 @@ struct Specific {
     data: Parts,
 }
 
-/// Files that hold what the first one lacks.
+/// Additional files that hold parts of a disk image.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Parts {
@@ -57,7 +59,8 @@ struct Extent {
 }
 
 impl Info {
-    /// Another file that belongs to this one. It would be read from this host, whoever made the first.
+    /// Returns another file that the image refers to. An untrusted image could use this reference to read any
+    /// file on this host.
     fn other_file(self, path: &str) -> Option<String> {
         let Parts { data_file, extents } = self.format_specific.data;
         let extents = extents.into_iter().map(|extent| extent.filename);
@@ -96,7 +99,7 @@ impl NodeBackend {
     }
 }
 
-/// Where an image comes from, and what that has to sum to, if anybody says so.
+/// Returns the source of an image and its expected checksum, which is empty if none is known.
 async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError> {
     let published = || {
         catalogue::find(&request.name).ok_or_else(|| {
@@ -122,7 +125,7 @@ async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError
     Ok((source, checksum))
 }
 
-/// The size of the disk that a file is, and its format, or why no image can be made of it.
+/// Returns the virtual size and format of a local disk image. Fails if the file cannot be used as a source.
 pub(super) async fn probe_file(path: &str) -> Result<(u64, String), ApiError> {
     let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
     if !Path::new(path).is_absolute() {
@@ -165,25 +168,26 @@ fn last_line(text: &[u8]) -> String {
     text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it said nothing").to_owned()
 }
 
-/// Why a program failed, as it said itself.
+/// Returns the last non-empty line that the child wrote to stderr.
 pub(super) async fn last_stderr_line(child: &mut Child) -> String {
     let mut said = Vec::new();
     if let Some(mut stderr) = child.stderr.take() {
-        // What cannot be read is not there to be told.
+        // After a read error, use the output received so far.
         let _ = stderr.read_to_end(&mut said).await;
     }
     last_line(&said)
 }
 
-/// What a new volume is filled with.
+/// The initial content of a new volume.
 enum Content {
-    /// What is in a file, behind a URL, or in another volume.
+    /// Data from a file, a URL or another volume.
     Source { source: String, format: String, checksum: String },
-    /// What a guest is told when it boots first.
+    /// A cloud-init seed, as JSON.
     Seed(String),
 }
 
-/// The volumes that a task is to fill, and with what. None: what it was to make is deleted.
+/// Returns the volumes that a task must fill, with their content. Returns `None` if the VM, the image or a
+/// volume was deleted.
 fn volumes_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Vec<(Volume, Content)>> {
     let volume = |id: VolumeId| map.volumes.get(&id).cloned();
     if let Some(image) = map.images.values().find(|image| image.creation_task == Some(task)) {
@@ -210,7 +214,8 @@ fn volumes_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Ve
     Some(all)
 }
 
-/// Returns a URL that includes the volume's id, so that a late copy cannot open a newer volume with the same name.
+/// Returns the NBD URL of a volume. The URL includes the volume's ID, so that a delayed `qemu-img` cannot
+/// open a newer volume with the same name.
 fn url(shared: &Shared, volume: &Volume) -> String {
     format!("nbd://{}/{}={}", shared.config.nbd_address(), volume.name, volume.id.0)
 }
@@ -220,7 +225,8 @@ fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
     shared.dir.vms().join(format!("task-{}.part", task.0))
 }
 
-/// Fills the new volumes that a task is for. Stops as soon as the task is cancelled or one of the volumes is deleted.
+/// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the
+/// task is cancelled or one of the volumes is deleted.
 pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
     let all = volumes_to_fill(shared, map, task).ok_or("what it was to copy does not exist any more")?;
     let copy = async {
@@ -234,20 +240,21 @@ pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Res
         }
         Ok(())
     };
-    // Cancelling a task deletes its volumes in the same step.
+    // Watch for the deletion of any of the volumes. This also detects cancellation, because cancelling a task
+    // deletes its volumes.
     let mut maps = shared.control.map();
     let deleted = maps.wait_for(|map| all.iter().any(|(volume, _)| !map.volumes.contains_key(&volume.id)));
-    // Dropping `copy` kills its child processes.
+    // If a volume is deleted first, `select!` drops `copy`, which kills its child processes.
     let done = tokio::select! {
         done = copy => done,
         _ = deleted => Err("cancelled".to_owned()),
     };
-    // The file may never have been created.
+    // Ignore the error, because the temporary file may never have been created.
     let _ = tokio::fs::remove_file(temporary_file(shared, task)).await;
     done
 }
 
-/// Copies, by way of a file where the source is elsewhere.
+/// Verifies `source` and copies it to `volume`. A remote source is first downloaded to a temporary file.
 async fn import(
     shared: &Shared,
     task: TaskId,
@@ -262,12 +269,12 @@ async fn import(
     let path = file.to_string_lossy();
     fetch::fetch(source, &file, |progress| shared.vms.set_progress(task, progress)).await?;
     fetch::verify(&file, checksum).await?;
-    // Its first bytes promised a disk; this is all of it.
+    // Only the first bytes were probed so far. Validate the complete file.
     probe_file(&path).await.map_err(|e| e.to_string())?;
     convert(shared, task, &path, format, volume).await
 }
 
-/// Writes the disk by which a guest is told who it is.
+/// Writes the cloud-init seed disk.
 async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &Volume) -> Result<(), String> {
     let seed: Seed = serde_json::from_str(seed).map_err(|e| e.to_string())?;
     let image = seed.image().map_err(|e| e.to_string())?;
@@ -277,7 +284,7 @@ async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &Volume) 
     convert(shared, task, &source, "raw", volume).await
 }
 
-/// Copies a file, or what is served over NBD, to a new volume.
+/// Copies a file or an NBD export to a new volume.
 async fn convert(
     shared: &Shared,
     task: TaskId,
@@ -285,7 +292,7 @@ async fn convert(
     format: &str,
     volume: &Volume,
 ) -> Result<(), String> {
-    // A new volume reads as zeros, so only what holds data is written.
+    // Pass `--target-is-zero` to skip zero blocks, because a new volume already reads as zeros.
     let mut command = tokio::process::Command::new(PROGRAM);
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", "raw", "-f", format, source]);
     command.arg(url(shared, volume)).kill_on_drop(true);
@@ -300,7 +307,7 @@ async fn convert(
             shared.vms.set_progress(task, Progress { done_bytes, total_bytes });
         }
     }
-    // Read before the wait: a full pipe would keep the program from ending.
+    // Drain stderr before waiting, because a full pipe would keep the child from exiting.
     let why = last_stderr_line(&mut child).await;
     match child.wait().await {
         Ok(status) if status.success() => Ok(()),
@@ -309,7 +316,7 @@ async fn convert(
     }
 }
 
-/// The number in `    (12.50/100%)`.
+/// Parses the percentage from a progress line such as `(12.50/100%)`.
 fn per_cent(part: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(part).ok()?;
     text.trim().strip_prefix('(')?.split('/').next()?.parse().ok()

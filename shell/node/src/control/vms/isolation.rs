@@ -1,5 +1,8 @@
-//! Machines of a host that is cut off. Others may have started them anew by then. The storage takes nothing more from these here; but their
-//! guests would still be seen on the network, two of each. So they are paused before that can be, and go on if nobody did.
+//! Pauses the VMs of an isolated host before other hosts can restart them.
+//!
+//! The storage layer already rejects I/O from a VM's old process. Without the pause, however, the old and the
+//! restarted guest would both be visible on the network. When the isolation ends, a paused VM resumes unless
+//! another host has restarted it.
 
 use super::Shared;
 use holdfast_cluster::ClusterMap;
@@ -10,17 +13,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// A node that was not heard for so long is out of reach.
+/// Time without a heartbeat after which a node counts as unreachable.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Short losses pause nothing.
+/// Grace period before a VM is paused, so that short outages have no effect.
 const PAUSE_GRACE: Duration = Duration::from_secs(3);
 
-/// Since when each machine may have been lost.
+/// The time since which each local VM is at risk of being restarted elsewhere.
 #[derive(Default)]
 pub struct IsolationTracker(Mutex<BTreeMap<VmId, Instant>>);
 
 impl IsolationTracker {
-    /// The machines of this host that are not to run now.
+    /// Updates the tracker and returns the local VMs that must be paused.
     pub(super) fn vms_to_pause(&self, shared: &Shared, map: &ClusterMap) -> BTreeSet<VmId> {
         let heard = shared.heartbeats.last_received();
         let hears =

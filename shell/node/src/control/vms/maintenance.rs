@@ -1,4 +1,5 @@
-//! Hosts in maintenance, as the API shows and changes them. Who leaves one, and for where, is the leader's plan (holdfast-director).
+//! API handlers for host maintenance. The leader plans which VMs are evacuated to which nodes
+//! (holdfast-director).
 
 use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
@@ -8,7 +9,7 @@ use holdfast_cluster::{ClusterMap, Command, Vm};
 use holdfast_director::migration::{PlannedMigration, evacuation};
 use holdfast_types::NodeId;
 
-/// A machine, and where it goes or why it stays.
+/// Converts a planned migration to its API representation: the target node, or the reason why the VM stays.
 pub(super) fn leaving(leaves: PlannedMigration) -> VmRelocation {
     let to = leaves.to.as_ref().ok().map(|to| to.0);
     VmRelocation { vm: leaves.name, to, task: None, why: leaves.to.err() }

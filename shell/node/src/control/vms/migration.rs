@@ -1,9 +1,13 @@
-//! Machines that go on on another host while they run. The host that has the guest sends its memory, over a connection of the nodes' own;
-//! the other one's process has been started by then, as the map says. Last the guest stands still, its disks change hands in the map,
-//! every segment of them is fenced (docs/replication.md, W2), and the rest of its memory follows.
+//! Live migration of VMs.
 //!
-//! Nothing here decides who goes on: the map does, and each host's agent brings its process in line with it. Until the rest of the
-//! memory is sent the source may go on at any time, whatever became of a proposal: without that memory the target never will.
+//! The target host starts a process when the cluster map assigns it one. The source host sends the guest's
+//! memory to that process over a connection between the nodes. For the switchover, the guest is paused and
+//! the map passes the ownership of its disks to the target. Every segment of the disks is then fenced
+//! (docs/replication.md, W2), and the remaining memory is sent.
+//!
+//! The map alone decides which process continues, and each host's agent follows it. The target cannot run
+//! without the remaining memory. Until that memory is sent, the source may therefore safely resume, whatever
+//! the outcome of any proposal.
 
 use super::{remote, unix_seconds};
 use crate::control::{RETRY_DELAY, Shared, sessions};
@@ -19,18 +23,20 @@ use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// How long a guest's agent may take to let its file systems go on before the guest moves.
+/// Timeout for thawing the guest's file systems before a migration.
 const THAW_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the process that takes a guest may need to begin: its disks may be slow to answer.
+/// Timeout for the QEMU process on the migration target to start. It is long because the VM's disks may
+/// respond slowly.
 const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a guest stands still for its disks to change hands. Then it goes on where it was.
+/// Maximum time that a migrating guest stays paused while the ownership of its disks passes to the target
+/// process. After the timeout, the guest resumes on the source host.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the other host has to say why it does not take a guest.
+/// Time to wait for the target host to report why it rejected the guest.
 const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
-/// Between looks at the progress.
+/// Interval between polls of the migration progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A machine that leaves this host.
+/// A migration of a VM away from this host.
 pub(super) struct OutgoingMigration {
     vm: VmId,
     name: String,
@@ -38,7 +44,8 @@ pub(super) struct OutgoingMigration {
     target: Migration,
 }
 
-/// What a task moves. None: it is another kind of task, or its move was given up.
+/// Returns the migration that `task` executes. Returns `None` for other kinds of task and for aborted
+/// migrations.
 pub(super) fn find_by_task(map: &ClusterMap, task: TaskId) -> Option<OutgoingMigration> {
     let leaves = |vm: &Vm| {
         let target = vm.migration.filter(|moving| moving.task == task)?;
@@ -48,12 +55,14 @@ pub(super) fn find_by_task(map: &ClusterMap, task: TaskId) -> Option<OutgoingMig
     map.vms.values().find_map(|vm| leaves(vm))
 }
 
-/// Moves a machine away from this host. If that fails it goes on here.
+/// Migrates a VM away from this host. On failure, the VM continues to run here.
 pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Result<(), String> {
     let process = shared.vms.process(leaves.source).ok_or("the machine has no process here yet")?;
-    // From another host nobody would let its file systems go on.
+    // Thaw any frozen guest file systems before migrating, because the timer that ends a freeze exists only
+    // on this host.
     let _ = timeout(THAW_TIMEOUT, process.thaw()).await;
-    // Whatever carries the memory ends with this function, and the target with it unless it has all.
+    // `carriers` holds the task that sends the guest's memory. Dropping the `JoinSet` on return aborts that
+    // task. The target process then exits unless it has received all memory.
     let mut carriers = JoinSet::new();
     let began = Instant::now();
     let sent = tokio::select! {
@@ -66,7 +75,7 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
         Err(why) => Err(why),
     };
     if let Err(why) = switched {
-        // One that has just ended does not go on.
+        // Resume the guest on this host. Ignore errors, because its process may have just exited.
         let _ = process.cancel_migration().await;
         return Err(why);
     }
@@ -84,7 +93,7 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
     Ok(())
 }
 
-/// Returns when the move is none any more: it is done, or given up.
+/// Waits until the map shows that the migration has completed or was aborted.
 async fn wait_until_ended(shared: &Shared, leaves: &OutgoingMigration) {
     let is_over = |map: &Arc<ClusterMap>| {
         map.vms
@@ -92,11 +101,11 @@ async fn wait_until_ended(shared: &Shared, leaves: &OutgoingMigration) {
             .and_then(|vm| vm.migration)
             .is_none_or(|moving| moving.task != leaves.target.task)
     };
-    // Control ends with the daemon only.
+    // Ignore the error, because the channel of map updates closes only when the daemon exits.
     let _ = shared.control.map().wait_for(is_over).await;
 }
 
-/// Sends the memory while the guest runs. It stands still when this returns.
+/// Sends memory while the guest runs. On success, the guest is paused for the switchover.
 async fn precopy(
     shared: &Arc<Shared>,
     leaves: &OutgoingMigration,
@@ -106,14 +115,14 @@ async fn precopy(
     let mut stream = match connect_to_target(shared, leaves.target).await {
         Ok(stream) => stream,
         Err(why) => {
-            // The other host's reason is the better one, and ends the move.
+            // Give the target host time to abort the migration with its own, more specific error.
             sleep(TARGET_ERROR_WAIT).await;
             return Err(why);
         }
     };
     let mut memory = process.send_memory().await.map_err(|e| e.to_string())?;
     carriers.spawn(async move {
-        // It ends with either side.
+        // Forward the guest's memory from QEMU to the target node until either side closes the connection.
         let _ = copy_bidirectional(&mut memory, &mut stream).await;
     });
     let mut events = process.events();
@@ -127,12 +136,12 @@ async fn precopy(
                 shared.vms.set_progress(leaves.target.task, progress);
             }
         }
-        // Any event is a reason to look again.
+        // Poll again early on any QEMU event.
         let _ = timeout(PROGRESS_INTERVAL, events.recv()).await;
     }
 }
 
-/// A connection with the process that takes the guest, which has begun.
+/// Connects to the target process, waiting until it has started.
 async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStream, String> {
     let address = shared.map().nodes.get(&target.node).and_then(|n| n.address.parse().ok());
     let address = address.ok_or_else(|| format!("there is no node {} any more", target.node))?;
@@ -140,7 +149,7 @@ async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStr
     reached.map_err(|e| e.to_string())?.ok_or_else(|| format!("node {} does not take it", target.node))
 }
 
-/// Gives the disks of a guest that stands still to the other process, and sends that the rest of the memory.
+/// Passes the ownership of the paused guest's disks to the target process, then sends the remaining memory.
 async fn switch(shared: &Arc<Shared>, leaves: &OutgoingMigration, process: &Process) -> Result<(), String> {
     let late = |_| "its disks did not change hands in time".to_owned();
     timeout(SWITCHOVER_TIMEOUT, transfer_disks(shared, leaves)).await.map_err(late)??;
@@ -161,7 +170,7 @@ async fn transfer_disks(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Res
     Ok(())
 }
 
-/// Takes the memory of a guest that comes to this host.
+/// Receives the memory of a guest that migrates to this host.
 pub(crate) async fn receive(shared: Arc<Shared>, mut stream: NodeStream) {
     let Ok(number) = stream.read_u64().await else { return };
     let Ok(process) =
@@ -175,7 +184,8 @@ pub(crate) async fn receive(shared: Arc<Shared>, mut stream: NodeStream) {
     }
 }
 
-/// The process once it waits for its guest. The agent starts it as soon as its map says so.
+/// Waits until the migration's target process is ready to receive the guest. The VM agent starts that process
+/// once it appears in this node's cluster map.
 async fn wait_for_incoming_process(shared: &Shared, process: ProcessId) -> Arc<Process> {
     loop {
         let process = shared.vms.process(process);
@@ -187,12 +197,13 @@ async fn wait_for_incoming_process(shared: &Shared, process: ProcessId) -> Arc<P
     }
 }
 
-/// Notes that a process has the whole memory of its guest: from then on it is the machine's only one.
+/// Reports that the target process has all of the guest's memory, which makes it the VM's only process.
 pub(super) async fn report_loaded(shared: &Shared, vm: VmId, process: ProcessId) {
     let command = Command::VmLoaded { vm, process, now: unix_seconds() };
     if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(process = process.0, %error, "control does not take that a machine has come");
     }
-    // By the map that this node has so far it would be told again.
+    // Wait until the local map shows the completed migration. With a stale map, the agent would report it
+    // again.
     shared.wait_for_newest_map().await;
 }

@@ -1,8 +1,11 @@
-//! Virtual machines on this host: the agent brings QEMU's processes in line with the map. It starts what the map gives this node, ends what
-//! it does not give it any more, and tells control what ended. Which machine runs where is decided by the leader (holdfast-director);
-//! that an earlier process cannot write any more is the storage's business.
+//! The VM agent, which reconciles this host's QEMU processes with the cluster map.
 //!
-//! A process outlives the daemon. Nothing is started twice under one number, and nothing by a map that may be of before.
+//! The agent starts the processes that the map assigns to this node, stops all others, and reports exits to
+//! the control plane. The leader decides where each VM runs (holdfast-director). The storage layer ensures
+//! that an earlier process can no longer write.
+//!
+//! QEMU processes outlive the daemon. A process ID is never started twice, and never on the basis of a
+//! possibly stale map.
 
 pub mod backend;
 pub mod boots;
@@ -41,56 +44,58 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// Processes are looked at at least so often: some change without telling anybody.
+/// Maximum interval between comparisons of the QEMU processes with the cluster map. Polling is needed because
+/// some process changes send no notification.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a guest that was asked to shut down may take before it is asked again: some listen only once they are up.
+/// Interval between repeated shutdown or pause requests to a guest. Some guests ignore a shutdown request
+/// while they boot.
 const REQUEST_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// Why a machine has ended whose host does not know its process: its power was cut.
+/// Exit reason for a VM whose host has no record of its process, as after a power cut.
 pub const PROCESS_LOST: &str = "its host has none of it any more";
-/// The first place of CD-ROMs, behind those of SATA disks.
+/// Slot of the first CD-ROM, after the slots of the SATA disks.
 const FIRST_CDROM: u8 = MAX_VM_SATA_DISKS as u8;
-/// How long a guest may take to say its addresses. A later report has them.
+/// Timeout for a guest to report its network addresses. Addresses that arrive too late appear in a later
+/// `ProcessReport`.
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a disk may take to grow under its guest.
+/// Timeout for resizing a disk of a running guest.
 const GROW_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between attempts to use a folder that cannot be used.
+/// Delay between attempts to open an unusable VM directory.
 const DIRECTORY_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// The virtual machines of this host.
+/// The agent's state for the VMs on this host.
 #[derive(Default)]
 pub struct LocalVms {
-    /// None before the host was looked at.
+    /// The QEMU processes. Unset until the daemon has scanned the host for running VMs at startup.
     processes: OnceLock<Arc<Processes>>,
-    /// Processes with something under way.
+    /// IDs of the processes with an action in progress.
     busy: Mutex<BTreeSet<u64>>,
-    /// When guests were asked to shut down.
+    /// Time of the last shutdown or pause request, by process ID.
     last_request: Mutex<BTreeMap<u64, Instant>>,
-    /// The sizes of their disks that processes know.
+    /// The disk sizes last sent to each QEMU process, as `(slot, bytes)` by process ID.
     sizes: Mutex<BTreeMap<u64, Vec<(u8, u64)>>>,
-    /// Machines that may have been started elsewhere.
+    /// Tracker of the local VMs that another host may restart because this host is cut off.
     isolated: isolation::IsolationTracker,
-    /// This node's tasks that are under way, and how far they are.
+    /// Progress of this node's running tasks, by task ID.
     pub(super) progress: Mutex<BTreeMap<u64, Option<Progress>>>,
-    /// Something has changed that no map tells.
+    /// Signal that wakes the VM agent after local changes that do not appear in the cluster map.
     changed: Notify,
-    /// What lets the file systems of guests go on again, by their processes.
+    /// Timers that thaw frozen guest file systems, by process ID.
     thaws: Mutex<BTreeMap<u64, AbortHandle>>,
-    /// The bridges of this host; None before it was looked at.
+    /// The bridges on this host. `None` before the first scan.
     bridges: Mutex<Option<BridgeStatus>>,
 }
 
 impl LocalVms {
-    /// A process of this host.
     pub fn process(&self, process: ProcessId) -> Option<Arc<Process>> {
         self.processes.get()?.get(process.0)
     }
 
-    /// Every process of this host. None before it was looked at.
+    /// Returns all VM processes on this host, or `None` until the daemon has scanned for them at startup.
     pub fn all(&self) -> Option<Vec<Arc<Process>>> {
         self.processes.get().map(|processes| processes.all())
     }
 
-    /// Takes note of the bridges that this host has.
+    /// Stores the host's bridges, and wakes the agent if they changed.
     fn set_bridges(&self, found: BridgeStatus) {
         let mut known = self.bridges.lock().unwrap_or_else(|e| e.into_inner());
         if known.as_ref() != Some(&found) {
@@ -99,7 +104,8 @@ impl LocalVms {
         }
     }
 
-    /// Whether a guest is to be asked to shut down now; it is taken note of.
+    /// Rate-limits shutdown and pause requests. Returns true at most once per `REQUEST_RETRY_INTERVAL` for
+    /// each process.
     fn may_send_request(&self, process: u64) -> bool {
         let mut asked = self.last_request.lock().unwrap_or_else(|e| e.into_inner());
         asked.retain(|_, at| at.elapsed() < REQUEST_RETRY_INTERVAL);
@@ -108,7 +114,7 @@ impl LocalVms {
         is_due
     }
 
-    /// Takes note that a task of this node begins. False: it did before.
+    /// Marks a task as running. Returns false if it is already running.
     fn begin_task(&self, task: TaskId) -> bool {
         let mut under_way = self.progress.lock().unwrap_or_else(|e| e.into_inner());
         let is_new = !under_way.contains_key(&task.0);
@@ -116,17 +122,18 @@ impl LocalVms {
         is_new
     }
 
-    /// How far a task of this node is.
+    /// Updates the progress of one of this node's tasks.
     pub(super) fn set_progress(&self, task: TaskId, progress: Progress) {
         self.progress.lock().unwrap_or_else(|e| e.into_inner()).insert(task.0, Some(progress));
     }
 
-    /// What every process does.
+    /// Returns the state and guest addresses of every process.
     pub(super) async fn report(&self) -> Vec<ProcessReport> {
         let report = async |process: Arc<Process>| {
             let state = ProcessState::from_life(&process.state().borrow());
             let number = process.launch().process;
-            // An answer that comes too late is there for the next one who asks.
+            // Spawn the query so that it outlives the timeout. A late reply is then available for the next
+            // report.
             let said = tokio::spawn(async move { process.addresses().await });
             let said = timeout(ADDRESS_TIMEOUT, said).await.ok().and_then(Result::ok);
             ProcessReport { process: number, state, interfaces: said.unwrap_or_default() }
@@ -135,22 +142,22 @@ impl LocalVms {
     }
 }
 
-/// What a node says of a process.
+/// A node's report about one VM process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessReport {
     pub(super) process: u64,
     pub(super) state: ProcessState,
-    /// The addresses of its guest, as that says.
+    /// The network addresses that the guest reports.
     #[serde(default)]
     pub(super) interfaces: Vec<GuestInterface>,
 }
 
-/// What a process does.
+/// The run state of a VM process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ProcessState {
     Starting,
     Running,
-    /// And why.
+    /// Paused for the given reason.
     Paused(String),
     Ending,
 }
@@ -177,23 +184,24 @@ impl ProcessState {
     }
 }
 
-/// Keeps this host's processes in line with the map.
+/// Reconciles this host's VM processes with the cluster map until the node stops.
 pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let host = tokio::task::spawn_blocking(Hypervisor::detect).await?;
     let resets = boots::record_start(&shared);
     let processes = loop {
         match find_processes(&shared, &host).await {
             Ok(processes) => break processes,
-            // Storage goes on without machines.
+            // Retry instead of stopping the daemon, because the node can serve storage without running VMs.
             Err(error) => {
                 tracing::error!(%error, "the folder of virtual machines cannot be used; this host runs none");
                 tokio::time::sleep(DIRECTORY_RETRY_DELAY).await;
             }
         }
     };
-    // Nobody else sets it.
+    // Only this task sets the value, so the call cannot fail.
     let _ = shared.vms.processes.set(processes.clone());
-    // An older map may give this node what runs elsewhere by now.
+    // Wait for the latest map before starting any VM. A stale map may assign this node a VM that already runs
+    // elsewhere.
     shared.wait_for_newest_map().await;
     let mut maps = shared.control.map();
     loop {
@@ -217,7 +225,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Opens the folder of the processes, and finds those of an earlier daemon.
+/// Opens the VM directory and adopts the processes that an earlier daemon started.
 async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Result<Arc<Processes>> {
     let processes = Arc::new(Processes::open(shared.dir.vms(), host.clone())?);
     for process in processes.adopt().await? {
@@ -227,7 +235,8 @@ async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Res
     Ok(processes)
 }
 
-/// What this host has for virtual machines. Before its bridges were looked at they are as control knows them.
+/// Returns this host's capabilities for running VMs. Before the first bridge scan, the bridges are taken from
+/// the map.
 fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &ClusterMap) -> Facts {
     let bridges = shared.vms.bridges.lock().unwrap_or_else(|e| e.into_inner()).clone();
     let BridgeStatus { bridges, missing } = bridges.unwrap_or_else(|| {
@@ -243,54 +252,58 @@ fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &C
             .unavailable_reason()
             .or_else(|| boots::quarantine_reason(resets, unix_seconds().0))
             .unwrap_or_default(),
-        // An earlier build does not know it, and has to come to the same map.
+        // Leave this field empty until the map's format shows that all nodes support it. Older versions do
+        // not know the field, and all nodes must compute the same map.
         processor: if map.format >= Format::MIGRATION { host.processor.clone() } else { String::new() },
         bridges,
         bridge_errors: missing,
-        // The same.
+        // Report UEFI only once the map's format shows that all nodes know this field, so that they all
+        // compute the same map.
         uefi: host.uefi && map.format >= Format::DEVICES,
     }
 }
 
-/// What a process of this host is for its machine.
+/// The role of a local process for its VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ProcessRole {
-    /// It has the machine's disks and its guest.
+    /// The process holds the VM's disks and runs the guest.
     Active,
-    /// It has the disks, and the last of the guest's memory is on its way to it.
+    /// Migration target after the switchover. The process has taken over the VM's disks and is receiving the
+    /// rest of the guest's memory.
     Loading,
-    /// The machine moves to it.
+    /// Migration target that has not taken over the VM's disks yet.
     Incoming,
-    /// The machine has moved away from it, and may come back yet.
+    /// Migration source that has handed the VM's disks over to the target. The VM may still fall back to this
+    /// process.
     Outgoing,
 }
 
-/// What is to be done with a process.
+/// The next action for a process.
 enum Action {
     Start(Box<Launch>),
     ShutDown(Arc<Process>),
     Stop(Arc<Process>),
-    /// A disk has grown: these are the sizes of all, by their places.
+    /// Updates the guest's disk sizes. Lists all disks as `(slot, bytes)`.
     Grow(Arc<Process>, Vec<(u8, u64)>),
-    /// A device comes or goes.
+    /// Attaches or detaches a device.
     ChangeDevice(Arc<Process>, DeviceChange),
-    /// Control has to hear that a guest has let a device go.
+    /// Reports to the control plane that the guest has released a device.
     ReportDeviceDetached(VmDevice),
-    /// Its machine may have been started elsewhere.
+    /// Pauses the guest, because another host may have restarted the VM.
     Pause(Arc<Process>),
-    /// A guest stands still for no reason any more.
+    /// Resumes a guest that no longer needs to be paused.
     Resume(Arc<Process>),
-    /// Control has to hear that a guest has come.
+    /// Reports to the control plane that a migration target has received all of the guest's memory.
     ReportLoaded,
-    /// Control has to hear that it ended.
+    /// Reports to the control plane that the process has exited.
     ReportExit(Arc<Process>),
-    /// Control has to hear that there is none.
+    /// Reports to the control plane that the process does not exist.
     ReportMissing,
-    /// It ended, and nobody has to hear of it.
+    /// Cleans up an exited process that needs no report.
     Forget,
 }
 
-/// The processes that the map gives a host, with their machines.
+/// Returns the processes that the map assigns to `node`, with their roles and VMs.
 fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<u64, (ProcessRole, &Vm)> {
     let mut given = BTreeMap::new();
     for vm in map.vms.values() {
@@ -310,7 +323,7 @@ fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<u64, (ProcessR
     given
 }
 
-/// What is to be done with a process that there is. None: nothing.
+/// Returns the next lifecycle action for an existing process, if any.
 fn lifecycle_action(
     process: Arc<Process>,
     given: Option<(ProcessRole, &Vm)>,
@@ -320,10 +333,12 @@ fn lifecycle_action(
     let life = process.state().borrow().clone();
     let has_ended = life.exit_reason().is_some();
     let Some((role, vm)) = given else {
-        // Another process has its machine's disks, or the machine is deleted.
+        // Stop and clean up a process that the map no longer assigns to this node. Either another process has
+        // taken over the VM's disks, or the VM was deleted.
         return Some(if has_ended { Action::Forget } else { Action::Stop(process) });
     };
-    // Only we let a guest stand still without a word from its disks: for a migration, or as its host was cut off.
+    // Match only pauses that Holdfast caused, for a migration or an isolated host. Pauses due to I/O errors
+    // do not count.
     let stands_still = matches!(life, Lifecycle::Paused(PauseReason::ByUs | PauseReason::Outgoing));
     let is_cut_off = cut_off.contains(&vm.id);
     match (vm.wanted, role) {
@@ -339,7 +354,7 @@ fn lifecycle_action(
     }
 }
 
-/// What is to be done so that a guest has the devices that its machine has by now, in their sizes.
+/// Returns the next action that makes a running guest's devices and disk sizes match the VM definition.
 fn device_action(
     shared: &Shared,
     map: &ClusterMap,
@@ -386,7 +401,8 @@ fn reconcile(shared: &Arc<Shared>, processes: &Arc<Processes>, map: &ClusterMap)
             ProcessRole::Active | ProcessRole::Incoming => {
                 Action::Start(Box::new(launch(shared, map, vm, role)))
             }
-            // Its guest was here, and nowhere else.
+            // Report a process that vanished during a migration instead of starting it again. A new process
+            // would lack the guest's memory.
             ProcessRole::Loading | ProcessRole::Outgoing => Action::ReportMissing,
         };
         all.push((number, Some(vm.id), next));
@@ -436,7 +452,8 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
             for (disk, (_, size)) in launch.disks.iter().filter_map(|disk| Some((disk, size(disk)?))) {
                 match timeout(GROW_TIMEOUT, process.grow(disk, *size)).await {
                     Ok(Ok(())) => {}
-                    // It is tried again: its disks may not answer.
+                    // The resize timed out, perhaps because the disks are unresponsive. The next
+                    // reconciliation retries.
                     Err(_) => return,
                     Ok(Err(error)) => {
                         let vm = &launch.name;
@@ -454,15 +471,18 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
         }
         Action::Pause(process) => {
             shared.events.vm_paused(&process.launch().name);
-            // Its disks owe it answers, and QEMU waits for them. The guest stands still by then.
+            // QEMU waits for outstanding disk I/O before it replies. The guest is already paused by then, so
+            // ignore the timeout.
             let _ = timeout(RECONCILE_INTERVAL, process.pause()).await;
         }
         Action::Resume(process) => {
-            // By the map that this node has so far another host may not have started it yet.
+            // Resume only if the latest map still assigns the VM to this process. The local map may not show
+            // yet that another host has restarted the VM.
             let map = shared.wait_for_newest_map().await;
             let run = vm.and_then(|vm| map.vms.get(&vm)?.run);
             if run.is_some_and(|run| run.process.0 == number) {
-                // One that has to wait for its disks is told again.
+                // `cancel_migration` also resumes a paused guest. If it times out because QEMU is waiting for
+                // its disks, the next reconciliation retries.
                 let _ = timeout(RECONCILE_INTERVAL, process.cancel_migration()).await;
             }
         }
@@ -492,9 +512,12 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
     }
 }
 
-/// Whether this host goes down. Then it comes back once control starts nothing here any more: a machine that ended with its host
-/// would be given to that very host again before. So another host goes on with it while this daemon stops; where there is none,
-/// the next daemon tells what ended.
+/// Returns true if this host is shutting down. In that case, first waits until the control plane stops
+/// placing VMs here.
+///
+/// Call this before reporting a VM's exit. Otherwise a VM that the host's shutdown terminated would be
+/// assigned to the same host again. If there is no other host, the wait lasts until the daemon exits, and the
+/// VM's exit is reported after the next start.
 async fn wait_if_host_shutting_down(shared: &Shared) -> bool {
     let mut maps = shared.control.map();
     let is_up = |map: &ClusterMap| map.nodes.get(&shared.node).is_some_and(|n| n.state == NodeState::Up);
@@ -513,7 +536,7 @@ async fn forget(shared: &Shared, processes: &Processes, number: u64) {
     }
 }
 
-/// Tells control that a process has ended. False: it did not hear.
+/// Reports a process exit to the control plane. Returns false if the report is rejected.
 async fn report_exit(
     shared: &Shared,
     vm: Option<VmId>,
@@ -523,7 +546,8 @@ async fn report_exit(
     why: String,
 ) -> bool {
     let Some(vm) = vm else { return true };
-    // Of the other process of a migration its task tells.
+    // Log the exit only if this process ran the guest. A migrating VM has a second process, whose failure the
+    // migration task reports.
     let run = shared.map().vms.get(&vm).and_then(|vm| vm.run);
     if run.is_some_and(|run| run.process.0 == process && !run.loading_memory) {
         let pid = shared.vms.process(ProcessId(process)).and_then(|process| process.pid());
@@ -533,7 +557,8 @@ async fn report_exit(
     let command = Command::VmEnded { vm, process: ProcessId(process), ended: ended.into() };
     match shared.propose_until_done(command).await {
         Ok(_) => {
-            // By the map that this node has so far the process would be started again.
+            // Wait until the local map shows the exit. With a stale map, the agent would start the process
+            // again.
             shared.wait_for_newest_map().await;
             true
         }
@@ -544,7 +569,7 @@ async fn report_exit(
     }
 }
 
-/// Looks at everything anew whenever a process changes its state.
+/// Wakes the agent whenever the process changes its state.
 fn watch_process(shared: &Arc<Shared>, process: &Arc<Process>) {
     let (shared, mut state) = (Arc::downgrade(shared), process.state());
     tokio::spawn(async move {
@@ -555,7 +580,8 @@ fn watch_process(shared: &Arc<Shared>, process: &Arc<Process>) {
     });
 }
 
-/// What is booted from, one device after the other. None: the disks in their order, the CD-ROMs last.
+/// Expands the boot order to individual devices. An empty result means the default: disks in order, then
+/// CD-ROMs.
 fn boot_order(from: &[BootFrom], disks: &[LaunchDisk], interfaces: usize) -> Vec<Boot> {
     let disks = |cdrom| (0..disks.len()).filter(move |n| disks[*n].cdrom == cdrom).map(Boot::Disk);
     let devices = |from: &BootFrom| match from {
@@ -566,24 +592,29 @@ fn boot_order(from: &[BootFrom], disks: &[LaunchDisk], interfaces: usize) -> Vec
     from.iter().flat_map(devices).collect()
 }
 
-/// What a machine's process is started with.
+/// Builds the launch configuration for a VM's process.
 fn launch(shared: &Shared, map: &ClusterMap, vm: &Vm, role: ProcessRole) -> Launch {
     let comes = vm.migration.filter(|_| role == ProcessRole::Incoming).map(|moving| moving.process);
-    // A generation is the process's own number where it starts a guest. One that comes brings its memory, and what is in that.
+    // Use the ID of the migration's target process if the guest is migrating here. A booting guest also
+    // receives the process ID as `Launch::generation`. A migrating guest keeps the generation that it already
+    // has in memory.
     let process = comes.or(vm.run.map(|run| run.process)).unwrap_or_default().0;
     let volume = |id| map.volumes.get(&id).map(|v| v.name.clone()).unwrap_or_default();
-    // What is to go has been taken out by whoever starts a guest; one that moves still has it.
+    // Omit devices that are being detached, unless this process is a migration target. The migrating guest
+    // still has them.
     let stays = |leaves: bool| !leaves || role == ProcessRole::Incoming;
     let disk = |(position, disk): (usize, &Growing<VmDisk>)| LaunchDisk {
         slot: slot(disk.place, position),
         export: format!("{}@{}.{process}", volume(disk.volume), vm.name),
         serial: format!("vol{}", disk.volume),
         read_only: disk.read_only,
-        // The kernels of cloud images have no drivers for CD-ROMs: their seed is a disk.
+        // Attach even the cloud-init seed as a disk, because the kernels of cloud images have no CD-ROM
+        // drivers.
         cdrom: false,
         sata: disk.sata,
     };
-    // An image is nobody's: whoever comes without a name may read it.
+    // A CD-ROM image belongs to no VM, so its NBD export name lacks the `@vm.process` suffix that VM disks
+    // have.
     let cdrom = |(position, image): (usize, &String)| LaunchDisk {
         slot: FIRST_CDROM + position as u8,
         export: map.images.get(image).map(|image| volume(image.volume)).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Networks of virtual machines: what the API can be asked about them, and the task that keeps their bridges on this host.
+//! API handlers for VM networks, and the task that maintains their bridges on this host.
 
 use super::view;
 use crate::control::api::NodeBackend;
@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Bridges are looked at again so often: an administrator, or what manages the host's network, may have taken one away.
+/// Interval between bridge checks. An administrator or the host's network manager may have removed a bridge.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Keeps the bridges on this host, and takes note of which there are.
+/// Keeps this host's bridges in sync with the cluster map, and reports them to the VM agent.
 pub async fn maintain_bridges(shared: Arc<Shared>) -> anyhow::Result<()> {
-    // An older map may have networks that were deleted.
+    // Wait for the latest map, so that no bridges are created for deleted networks.
     shared.wait_for_newest_map().await;
     let mut maps = shared.control.map();
     loop {
@@ -56,7 +56,7 @@ async fn apply_networks(shared: &Shared, map: &ClusterMap) -> std::io::Result<Br
     Ok(found)
 }
 
-/// What control is told of a network that somebody asks for.
+/// Validates a request for a new network and builds the control plane command.
 fn command(request: AddNetwork) -> Result<Command, ApiError> {
     let AddNetwork { name, bridge, uplink, vlan } = request;
     let invalid = |what: &str, next: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(next));

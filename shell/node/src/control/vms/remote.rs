@@ -1,5 +1,7 @@
-//! Connections between nodes that belong to one process of a virtual machine. Each begins with the process's number; one byte says that it is
-//! there, and what follows is between the two ends.
+//! Connections from one node to a VM process on another node.
+//!
+//! The client sends the process ID, and the server replies with one byte if the process exists. All further
+//! bytes are passed through unchanged.
 
 use crate::control::Shared;
 use holdfast_net::{ConnectError, NodeStream, Purpose, dial};
@@ -7,7 +9,8 @@ use holdfast_types::{NodeId, ProcessId};
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
 
-/// A connection with a process of another node. None: that node has no such process now, and hung up.
+/// Connects to a process on another node. Returns `None` if that node hangs up because it has no such
+/// process.
 pub(super) async fn connect(
     shared: &Shared,
     (node, address): (NodeId, SocketAddr),
@@ -23,7 +26,8 @@ pub(super) async fn connect(
     Ok(begun.await.is_ok().then_some(stream))
 }
 
-/// Says that the process is there, and carries what it and the other node have for each other, until either ends.
+/// Sends the client one byte to confirm that the requested VM process exists. Then copies data in both
+/// directions until the connection ends.
 pub(super) async fn proxy(mut stream: NodeStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.write_u8(1).await.is_ok() && stream.flush().await.is_ok() {
         let _ = copy_bidirectional(&mut stream, &mut process).await;

@@ -1,4 +1,4 @@
-//! Tasks, and what carries them out.
+//! Executes long-running tasks and provides their API handlers.
 
 use super::{images, migration, view};
 use crate::control::api::{NodeBackend, unexpected_result};
@@ -15,28 +15,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest that somebody may wait for a task's end with one request.
+/// Maximum time that one request may wait for a task to finish.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 pub(in crate::control) fn progress(reports: &[NodeReport]) -> BTreeMap<u64, Progress> {
     reports.iter().flat_map(|report| &report.tasks).map(|(task, progress)| (*task, *progress)).collect()
 }
 
-/// Numbers in the order of text.
+/// Pads an ID with zeros, so that text order matches numeric order.
 fn key(id: u64) -> String {
     format!("{id:020}")
 }
 
 impl NodeBackend {
-    /// A task for this run of this node's daemon.
+    /// Builds a task that is assigned to this node's current daemon incarnation.
     pub(in crate::control) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
         let run = map.nodes.get(&self.0.node).map(|n| n.incarnation).unwrap_or_default();
-        // An earlier build, which does not know the field, has to come to the same map.
+        // Leave `who` empty until the map's format shows that all nodes support it. Older versions do not
+        // know the field, and all nodes must compute the same map.
         let who = if map.format >= Format::ACCESS { self.caller().who.clone() } else { String::new() };
         NewTask { what, node: self.0.node, run, who, ..NewTask::default() }
     }
 
-    /// A task that has just begun.
+    /// Returns the API representation of a task that was just created.
     pub(in crate::control) async fn show_new_task(&self, id: TaskId) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         map.tasks.get(&id).map(|task| view::task(task, None)).ok_or_else(unexpected_result)
@@ -46,7 +47,7 @@ impl NodeBackend {
         let limit = Duration::from_millis(wait.wait_ms).min(MAX_WAIT);
         let mut maps = self.0.control.map();
         let ended = maps.wait_for(|map| map.tasks.get(&TaskId(id)).is_none_or(|task| task.ended.is_some()));
-        // Whoever asks for no wait gets what is so now.
+        // On timeout, including a zero wait, return the task's current state.
         let _ = timeout(limit, ended).await;
         let map = self.newest_map().await;
         let task = map.tasks.get(&TaskId(id)).ok_or_else(|| ApiError::not_found("task", &id.to_string()))?;
@@ -58,7 +59,7 @@ impl NodeBackend {
     }
 }
 
-/// Begins the tasks that the map has for this run of the daemon, each once.
+/// Starts each task that the map assigns to this daemon incarnation, exactly once.
 pub(super) fn start_assigned(shared: &Arc<Shared>, map: &Arc<ClusterMap>) {
     let run = map.nodes.get(&shared.node).map(|n| n.incarnation);
     let is_mine = |task: &&Growing<holdfast_cluster::Task>| {
@@ -90,7 +91,8 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
     if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(%error, task = task.0, "control does not take that a task has ended");
     }
-    // By the map that this node has so far it would be begun again.
+    // Wait until the local map shows that the task has ended. With a stale map, `start_assigned` would start
+    // it again.
     shared.wait_for_newest_map().await;
     shared.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
 }

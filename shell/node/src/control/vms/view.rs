@@ -1,4 +1,5 @@
-//! Virtual machines, images, networks and tasks as the API shows them: made from the map, and from what the nodes say of their processes.
+//! Builds the API representation of VMs, images, networks and tasks from the cluster map and the nodes'
+//! process reports.
 
 use super::{ProcessReport, ProcessState};
 use holdfast_api::images::Image;
@@ -16,10 +17,9 @@ use holdfast_types::{Growing, NodeId};
 use holdfast_vm::mac_text;
 use std::collections::BTreeMap;
 
-/// What nodes said of their processes; None: the node did not answer.
+/// Process reports by node. `None` means that the node did not reply.
 pub(crate) type Reports = BTreeMap<NodeId, Option<Vec<ProcessReport>>>;
 
-/// One virtual machine.
 pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports, clock: UnixSeconds) -> Vm {
     let (state, reason) = state(map, vm, reports, clock);
     let disk = |disk: &holdfast_cluster::VmDisk| {
@@ -83,12 +83,12 @@ pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports,
     }
 }
 
-/// What tells a machine from the one that it was before somebody changed it.
+/// Returns a revision string that changes whenever the VM's settings change.
 pub(crate) fn revision(vm: &holdfast_cluster::Vm) -> String {
     crate::control::view::revision(&(&*vm.definition, &vm.next, vm.priority, vm.pinned))
 }
 
-/// What a machine's guest said of its interfaces.
+/// Returns the interfaces that the VM's guest has reported.
 fn guest_interfaces<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> &'a [GuestInterface] {
     let reported = vm.run.and_then(|run| Some((run.process.0, reports.get(&run.node)?.as_ref()?)));
     let process = reported.and_then(|(number, all)| all.iter().find(|process| process.process == number));
@@ -109,7 +109,7 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
     }
 }
 
-/// What is booted from, also where nobody said.
+/// Returns the boot order, or the default order if none is configured.
 fn boot(from: &[BootFrom]) -> Vec<BootDevice> {
     let device = |from: &BootFrom| match from {
         BootFrom::Disk => BootDevice::Disk,
@@ -166,7 +166,6 @@ fn state(
     }
 }
 
-/// One image.
 pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
     let volume = map.volumes.get(&image.volume);
     Image {
@@ -180,7 +179,6 @@ pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image 
     }
 }
 
-/// One network.
 pub(crate) fn network(map: &ClusterMap, network: &holdfast_cluster::Network) -> Network {
     let hosts = || map.hosts.iter().map(|(node, host)| (node.0, host.lacks_bridge(&network.bridge)));
     let missing = hosts().filter_map(|(node, reason)| Some(MissingBridge { node, reason: reason? }));
@@ -199,7 +197,6 @@ pub(crate) fn network(map: &ClusterMap, network: &holdfast_cluster::Network) -> 
     }
 }
 
-/// One task.
 pub(crate) fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
     let state = match (task.ended, task.error.is_empty()) {
         (None, _) => TaskState::Running,
