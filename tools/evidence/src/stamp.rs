@@ -47,7 +47,7 @@ pub(crate) fn digits(text: &[u8]) -> (u32, usize) {
 #[inline]
 fn two_digits(text: &[u8], at: usize) -> Option<u8> {
     let (a, b) = (text[at].wrapping_sub(b'0'), text[at + 1].wrapping_sub(b'0'));
-    (a <= 9 && b <= 9).then_some(a * 10 + b)
+    (a <= 9 && b <= 9).then(|| a * 10 + b)
 }
 
 /// Parses `hh:mm:ss` with an optional fraction after `.` or `,`. Returns hour, minute, second, microsecond
@@ -260,6 +260,7 @@ mod tests {
             "2026-11-24 20:33:01.123000 Some(0) None 24"
         );
         assert_eq!(shown(iso(b"2026-13-24T20:33:01Z aaaaaaaa")), "none");
+        assert_eq!(shown(iso(b"2026-xx-24T20:33:01Z aaaaaaaa")), "none");
     }
 
     #[test]
