@@ -30,31 +30,35 @@ as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi; }
 
 usage() {
     cat <<'USAGE'
-usage: ./x VERB [options]
+usage: ./x COMMAND [options]
 
-  up       build, start a cluster of real daemons on 127.0.0.1, .2, .3, show its state until Ctrl-C
-             --nodes N   how many, 1 to 7 (3)          --size S   of each node's disk, as 6G, at least 1G (6G)
-             --detach    return once it is up
-  status   show the cluster's state, and which daemons live
-  kill N   cut node N's power: its daemon and its virtual machines are gone at once
-             --daemon    only the daemon, which is started again at once, as systemd does
-  start N  start node N again
-  down     stop everything, keep the data              clean      stop and remove the data
-  test     lint, then every test there is              lint       format, clippy, dependencies, habits of the tree
-  bench    measure against the raw disk (--help says more)
-  bench diagnose [MIB]    lines a second and memory of holdfast diagnose, beside grep, zgrep and lnav (1024);
-                          over 2048, as gz only: 10240 needs 1.7 GB free and takes some minutes
-  diagnose-score          holdfast diagnose on generated incidents, and on logs that strangers published
-  package  build a Debian package, target/package/holdfast_VERSION_ARCHITECTURE.deb
-             --test      then install, use, upgrade and remove it on a clean Debian 12 and 13, in containers
-  stalls   how long requests wait when a host, a disk or a network fails, beside the goals
-  disasters  what becomes of virtual machines when hosts, disks and networks fail, as a table; takes a quarter of an hour
-  alarms   what is told of real faults, and when; takes some minutes
-  console  how the web console keeps its rules, in a real browser with 1,000 volumes; needs Node
-  sim      the simulator's tests, with all of their seeds                                   help       this
-  upgrade PROGRAM         hosts go one by one from that daemon, of an earlier version, to this tree's, under a writer
+Demo cluster:
+  up               build and start a cluster on 127.0.0.1, .2 and .3, and show its status until Ctrl-C
+    --nodes N        number of nodes, 1 to 7 (default: 3)
+    --size S         size of each node's disk, at least 1G (default: 6G)
+    --detach         return when the cluster is up
+  status           show the cluster's status and which daemons are running
+  kill N           simulate a power cut: kill node N's daemon and VMs
+    --daemon         kill only the daemon and restart it, as systemd would
+  start N          start node N again
+  down, clean      stop the cluster; clean also deletes its data
+  These commands accept --dir D, the cluster's directory (default: ./.holdfast).
 
-  --dir D goes with up, status, kill, start, down, clean: where the cluster lies (./.holdfast)
+Development:
+  test             check formatting, clippy and project conventions, then run the tests
+  lint             check formatting, clippy, project conventions and dependencies
+  sim              run the simulator's tests with all seeds
+  stalls           measure I/O stalls after host, disk and network failures, and check them against the goals
+  disasters        test how VMs survive host, disk and network failures (about 15 minutes)
+  alarms           test which notifications real faults cause, and when (several minutes)
+  console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
+  upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
+  bench            compare performance with the raw disk (see ./x bench --help)
+  bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);
+                   above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes
+  diagnose-score   score holdfast diagnose on generated incidents and published logs
+  package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
+    --test           then install, use, upgrade and remove it in clean Debian 12 and 13 containers
 USAGE
 }
 
@@ -66,14 +70,14 @@ parse_cluster_arguments() {
     shift 2
     while [ $# -gt 0 ]; do
         case $1 in
-        --dir) [ $# -ge 2 ] && [ -n "$2" ] || bad "--dir needs a folder"; dir=$(cd "$called_from" && realpath -m -- "$2"); shift ;;
+        --dir) [ $# -ge 2 ] && [ -n "$2" ] || bad "--dir needs a directory"; dir=$(cd "$called_from" && realpath -m -- "$2"); shift ;;
         --nodes | --size)
-            [ "$verb" = up ] || bad "$1 goes with up only"
+            [ "$verb" = up ] || bad "$1 applies only to up"
             [ $# -ge 2 ] || bad "$1 needs a value"
             if [ "$1" = --nodes ]; then nodes=$2; else size=$2; fi
             shift ;;
-        --detach) [ "$verb" = up ] || bad "--detach goes with up only"; detach=yes ;;
-        --daemon) [ "$verb" = kill ] || bad "--daemon goes with kill only"; only_daemon=yes ;;
+        --detach) [ "$verb" = up ] || bad "--detach applies only to up"; detach=yes ;;
+        --daemon) [ "$verb" = kill ] || bad "--daemon applies only to kill"; only_daemon=yes ;;
         -h | --help) usage; exit 0 ;;
         -*) bad "$verb has no option $1; ./x help lists them" ;;
         *) [ "$wanted" = node ] && [ -z "$node" ] || bad "$verb does not take '$1'; ./x help shows what it takes"; node=$1 ;;
@@ -81,14 +85,14 @@ parse_cluster_arguments() {
         shift
     done
     case $dir in /*) ;; *) dir=$root/$dir ;; esac
-    case $dir in *[[:space:]]*) bad "a folder with a blank in its name cannot hold the cluster: $dir" ;; esac
+    case $dir in *[[:space:]]*) bad "the cluster's path must not contain spaces: $dir" ;; esac
     if [ -n "$nodes" ]; then
         [[ $nodes =~ ^[1-9][0-9]?$ ]] && [ "$nodes" -le $MAX_NODES ] || bad "--nodes takes 1 to $MAX_NODES, not '$nodes'"
     fi
     if [ -n "$size" ]; then
         size=${size%iB} size=${size%B}
-        [[ $size =~ ^[1-9][0-9]{0,5}[MGT]$ ]] || bad "--size takes a number and M, G or T, as 6G, not '$size'"
-        [ "$(bytes "$size")" -ge "$(bytes 1024M)" ] || bad "--size is at least 1G, not $size"
+        [[ $size =~ ^[1-9][0-9]{0,5}[MGT]$ ]] || bad "--size takes a number and M, G or T, such as 6G, not '$size'"
+        [ "$(bytes "$size")" -ge "$(bytes 1024M)" ] || bad "--size must be at least 1G, not $size"
     fi
     if [ "$wanted" = node ]; then
         [[ $node =~ ^[1-9]$ ]] || bad "$verb takes a node's number, as in ./x $verb 2"
@@ -105,7 +109,7 @@ human() { awk -v b="$1" 'BEGIN { if (b >= 2^30) printf "%.1f GiB", b / 2^30; els
 # ---- dependencies ----------------------------------------------------------------------------------------
 
 install_packages() {
-    command -v dpkg-query >/dev/null || fail "this is not Debian or Ubuntu; install by hand what corresponds to: $*"
+    command -v dpkg-query >/dev/null || fail "this is not Debian or Ubuntu; install the equivalent of these packages: $*"
     # Install twice: qemu-system-x86 removes a qemu-utils of another version, and apt refuses to install both at once.
     install_missing "$@"
     install_missing "$@"
@@ -150,7 +154,7 @@ install_toolchain() {
 target_dir() { local t=${CARGO_TARGET_DIR:-$root/target}; case $t in /*) echo "$t" ;; *) echo "$root/$t" ;; esac; }
 # Prints the daemon's path: HOLDFAST_BIN if the tests set it, otherwise the release build.
 binary() { echo "${HOLDFAST_BIN:-$(target_dir)/release/holdfast}"; }
-build_failed() { fail "the build failed; what cargo said is above"; }
+build_failed() { fail "the build failed; see the output above"; }
 build_binary() { [ -n "${HOLDFAST_BIN:-}" ] || cargo build --release --locked -q -p holdfast || build_failed; }
 
 # ---- one node --------------------------------------------------------------------------------------------
@@ -173,7 +177,7 @@ start_daemon() {
     local n=$1 d port; d=$(node_dir "$1")
     daemon_pid "$n" >/dev/null && return 0
     for port in $PORTS; do
-        port_in_use "127.0.0.$n" "$port" && fail "127.0.0.$n:$port is in use by another process (another cluster? ./x down --dir ITS_FOLDER)"
+        port_in_use "127.0.0.$n" "$port" && fail "127.0.0.$n:$port is in use by another process (another cluster? ./x down --dir DIR)"
     done
     setsid "$(binary)" node run --dir "$d" >>"$d/daemon.log" 2>&1 </dev/null &
     echo $! >"$d/daemon.pid"
@@ -228,12 +232,12 @@ answering_node() { local n; for n in $(node_numbers); do holdfast "$n" status --
 
 claim_dir() {
     if [ -e "$dir" ] && [ ! -e "$dir/$MARKER" ]; then
-        [ -d "$dir" ] && [ -z "$(ls -A "$dir")" ] || bad "$dir is not a cluster of ./x and not empty; give another --dir"
+        [ -d "$dir" ] && [ -z "$(ls -A "$dir")" ] || bad "$dir is not empty and holds no demo cluster; choose another --dir"
     fi
     mkdir -p "$dir" 2>/dev/null && touch "$dir/$MARKER" 2>/dev/null || fail "cannot write to $dir"
 }
 
-require_ours() { [ -e "$dir/$MARKER" ] || bad "no cluster of ./x in $dir; ./x up starts one"; }
+require_ours() { [ -e "$dir/$MARKER" ] || bad "no demo cluster in $dir; ./x up starts one"; }
 
 check_room() {
     local fresh=$1 each free
@@ -299,12 +303,12 @@ create_volume() {
     local said deadline=$((SECONDS + READY_SECONDS))
     until said=$(holdfast 1 volume create $VOLUME --size $VOLUME_SIZE --copies "$1" 2>&1 >/dev/null) ||
         [[ $said == *"there is a volume named"* ]]; do
-        [[ $said == *"may have been made or not"* ]] && [ $SECONDS -lt $deadline ] || fail "the volume was not created: $said"
+        [[ $said == *"may or may not have been made"* ]] && [ $SECONDS -lt $deadline ] || fail "the volume was not created: $said"
     done
 }
 
 image_file() { echo "$(target_dir)/images/$IMAGE.img"; }
-make_image() { images/$IMAGE/make.sh "$(target_dir)/images" || fail "the image $IMAGE was not made; what was said is above"; }
+make_image() { images/$IMAGE/make.sh "$(target_dir)/images" || fail "the image $IMAGE could not be built; see the output above"; }
 
 # Retries until the nodes have reported their VM capabilities, shortly after they start.
 add_image() {
@@ -347,16 +351,16 @@ EOT
     if [ "$last" -gt 1 ]; then
         cat <<EOT
 
-Break it, while something writes:
-  ./x kill 2$at     cut node 2's power: its machines start elsewhere         ./x start 2$at    bring it back
+Test a failure while a client writes:
+  ./x kill 2$at     cut node 2's power: its VMs restart elsewhere         ./x start 2$at    bring it back
 EOT
     fi
     cat <<EOT
 
   ./x status$at     ./x down$at  (keeps the data)     ./x clean$at  (removes it)
-  Commands of the cluster itself: $(binary) --dir $(node_dir 1) status
+  Manage the cluster: $(binary) --dir $(node_dir 1) status
 EOT
-    say "" "See it in a browser, which asks once about the cluster's own certificate:"
+    say "" "Open the web console (the browser warns once about the self-signed certificate):"
     holdfast 1 console | sed 's/^/  /'
     say "  Another link: $(binary) --dir $(node_dir 1) console"
     say ""
@@ -383,7 +387,7 @@ watch_status() {
     trap '' INT
     show_status &
     local shows=$!
-    trap 'kill $shows || true; wait $shows || true; printf "\nThe cluster goes on; ./x down stops it.\n"; exit 0' INT
+    trap 'kill $shows || true; wait $shows || true; printf "\nThe cluster keeps running; ./x down stops it.\n"; exit 0' INT
     wait $shows || true
 }
 
@@ -392,7 +396,7 @@ show_status() {
     while kill -0 $$ 2>/dev/null; do # exit together with the parent, even if it is killed
         text=$(status_text)
         [ $lines -eq 0 ] || printf '\033[%dA\033[J' $lines
-        printf '%s\n\nCtrl-C leaves; the cluster goes on.\n' "$text"
+        printf '%s\n\nPress Ctrl-C to exit; the cluster keeps running.\n' "$text"
         lines=$(($(printf '%s\n' "$text" | wc -l) + 2))
         sleep 1
     done
@@ -415,7 +419,7 @@ kill_node() {
     if [ $only_daemon = yes ]; then
         start_daemon "$node"
         wait_ready "$node"
-        say "Node $node's daemon was killed, and runs again."
+        say "Node $node's daemon was killed and restarted."
     else
         say "Node $node is dead."
     fi
@@ -449,7 +453,7 @@ clean() {
     # shellcheck disable=SC2046 # a list of numbers
     kill_vms $(node_numbers)
     rm -rf "$dir"/node[1-9] "${dir:?}/$MARKER"
-    rmdir "$dir" 2>/dev/null || say "What else lies in $dir stays there."
+    rmdir "$dir" 2>/dev/null || say "Other files in $dir were kept."
     say "Removed the cluster in $dir."
 }
 
@@ -472,16 +476,16 @@ lint() {
 WITH_CLIPPY=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
 export CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 
-CLIPPY_FAILED="clippy found something, or the tree does not build; what it said is above"
+CLIPPY_FAILED="clippy found something, or the tree does not build; see the output above"
 
 check_format() {
     say "rustfmt"
-    cargo fmt --all --check || fail "not formatted; cargo fmt --all mends it"
+    cargo fmt --all --check || fail "not formatted; run cargo fmt --all"
 }
 
 check_habits() {
-    say "habits of the tree"
-    cargo test --locked -q --workspace "${WITH_CLIPPY[@]}" --test tidy || fail "a habit of the tree is broken"
+    say "project conventions"
+    cargo test --locked -q --workspace "${WITH_CLIPPY[@]}" --test tidy || fail "a project convention is violated; see the output above"
 }
 
 # Installs cargo-deny if it is missing. An unoptimised build is ready much sooner, and the check takes only a second.
@@ -528,9 +532,9 @@ build_tests() {
     cargo build --workspace --all-targets --locked -q "${WITH_CLIPPY[@]}" || fail "$CLIPPY_FAILED"
     # shellcheck disable=SC2086 # a list of words
     install_packages $VM_PACKAGES
-    say "what the guests boot"
+    say "guest images"
     make_image
-    tests/guest/make.sh "$(target_dir)/guest" || fail "the guests' first file system was not made; what was said is above"
+    tests/guest/make.sh "$(target_dir)/guest" || fail "the guests' initramfs could not be built; see the output above"
     export HOLDFAST_BIN HOLDFAST_RECORD
     HOLDFAST_BIN=$(target_dir)/debug/holdfast
     # Tests record measurements and wrong results in this directory.
@@ -560,7 +564,7 @@ keep_what_failed() {
     if [ -n "$(find "$at" -name '*.log' -print -quit)" ]; then
         mkdir -p "$kept"
         tar -C "$at" --exclude='*.img' --exclude='*.sock' --exclude=lost+found -cf - . | tar -C "$kept" -xf -
-        say "The folders of clusters that failed, without their disks: $kept"
+        say "Directories of failed clusters, without their disks: $kept"
     fi
     while mountpoint -q "$at"; do umount -l "$at"; done
 }
@@ -591,14 +595,14 @@ run_tests() {
     rm -f "$log"
     # A failed build or a crashed runner reports no failed test, so count it as one.
     if [ $failed = 1 ] && [ "$broken" = 0 ]; then broken=1; fi
-    say "" "Figures, taken while other tests ran; ./x stalls takes them one at a time, and judges:"
+    say "" "Measurements taken while other tests ran (./x stalls measures in isolation and enforces the goals):"
     sort -u "$HOLDFAST_RECORD/figures" 2>/dev/null || true
     if [ -s "$HOLDFAST_RECORD/wrong" ]; then
-        say "" "Wrong results, which no later run of the same test makes good:"
+        say "" "Wrong results (these fail the run even if a retry passed):"
         cat "$HOLDFAST_RECORD/wrong"
         [ "$broken" != 0 ] || broken=1
     fi
-    [ -z "$flaky" ] || say "" "Flaky: failed, and passed when run again. Mend them:" "$flaky"
+    [ -z "$flaky" ] || say "" "Flaky tests that passed only on a retry; fix them:" "$flaky"
     say ""
     [ "$skipped" = 0 ] || say "$skipped skipped: marked #[ignore] in the code, each with its reason there"
     say "$passed passed, $broken failed, $skipped skipped, $(printf '%s' "$flaky" | grep -c . || true) flaky"
@@ -614,10 +618,10 @@ stalls() {
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN
     cargo nextest run --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads 1 --retries 0 -p holdfast-tests \
-        -E 'binary(/^(failover|idle|partition|quorum|silent|slow|unwritable)$/)' || say "Some tests failed; their figures may be missing."
-    say "" "Figures:"
+        -E 'binary(/^(failover|idle|partition|quorum|silent|slow|unwritable)$/)' || say "Some tests failed; their measurements may be missing."
+    say "" "Measurements:"
     sort -u "$HOLDFAST_RECORD/figures"
-    ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "what begins with 'over' missed its goal"
+    ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"
 }
 
 # Reports how VMs survive host, disk and network failures, using the release build.
@@ -641,9 +645,9 @@ alarms() {
 
 console() {
     [ $# = 0 ] || bad "console takes no arguments"
-    command -v npm >/dev/null || fail "missing: npm, which has what looks for barriers (axe-core); install Node 18 or later"
+    command -v npm >/dev/null || fail "missing: npm, which installs the accessibility checker (axe-core); install Node 18 or later"
     install_packages $BROWSER
-    (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install what console/package-lock.json names"
+    (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install the packages in console/package-lock.json"
     build_tests
     unset HOLDFAST_BIN
     build_binary
@@ -652,7 +656,7 @@ console() {
 }
 
 upgrade() {
-    [ $# = 1 ] || bad "upgrade takes the program of an earlier version, as in ./x upgrade /usr/bin/holdfast"
+    [ $# = 1 ] || bad "upgrade takes the binary of an earlier version, as in ./x upgrade /usr/bin/holdfast"
     local earlier; earlier=$(cd "$called_from" && realpath -m -- "$1")
     [ -x "$earlier" ] || bad "$earlier is not a program"
     build_tests
@@ -688,7 +692,7 @@ make_package() {
     build_binary
     build_diagnose
     say "Packing"
-    package=$(packaging/build.sh "$(target_dir)") || fail "the package was not made; what was said is above"
+    package=$(packaging/build.sh "$(target_dir)") || fail "the package could not be built; see the output above"
     say "$package"
     [ $# = 1 ] || return 0
     # shellcheck disable=SC2086 # a list of words
@@ -701,7 +705,7 @@ diagnose_score() {
     [ $# = 0 ] || bad "diagnose-score takes no arguments"
     build_diagnose
     "$(target_dir)/release/holdfast-diagnose" score --cases 20 --real tools/diagnose/tests/real
-    say "" "Logs found after the rules were tuned (what each got at first: real-after/first-score.txt):"
+    say "" "Logs found after the rules were tuned (initial scores: real-after/first-score.txt):"
     "$(target_dir)/release/holdfast-diagnose" score --cases 0 --real tools/diagnose/tests/real-after
 }
 
@@ -728,5 +732,5 @@ kill) kill_node "$@" ;;
 start) start_node "$@" ;;
 test) run_tests "$@" ;;
 help | -h | --help) usage ;;
-*) bad "no verb '$verb'; ./x help lists them" ;;
+*) bad "unknown command '$verb'; ./x help lists them" ;;
 esac

@@ -4,7 +4,7 @@
 # usage: build.sh TARGET_DIR
 # The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb.
 #
-# The package contains both programs, the files of this directory, and generated completions and manual pages.
+# The package contains both programs, the files of this directory, the documentation, completions and manual pages.
 set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
@@ -105,6 +105,10 @@ install -m 644 packaging/60-holdfast.rules "$tree/usr/lib/udev/rules.d/"
 "$release/holdfast" manual "$tree/usr/share/man/man1"
 install -m 644 packaging/debian/copyright "$doc/"
 install -m 644 -D -t "$doc/monitoring" packaging/monitoring/*
+# Keep the layout of the source tree, and do not compress, so that relative links between the documents work.
+find README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs -type f -exec install -m 644 -D {} "$doc/{}" \;
+mkdir "$doc/packaging"
+ln -s ../monitoring "$doc/packaging/monitoring"
 changelog >"$doc/changelog"
 notices >"$doc/third-party"
 gzip -9n "$tree"/usr/share/man/man1/* "$doc/changelog" "$doc/third-party"

@@ -105,6 +105,17 @@ completions() {
     inside bash -c '. /usr/share/bash-completion/completions/holdfast && complete -p holdfast' &&
         [ -s "$root/usr/share/zsh/vendor-completions/_holdfast" ] && [ -s "$root/usr/share/fish/vendor_completions.d/holdfast.fish" ]
 }
+manual_links_work() {
+    local docs=$root/usr/share/doc/holdfast/docs page link
+    for page in "$docs/README.md" "$docs"/manual/*.md; do
+        [ -s "$page" ] || { echo "$page is missing"; return 1; }
+        while read -r link; do
+            [ -e "${page%/*}/$link" ] || { echo "$page has a broken link to $link"; return 1; }
+        done < <(grep -oP '\]\(\K[^)#:]+(?=[)#])' "$page")
+    done
+}
+# By default, systemd gives up on a unit after 5 starts within 10 seconds.
+failed_repeatedly() { [ "$(inside systemctl show -P NRestarts holdfast.service)" -ge 10 ]; }
 idle() { [ "$(inside systemctl is-enabled holdfast.service)" = "${1:-disabled}" ] && not inside systemctl is-active holdfast.{service,socket}; }
 daemon() { inside systemctl show -P MainPID holdfast.service; }
 volume_has_it() { inside sh -c "cd /var/tmp && rm -f read && nbdcopy nbd://127.0.0.1/demo read && cmp -n $WRITTEN_BYTES written read"; }
@@ -126,6 +137,7 @@ test_release() {
 
     apt offline update >/dev/null
     check "it installs, with what it depends on, where no systemd runs" install offline
+    check "curl, which sends alarms, was installed with it" offline curl --version
     check "it starts there, and says its version" offline holdfast --version
     check "it can be purged there" apt offline purge holdfast
 
@@ -137,10 +149,16 @@ test_release() {
     check "systemd finds no fault with the units" inside systemd-analyze verify --man=no holdfast.service holdfast.socket
     check "the rule for open-iscsi's disks is in place" inside test -s /usr/lib/udev/rules.d/60-holdfast.rules
     check "each command has a manual page" a_page_for_each_command
+    check "the manual is installed, and its links work" manual_links_work
     check "shells complete it" completions
     check "the analyser is found" inside holdfast diagnose rules ls
 
+    check "the units can be started before the host is set up" inside systemctl start --no-block holdfast.{socket,service}
+    check "the daemon then fails repeatedly" until_it_does failed_repeatedly
     check "a cluster is made" inside holdfast init --addr 127.0.0.1 --disk $DATA/disk0:1G
+    check "the daemon recovers by itself" until_it_does inside holdfast status
+    check "the socket unit has survived the failures" inside systemctl is-active holdfast.socket
+    check "the units stop" inside systemctl stop holdfast.socket holdfast.service
     check "its units start" inside systemctl enable --now holdfast.socket holdfast.service
     check "the daemon answers" until_it_does inside holdfast status
     check "a volume is made" inside holdfast volume create demo --size 64M --copies 1

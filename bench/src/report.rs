@@ -161,7 +161,8 @@ pub fn json(sections: &[Section]) -> String {
     let line = |l: &RowResult, copies| {
         json!({
             "row": l.row.key, "name": l.row.name, "measured": round(&l.measured), "raw": round(&l.raw), "raw_spread": l.raw_spread,
-            "raw_flushed": l.raw_flushed.as_ref().map(round), "of_raw": l.ratio_to_raw(), "of_flushed": l.ratio_to_flushed(copies),
+            "raw_flushed": l.raw_flushed.as_ref().map(round),
+            "ratio_to_raw": l.ratio_to_raw(), "ratio_to_flushed": l.ratio_to_flushed(copies),
             "cpu_us_per_io": l.cpu_us,
             "write_time": l.stages.map(stages),
         })
@@ -227,8 +228,8 @@ mod tests {
     fn json_says_the_same() {
         let value: Value = serde_json::from_str(&json(&[example()])).expect("it is JSON");
         let row = &value[0]["rows"][0];
-        assert_eq!((row["of_raw"].as_f64(), row["row"].as_str()), (Some(0.5), Some("write-1")));
-        assert_eq!(row["of_flushed"], 0.75);
+        assert_eq!((row["ratio_to_raw"].as_f64(), row["row"].as_str()), (Some(0.5), Some("write-1")));
+        assert_eq!(row["ratio_to_flushed"], 0.75);
         assert_eq!(
             (&row["write_time"]["quorum_us"], &row["write_time"]["network_us"]),
             (&json!(250.0), &json!(90.0))

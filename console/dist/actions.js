@@ -34,10 +34,10 @@ export const ownerOf = (volume) => all("vm").find((vm) => vm.disks.some((disk) =
     all("image").find((image) => image.volume === volume.name)?.name;
 const planOfTask = async (method, path, body) => {
     const task = await dryRun(method, path, body);
-    return _jsxs(_Fragment, { children: ["It would ", _jsx(Text, { of: task.what }), "."] });
+    return _jsxs(_Fragment, { children: ["Planned task: ", _jsx(Text, { of: task.description }), "."] });
 };
 const vmActions = [
-    { label: "Start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} starts`] },
+    { label: "Start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
     { label: "Screen", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
     { label: "Serial console", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
     {
@@ -45,13 +45,13 @@ const vmActions = [
         order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
     },
     {
-        label: "Move…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migrates_to,
+        label: "Migrate…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migration_target,
         run: (vm) => openDialog({
-            title: `Move ${vm.name}`,
-            about: "It goes on on another host, with its memory. It stands still for some tenths of a second.",
+            title: `Migrate ${vm.name}`,
+            about: "The VM moves to another host while it runs. The guest pauses for a fraction of a second.",
             fields: [{ name: "node", label: "To", kind: "choice", options: [["", "the best host"], ...nodeChoices(vm.node)] }],
             plan: (values) => planOfTask("POST", `${vmPath(vm)}/migrate`, values),
-            verb: "Move",
+            verb: "Migrate",
             act: async (values) => void (await callApi("POST", `${vmPath(vm)}/migrate`, values)),
         }),
     },
@@ -59,12 +59,12 @@ const vmActions = [
         label: "Change…", role: "admin", fits: (vm) => vm.state !== "creating",
         run: (vm) => openDialog({
             title: `Change ${vm.name}`,
-            about: isOff(vm) ? undefined : "Processors and memory are others from its next start on.",
+            about: isOff(vm) ? undefined : "CPU and memory changes take effect at the next start.",
             fields: [
-                { name: "cpus", label: "Processors", kind: "number", value: vm.next?.cpus ?? vm.cpus },
-                { name: "memory", label: "Memory", kind: "size", value: exactBytes(vm.next?.memory ?? vm.memory) },
-                { name: "priority", label: "Priority", kind: "number", value: vm.priority, hint: "where not all machines can run, those with more of it do" },
-                { name: "high_availability", label: "Start it on another host when its own one fails", kind: "check", value: vm.high_availability },
+                { name: "cpus", label: "CPUs", kind: "number", value: vm.pending_config?.cpus ?? vm.cpus },
+                { name: "memory", label: "Memory", kind: "size", value: exactBytes(vm.pending_config?.memory ?? vm.memory) },
+                { name: "priority", label: "Priority", kind: "number", value: vm.priority, hint: "higher values start first if not all VMs fit" },
+                { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: vm.high_availability },
             ],
             verb: "Change",
             act: async (values) => void (await callApi("PATCH", vmPath(vm), values)),
@@ -77,8 +77,8 @@ const vmActions = [
             openDialog({
                 title: `Add a disk to ${vm.name}`,
                 fields: [
-                    { name: "volume", label: "Volume", kind: "choice", options: [["", "a new one"], ...free.map((name) => [name, name])] },
-                    { name: "size", label: "Size of a new one", kind: "size", hint: "like 40G" },
+                    { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...free.map((name) => [name, name])] },
+                    { name: "size", label: "Size of the new volume", kind: "size", hint: "like 40G" },
                 ],
                 verb: "Add",
                 act: async (values) => void (await callApi("POST", `${vmPath(vm)}/disks`, values)),
@@ -88,7 +88,7 @@ const vmActions = [
     {
         label: "Add interface…", role: "admin", part: "networks", fits: (vm) => vm.state !== "creating",
         run: (vm) => openDialog({
-            title: `Put ${vm.name} on another network`,
+            title: `Add a network interface to ${vm.name}`,
             fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }],
             verb: "Add",
             act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
@@ -97,14 +97,14 @@ const vmActions = [
     {
         label: "Reset…", role: "operator", isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
         run: (vm) => openDialog({
-            title: `Reset ${vm.name}?`, about: "It begins anew at once, as with the reset button. What its guest has not written yet is lost.",
+            title: `Reset ${vm.name}?`, about: "The VM restarts immediately, as with the reset button. Unsaved data in the guest is lost.",
             verb: "Reset", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/reset`)),
         }),
     },
     {
         label: "Stop…", role: "operator", isDangerous: true, fits: (vm) => !isOff(vm),
         run: (vm) => openDialog({
-            title: `Stop ${vm.name}?`, about: "It ends at once, as if its power were cut. What its guest has not written yet is lost.",
+            title: `Stop ${vm.name}?`, about: "The VM stops immediately, as if its power were cut. Unsaved data in the guest is lost.",
             verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/stop`)),
         }),
     },
@@ -112,7 +112,7 @@ const vmActions = [
         label: "Delete…", role: "admin", isDangerous: true,
         run: (vm) => openDialog({
             title: `Delete ${vm.name}?`,
-            about: _jsxs(_Fragment, { children: ["Its ", vm.disks.length === 1 ? "disk goes" : `${vm.disks.length} disks go`, " with it: ", vm.disks.map((disk) => disk.volume).join(", "), ". Nothing brings ", vm.disks.length === 1 ? "it" : "them", " back."] }),
+            about: _jsxs(_Fragment, { children: ["This also deletes its ", vm.disks.length === 1 ? "disk" : `${vm.disks.length} disks`, ": ", vm.disks.map((disk) => disk.volume).join(", "), ". This cannot be undone."] }),
             typed: vm.name, verb: "Delete", isDangerous: true,
             act: async () => {
                 await callApi("DELETE", `${vmPath(vm)}?force=${!isOff(vm)}`);
@@ -127,26 +127,26 @@ const volumeActions = [
     {
         label: "Resize…", role: "admin",
         run: (volume) => openDialog({
-            title: `Resize ${volume.name}`, about: `It has ${bytes(volume.size)}.`,
+            title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
             fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
             verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values)),
         }),
     },
-    { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `all copies of ${volume.name} are read and compared`] },
+    { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
     {
-        label: "Go on with what is left…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
+        label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
         run: (volume) => openDialog({
-            title: `Go on with what is left of ${volume.name}?`,
-            about: "Writes that were acknowledged may be lost for good. Bring back a disk that has them, if at all possible.",
+            title: `Salvage ${volume.name}?`,
+            about: "The volume continues with its remaining copies. Acknowledged writes may be lost permanently. If possible, bring back a disk that has them instead.",
             plan: async () => void (await dryRun("POST", `${volumePath(volume)}/salvage`)),
-            typed: volume.name, verb: "Go on", isDangerous: true,
+            typed: volume.name, verb: "Salvage", isDangerous: true,
             act: async () => void (await callApi("POST", `${volumePath(volume)}/salvage`)),
         }),
     },
     {
         label: "Delete…", role: "admin", isDangerous: true, fits: (volume) => !ownerOf(volume),
         run: (volume) => openDialog({
-            title: `Delete ${volume.name}?`, about: `Nothing brings back what it holds.`,
+            title: `Delete ${volume.name}?`, about: "This deletes all its data and cannot be undone.",
             fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }],
             typed: volume.name, verb: "Delete", isDangerous: true,
             act: async ({ disconnect }) => {
@@ -158,13 +158,13 @@ const volumeActions = [
     },
 ];
 /** Lists the VMs that maintenance evacuates, with their destinations. */
-const evacuationPlan = ({ vms, is_needed }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No machine runs there." }), _jsx("ul", { children: vms.map(({ vm, to, why }) => (_jsx("li", { children: to ? `${vm} moves to ${nodeName(to)}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: why ?? "no host takes it" })] }) }, vm))) }), is_needed && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Some volumes could not be written if its daemon stopped now."] })] }));
+const evacuationPlan = ({ vms, stop_blocks_writes }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason }) => (_jsx("li", { children: to ? `${vm} migrates to ${nodeName(to)}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), stop_blocks_writes && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Some volumes need this host for their write quorum. Stop its daemon before you power it off, so that they continue without it."] })] }));
 const giveUp = (what, path, typed) => ({
-    title: `Give ${what} up for good?`,
-    about: "Its copies are placed anew on other disks, and it is never taken back with what it holds.",
-    fields: [{ name: "accept_loss", label: "Also where writes that were acknowledged may be there only", kind: "check" }],
+    title: `Mark ${what} as lost?`,
+    about: "Its copies are rebuilt on other disks. If it comes back, its data is discarded.",
+    fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
     plan: async (values) => void (await dryRun("POST", `${path}/lost`, values)),
-    typed, verb: "Give up", isDangerous: true,
+    typed, verb: "Mark as lost", isDangerous: true,
     act: async (values) => void (await callApi("POST", `${path}/lost`, values)),
 });
 export const actions = {
@@ -174,60 +174,60 @@ export const actions = {
         {
             label: "Begin maintenance…", role: "operator", fits: (node) => !node.maintenance && node.state === "up",
             run: (node) => openDialog({
-                title: `Empty ${node.name} for maintenance?`, about: "Its machines move to other hosts, and none is started on it until you end that.",
+                title: `Evacuate ${node.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
                 plan: async () => evacuationPlan(await dryRun("PUT", `/nodes/${node.id}/maintenance`, { on: true })),
                 verb: "Begin", act: async () => void (await callApi("PUT", `/nodes/${node.id}/maintenance`, { on: true })),
             }),
         },
         {
             label: "End maintenance", role: "operator", fits: (node) => node.maintenance ?? false,
-            order: (node) => ["PUT", `/nodes/${node.id}/maintenance`, `${node.name} takes machines again`, { on: false }],
+            order: (node) => ["PUT", `/nodes/${node.id}/maintenance`, `${node.name} can run VMs again`, { on: false }],
         },
         {
             label: "Stop daemon…", role: "admin", isDangerous: true, fits: (node) => node.state === "up",
             run: (node) => openDialog({
                 title: `Stop the daemon of ${node.name}?`,
-                about: "It hands over what it owns first. Its machines are started elsewhere if it does not run again soon. Only its host can start it.",
+                about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon. You can start it again only on its host.",
                 verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `/nodes/${node.id}/stop`)),
             }),
         },
         {
-            label: "Give up for good…", role: "admin", isDangerous: true, fits: (node) => node.state === "down",
+            label: "Mark as lost…", role: "admin", isDangerous: true, fits: (node) => node.state === "down",
             run: (node) => openDialog(giveUp(`${node.name} and its disks`, `/nodes/${node.id}`, node.name)),
         },
         {
             label: "Remove…", role: "admin", isDangerous: true, fits: (node) => node.state === "down" && node.copies === 0,
             run: (node) => openDialog({
-                title: `Remove ${node.name}?`, about: "It has no place in the cluster after that.", typed: node.name, verb: "Remove", isDangerous: true,
+                title: `Remove ${node.name}?`, about: "The node leaves the cluster permanently. Its host can join again as a new node.", typed: node.name, verb: "Remove", isDangerous: true,
                 act: async () => void (await callApi("DELETE", `/nodes/${node.id}`)),
             }),
         },
     ],
     disk: [
         {
-            label: "Give up for good…", role: "admin", isDangerous: true, fits: (disk) => !["ok", "preparing", "nearly-full"].includes(disk.state),
+            label: "Mark as lost…", role: "admin", isDangerous: true, fits: (disk) => !["ok", "preparing", "nearly-full"].includes(disk.state),
             run: (disk) => openDialog(giveUp(`disk ${disk.path} of ${nodeName(disk.node)}`, `/disks/${disk.id}`, disk.id.slice(0, 8))),
         },
         {
             label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing"].includes(disk.state),
-            order: (disk) => ["DELETE", `/disks/${disk.id}`, "the disk is removed"],
+            order: (disk) => ["DELETE", `/disks/${disk.id}`, "Disk removed"],
         },
     ],
     task: [
-        { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "it is given up"] },
+        { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },
     ],
     alarm: [
         {
             label: "Acknowledge", role: "operator", fits: (alarm) => !!alarm.id && !alarm.acknowledged,
-            order: (alarm) => ["POST", `/alarms/${alarm.id}/acknowledge`, "everybody sees that you know of it"],
+            order: (alarm) => ["POST", `/alarms/${alarm.id}/acknowledge`, "Alarm acknowledged"],
         },
         {
             label: "Mute…", role: "operator", fits: (alarm) => !!alarm.id,
             run: (alarm) => openDialog({
                 title: "Mute this alarm", about: _jsx(Text, { of: alarm.summary }),
                 fields: [
-                    { name: "seconds", label: "For", kind: "choice", value: "14400", options: [["3600", "1 hour"], ["14400", "4 hours"], ["86400", "1 day"], ["604800", "7 days"]] },
-                    { name: "reason", label: "Why", required: true },
+                    { name: "seconds", label: "Duration", kind: "choice", value: "14400", options: [["3600", "1 hour"], ["14400", "4 hours"], ["86400", "1 day"], ["604800", "7 days"]] },
+                    { name: "reason", label: "Reason", required: true },
                 ],
                 verb: "Mute",
                 act: async (values) => void (await callApi("POST", "/mutes", { code: alarm.code, subject: alarm.subject, ...withNumbers(values, "seconds") })),
@@ -238,7 +238,7 @@ export const actions = {
         {
             label: "Delete…", role: "admin", isDangerous: true, fits: (network) => network.vms.length === 0,
             run: (network) => openDialog({
-                title: `Delete the network ${network.name}?`, about: "Bridges that were made for it go, too.", verb: "Delete", isDangerous: true,
+                title: `Delete the network ${network.name}?`, about: "Bridges that Holdfast created for it are also deleted.", verb: "Delete", isDangerous: true,
                 act: async () => void (await callApi("DELETE", `/networks/${pathSegment(network.name)}`)),
             }),
         },
@@ -247,7 +247,7 @@ export const actions = {
         {
             label: "Delete…", role: "admin", isDangerous: true,
             run: (image) => openDialog({
-                title: `Delete the image ${image.name}?`, about: "The machines that were made from it stay.", verb: "Delete", isDangerous: true,
+                title: `Delete the image ${image.name}?`, about: "VMs created from it are not affected.", verb: "Delete", isDangerous: true,
                 act: async () => void (await callApi("DELETE", `/images/${pathSegment(image.name)}`)),
             }),
         },
@@ -266,21 +266,21 @@ async function createVm({ image, cdrom, disk_size, user, ssh_keys, high_availabi
 }
 /** Builds the action that adds an alarm target of the given kind. */
 const target = (kind, label, fields) => ({
-    noun: "target", label, role: "admin",
+    type: "target", label, role: "admin",
     run: () => openDialog({
-        title: `Tell of alarms: ${label.replace("…", "")}`,
+        title: label.replace("…", ""),
         fields: [
             { name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" }, ...fields,
-            { name: "least", label: "Of what is at least", kind: "choice", options: ["warning", "critical"] },
+            { name: "min_severity", label: "Minimum severity", kind: "choice", options: ["warning", "critical"] },
         ],
-        verb: "Tell",
-        act: async ({ name, least, ...via }) => void (await callApi("PUT", `/alarm-targets/${pathSegment(String(name))}`, { via: { [kind]: via }, least })),
+        verb: "Add",
+        act: async ({ name, min_severity, ...via }) => void (await callApi("PUT", `/alarm-targets/${pathSegment(String(name))}`, { via: { [kind]: via }, min_severity })),
     }),
 });
 /** Actions that create an object. */
 export const creations = [
     {
-        noun: "vm", label: "New machine…", role: "admin",
+        type: "vm", label: "New VM…", role: "admin",
         run: () => {
             const networks = all("network").map((network) => network.name);
             const images = all("image").filter((image) => !image.task).map((image) => [image.name, image.name]);
@@ -288,19 +288,19 @@ export const creations = [
                 title: "New virtual machine",
                 fields: [
                     { name: "name", label: "Name", required: true },
-                    { name: "image", label: "Made from", kind: "choice", options: [...images, ["", "nothing: an empty disk"]], value: images[0]?.[0] },
-                    { name: "cpus", label: "Processors", kind: "number", value: 2 },
+                    { name: "image", label: "Image", kind: "choice", options: [...images, ["", "none (empty disk)"]], value: images[0]?.[0] },
+                    { name: "cpus", label: "CPUs", kind: "number", value: 2 },
                     { name: "memory", label: "Memory", kind: "size", value: "2G" },
-                    { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; that of the image when empty" },
+                    { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; defaults to the size of the image" },
                     copies(),
                     ...poolField(),
-                    ...(networks.length ? [{ name: "networks", label: "Networks", kind: "several", options: networks, hint: "none: its guest reaches others, and nobody reaches it" }] : []),
-                    { name: "user", label: "User of its guest", hint: "for images with cloud-init" },
-                    { name: "ssh_keys", label: "That user's SSH keys", kind: "lines" },
+                    ...(networks.length ? [{ name: "networks", label: "Networks", kind: "several", options: networks, hint: "defaults to NAT, with outgoing connections only" }] : []),
+                    { name: "user", label: "Login user", hint: "for images with cloud-init" },
+                    { name: "ssh_keys", label: "Public SSH keys", kind: "lines" },
                     { name: "cdrom", label: "CD-ROM", kind: "choice", options: [["", "none"], ...images], isRare: true },
                     { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
-                    { name: "high_availability", label: "Start it on another host when its own one fails", kind: "check", value: true, isRare: true },
-                    { name: "overcommit", label: "Also where not all machines would find a place if a host died", kind: "check", isRare: true },
+                    { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: true, isRare: true },
+                    { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
                     { name: "stopped", label: "Do not start it", kind: "check", isRare: true },
                 ],
                 verb: "Create", act: createVm,
@@ -308,7 +308,7 @@ export const creations = [
         },
     },
     {
-        noun: "volume", label: "New volume…", role: "admin",
+        type: "volume", label: "New volume…", role: "admin",
         run: () => openDialog({
             title: "New volume",
             fields: [{ name: "name", label: "Name", required: true }, { name: "size", label: "Size", kind: "size", required: true, hint: "like 40G" }, copies(), ...poolField()],
@@ -320,23 +320,23 @@ export const creations = [
         }),
     },
     {
-        noun: "disk", label: "Add disk…", role: "admin",
+        type: "disk", label: "Add disk…", role: "admin",
         run: () => openDialog({
-            title: `Take a disk of ${nodeName(cluster.value?.answered_by)} into use`,
-            about: "Disks are added through their own host's console.",
+            title: `Add a disk to ${nodeName(cluster.value?.answered_by)}`,
+            about: "To add a disk to another host, open that host's console.",
             fields: [
                 { name: "path", label: "Device or file", required: true, hint: "like /dev/disk/by-id/…" },
                 { name: "size", label: "Size", kind: "size", hint: "only for a file that does not exist yet" },
                 ...poolField(),
-                { name: "wipe", label: "Overwrite what is on it", kind: "check" },
+                { name: "wipe", label: "Erase existing data", kind: "check" },
             ],
             verb: "Add", act: async (values) => void (await callApi("POST", "/disks", values)),
         }),
     },
     {
-        noun: "network", label: "New network…", role: "admin",
+        type: "network", label: "New network…", role: "admin",
         run: () => openDialog({
-            title: "New network", about: "With a bridge that each host has already, or with a device that a bridge is made on.",
+            title: "New network", about: "Enter a bridge that exists on each host, or a device on which Holdfast creates one.",
             fields: [
                 { name: "name", label: "Name", required: true }, { name: "bridge", label: "Bridge", hint: "like br0" },
                 { name: "uplink", label: "Device", hint: "like eth1" }, { name: "vlan", label: "VLAN", kind: "number", hint: "on that device" },
@@ -345,11 +345,11 @@ export const creations = [
         }),
     },
     {
-        noun: "image", label: "New image…", role: "admin",
+        type: "image", label: "New image…", role: "admin",
         run: () => openDialog({
             title: "New image",
             fields: [
-                { name: "name", label: "Name", required: true, hint: "debian-12, debian-13, ubuntu-2204 and ubuntu-2404 are fetched by name alone" },
+                { name: "name", label: "Name", required: true, hint: "debian-12, debian-13, ubuntu-2204 and ubuntu-2404 need no URL" },
                 { name: "source", label: "URL or file", hint: `a file on ${nodeName(cluster.value?.answered_by)}` },
                 { name: "checksum", label: "Checksum", hint: "sha256:…" }, ...poolField(),
             ],
@@ -357,62 +357,62 @@ export const creations = [
         }),
     },
     {
-        noun: "token", label: "New API token…", role: "admin",
+        type: "token", label: "New API token…", role: "admin",
         run: () => openDialog({
             title: "New API token",
             fields: [
-                { name: "name", label: "Name", required: true, hint: "events have it as who did something" },
-                { name: "role", label: "Role", kind: "choice", options: [["viewer", "viewer: to look"], ["operator", "operator: also to run machines"], ["admin", "admin: everything"]] },
-                { name: "days", label: "Days", kind: "number", hint: "for ever when empty" },
+                { name: "name", label: "Name", required: true, hint: "shown as the actor in events" },
+                { name: "role", label: "Role", kind: "choice", options: [["viewer", "viewer: read only"], ["operator", "operator: also start and stop VMs"], ["admin", "admin: everything"]] },
+                { name: "days", label: "Days until expiry", kind: "number", hint: "leave empty for no expiry" },
             ],
             verb: "Create",
             act: async (values) => {
                 const { token } = await callApi("POST", "/api-tokens", values);
-                openDialog({ title: `The token ${values.name}`, about: _jsx("code", { class: "secret", children: token }), verb: "I have it", act: async () => "it is not shown again" });
+                openDialog({ title: `Save token ${values.name} now`, about: _jsx("code", { class: "secret", children: token }), verb: "Done", act: async () => "The token is not shown again" });
             },
         }),
     },
     {
-        noun: "token", label: "Ask iSCSI initiators for a secret…", role: "admin",
+        type: "token", label: "Require CHAP for iSCSI…", role: "admin",
         run: () => openDialog({
-            title: "Ask iSCSI initiators for a secret", about: "Every login is asked for it from now on (CHAP). Sessions that are there stay.",
-            fields: [{ name: "user", label: "Name that they give", required: true }, { name: "secret", label: "Secret", kind: "secret", required: true, hint: "12 to 255 characters" }],
-            verb: "Ask", act: async (values) => void (await callApi("PUT", "/chap", values)),
+            title: "Require CHAP for iSCSI", about: "New logins need this user name and secret. Existing sessions stay connected.",
+            fields: [{ name: "user", label: "User name", required: true }, { name: "secret", label: "Secret", kind: "secret", required: true, hint: "12 to 255 characters" }],
+            verb: "Save", act: async (values) => void (await callApi("PUT", "/chap", values)),
         }),
     },
     {
-        noun: "node", label: "Add host…", role: "admin",
+        type: "node", label: "Add host…", role: "admin",
         run: () => openDialog({
-            title: "Add a host to the cluster", about: "You get a command to run on it, which works once, within a day. Holdfast has to be installed there.", verb: "Go on",
+            title: "Add a host to the cluster", about: "You get a command to run on the new host. It is valid once, for one day. Install Holdfast there first.", verb: "Continue",
             act: async () => {
                 const { command } = await callApi("POST", "/join-tokens");
-                openDialog({ title: "Run this on the new host", about: _jsx("code", { class: "secret", children: command }), verb: "I have it", act: async () => "the host is listed once it has joined" });
+                openDialog({ title: "Run this on the new host", about: _jsx("code", { class: "secret", children: command }), verb: "Done", act: async () => "the host is listed once it has joined" });
             },
         }),
     },
-    target("mail", "By mail…", [
+    target("mail", "Add mail target…", [
         { name: "server", label: "Server", required: true, hint: "smtp://HOST:PORT, or smtps://HOST:PORT" },
-        { name: "from", label: "From", required: true }, { name: "to", label: "To", kind: "lines", required: true, hint: "one address a line" },
+        { name: "from", label: "From", required: true }, { name: "to", label: "To", kind: "lines", required: true, hint: "one address per line" },
         { name: "user", label: "User", isRare: true }, { name: "password", label: "Password", kind: "secret", isRare: true },
     ]),
-    target("chat", "To a chat…", [{ name: "url", label: "Incoming webhook", required: true, hint: "of Slack, Mattermost, Rocket.Chat or Teams" }]),
-    target("webhook", "By webhook…", [{ name: "url", label: "URL", required: true }, { name: "secret", label: "Secret", kind: "secret", hint: "signs what is sent" }]),
-    target("alertmanager", "To Alertmanager…", [{ name: "url", label: "URL", required: true, hint: "http://HOST:9093" }]),
+    target("chat", "Add chat target…", [{ name: "url", label: "Incoming webhook", required: true, hint: "of Slack, Mattermost, Rocket.Chat or Teams" }]),
+    target("webhook", "Add webhook…", [{ name: "url", label: "URL", required: true }, { name: "secret", label: "Secret", kind: "secret", hint: "used to sign requests" }]),
+    target("alertmanager", "Add Alertmanager…", [{ name: "url", label: "URL", required: true, hint: "http://HOST:9093" }]),
     {
-        noun: "ha", label: "Disarm high availability…", role: "operator",
+        type: "ha", label: "Disarm high availability…", role: "operator",
         run: () => openDialog({
-            title: "Disarm high availability", about: "The machines of a host that dies are started nowhere else meanwhile.",
-            fields: [{ name: "seconds", label: "For", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"], ["0", "not at all: arm it"]] }],
-            verb: "Go on", act: async (values) => void (await callApi("PUT", "/ha/disarmed", withNumbers(values, "seconds"))),
+            title: "Disarm high availability", about: "During this time, VMs of a failed host are not restarted on other hosts.",
+            fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"], ["0", "none (arm now)"]] }],
+            verb: "Apply", act: async (values) => void (await callApi("PUT", "/ha/disarmed", withNumbers(values, "seconds"))),
         }),
     },
 ];
 /** Returns the actions that apply to the object and that the user's role allows. */
-export const offered = (noun, it) => (actions[noun] ?? []).filter((action) => may(action.role) && (action.fits?.(it) ?? true));
-const Button = ({ label, isDangerous, run }) => (_jsx("button", { class: isDangerous ? "risky" : "", disabled: !!readOnlyReason.value, title: readOnlyReason.value && `Not now: ${readOnlyReason.value}`, onClick: run, children: label }));
+export const offered = (type, it) => (actions[type] ?? []).filter((action) => may(action.role) && (action.fits?.(it) ?? true));
+const Button = ({ label, isDangerous, run }) => (_jsx("button", { class: isDangerous ? "risky" : "", disabled: !!readOnlyReason.value, title: readOnlyReason.value && `Unavailable: ${readOnlyReason.value}`, onClick: run, children: label }));
 export const Buttons = ({ of, it, part }) => (_jsx("span", { class: "buttons", children: offered(of, it).filter((action) => action.part === part).map((action) => (_jsx(Button, { ...action, run: () => startAction(action, it) }, action.label))) }));
 /** Action menu for a table row, which has no space for buttons. */
-export const ActionMenu = ({ of, it, name }) => offered(of, it).length > 0 && (_jsx("button", { class: "bare", "aria-label": `What to do with ${name}`, onClick: () => (palette.value = { of, it, name }), children: _jsx(Icon, { of: "more" }) }));
+export const ActionMenu = ({ of, it, name }) => offered(of, it).length > 0 && (_jsx("button", { class: "bare", "aria-label": `Actions for ${name}`, onClick: () => (palette.value = { of, it, name }), children: _jsx(Icon, { of: "more" }) }));
 const NAMED = 20;
 const listed = (names) => names.slice(0, NAMED).join(", ") + (names.length > NAMED ? ` and ${names.length - NAMED} more` : "");
 /** Builds a dialog that applies an action to each object in turn. A failure is reported and does not stop the rest. */
@@ -422,7 +422,7 @@ const bulkDialog = (action, them, name) => ({
         const wrong = [];
         for (const [at, it] of them.entries()) {
             if (!isOpen())
-                return note(`${action.label}: given up after ${at} of ${them.length}`, true);
+                return note(`${action.label}: cancelled after ${at} of ${them.length}`, true);
             const [method, path, , body] = action.order(it);
             await callApi(method, path, body).catch(({ message }) => wrong.push(`${name(it)}: ${message}`));
         }
@@ -438,15 +438,15 @@ export const BulkActions = ({ of, them, name }) => (_jsx(_Fragment, { children: 
         const label = `${action.label}: all ${fitting.length}`;
         return fitting.length > 1 && _jsx(Button, { label: label, run: () => openDialog(bulkDialog(action, fitting, name)) }, action.label);
     }) }));
-export const Creations = ({ of }) => (_jsx(_Fragment, { children: creations.filter((action) => action.noun === of && may(action.role)).map((action) => (_jsx(Button, { ...action, run: () => startAction(action, undefined) }, action.label))) }));
+export const Creations = ({ of }) => (_jsx(_Fragment, { children: creations.filter((action) => action.type === of && may(action.role)).map((action) => (_jsx(Button, { ...action, run: () => startAction(action, undefined) }, action.label))) }));
 /** Shows a notification for each of this user's tasks that has just finished. */
 export function notifyFinishedTasks(before, who) {
     for (const task of all("task")) {
-        if (before.get(task.id)?.state !== "running" || task.who !== who)
+        if (before.get(task.id)?.state !== "running" || task.actor !== who)
             continue;
         if (task.state === "done")
-            note(_jsxs(_Fragment, { children: ["Done: ", _jsx(Text, { of: task.what }), outcome(task) && ` – ${outcome(task)}`] }));
+            note(_jsxs(_Fragment, { children: ["Done: ", _jsx(Text, { of: task.description }), outcome(task) && ` – ${outcome(task)}`] }));
         if (task.state === "failed")
-            note(_jsxs(_Fragment, { children: ["Failed: ", _jsx(Text, { of: `${task.what}: ${task.error}` })] }), true);
+            note(_jsxs(_Fragment, { children: ["Failed: ", _jsx(Text, { of: `${task.description}: ${task.error}` })] }), true);
     }
 }

@@ -3,7 +3,7 @@ import { computed, signal } from "@preact/signals";
 import { now } from "./format.js";
 import { all, cluster, one } from "./store.js";
 const ORDER = ["critical", "warning", "info"];
-const same = (a, b) => a.code === b.code && a.subject.noun === b.subject.noun && a.subject.id === b.subject.id;
+const same = (a, b) => a.code === b.code && a.subject.type === b.subject.type && a.subject.id === b.subject.id;
 export const isMuted = (alarm) => (alarm.muted_until_ms ?? 0) > now.peek();
 /** Active alarms, and problems that have not become alarms yet. */
 export const alarms = computed(() => {
@@ -33,8 +33,8 @@ export function impact(alarm) {
     return impacts.value[code] ?? "";
 }
 /** Returns the path of the page that shows the subject. */
-export function pageOf({ noun, id }) {
-    switch (noun) {
+export function pageOf({ type, id }) {
+    switch (type) {
         case "node":
             return `/hosts/${id}`;
         case "disk":
@@ -43,12 +43,12 @@ export function pageOf({ noun, id }) {
             return `/hosts/${id.split("-")[0]}`;
         case "vm":
         case "volume":
-            return `/${noun}s/${id}`;
+            return `/${type}s/${id}`;
         case "task":
             return `/tasks?q=${id}`;
         case "image":
         case "network":
-            return `/settings?tab=${noun}s`;
+            return `/settings?tab=${type}s`;
         default:
             return "/";
     }

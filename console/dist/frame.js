@@ -51,37 +51,37 @@ function Count({ of }) {
     return number ? _jsx("small", { class: `count ${gravest}`, children: number }) : null;
 }
 function CurrentUser() {
-    const { who = "", role = "", until_ms } = me.value ?? {};
+    const { actor = "", role = "", until_ms } = me.value ?? {};
     const leave = () => void fetch("/logout", { method: "POST" }).finally(() => location.assign("/"));
     const left = until_ms ? until_ms - now.value : Infinity;
-    return (_jsxs("p", { class: "visitor", children: [_jsx("span", { title: who, children: who.replace(/^console \((.*)\)$/, "$1") }), " ", _jsx("small", { children: role }), _jsx("button", { class: "bare", onClick: leave, children: "Log out" }), left < 600_000 && _jsxs("small", { class: "soon", children: ["in ", span(left), " you have to log in again"] })] }));
+    return (_jsxs("p", { class: "visitor", children: [_jsx("span", { title: actor, children: actor.replace(/^console \((.*)\)$/, "$1") }), " ", _jsx("small", { children: role }), _jsx("button", { class: "bare", onClick: leave, children: "Log out" }), left < 600_000 && _jsxs("small", { class: "soon", children: ["session expires in ", span(left)] })] }));
 }
 /** Warns that the data on the page may be out of date. */
 function Banner() {
     if (link.value === "lost") {
         const age = lastMessageAt.value ? ` for ${span(now.value - lastMessageAt.value)}` : "";
-        return (_jsxs("p", { class: "banner", role: "alert", children: [_jsx(Icon, { of: "unknown" }), _jsxs("span", { children: [_jsxs("b", { children: [nodeName(cluster.value?.answered_by), " is not heard", age, "."] }), " What is shown is as it was then. Every host has this console: ", _jsx("code", { children: "holdfast console" }), " on another one opens it there."] })] }));
+        return (_jsxs("p", { class: "banner", role: "alert", children: [_jsx(Icon, { of: "unknown" }), _jsxs("span", { children: [_jsxs("b", { children: [nodeName(cluster.value?.answered_by), " has not answered", age, "."] }), " This page may be out of date. Run ", _jsx("code", { children: "holdfast console" }), " on another host to open the console there."] })] }));
     }
     const { control_quorum = true, map_age_ms } = cluster.value ?? {};
-    return control_quorum ? null : (_jsxs("p", { class: "banner critical", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsxs("b", { children: ["The control plane has no majority", map_age_ms ? ` for ${span(map_age_ms)}` : "", "."] }), " Nothing can be changed until it has. Reads and writes go on where enough copies answer."] })] }));
+    return control_quorum ? null : (_jsxs("p", { class: "banner critical", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsxs("b", { children: ["The control plane has no majority", map_age_ms ? ` (for ${span(map_age_ms)})` : "", "."] }), " Changes are blocked. Reads and writes continue where enough copies answer."] })] }));
 }
 export const Progress = ({ of }) => {
     const { done_bytes = 0, total_bytes = 0 } = of.progress ?? {};
     const share = total_bytes ? done_bytes / total_bytes : undefined;
-    const left = share && share > 0.02 ? ((now.value - of.began_ms) * (1 - share)) / share : 0;
-    return (_jsxs("span", { class: "progress", children: [_jsx("progress", { max: 1, value: share, "aria-label": of.what }), share !== undefined && `${Math.floor(share * 100)} %`, " ", left > 5000 && _jsxs("small", { children: [span(left), " left"] })] }));
+    const left = share && share > 0.02 ? ((now.value - of.started_ms) * (1 - share)) / share : 0;
+    return (_jsxs("span", { class: "progress", children: [_jsx("progress", { max: 1, value: share, "aria-label": of.description }), share !== undefined && `${Math.floor(share * 100)} %`, " ", left > 5000 && _jsxs("small", { children: [span(left), " left"] })] }));
 };
 /** Lists the running tasks, on every page. */
 function Running() {
     const running = all("task").filter((task) => task.state === "running");
     if (!running.length)
         return null;
-    const row = (task) => (_jsxs("li", { children: [_jsx(Progress, { of: task }), _jsx("span", { class: "what", children: _jsx(Text, { of: task.what }) }), _jsx("small", { children: task.who ?? "the cluster" }), _jsx(Buttons, { of: "task", it: task })] }, task.id));
-    return (_jsx("aside", { class: "running", "aria-label": "Under way", children: running.length === 1 ? (_jsx("ul", { children: running.map(row) })) : (_jsxs("details", { children: [_jsxs("summary", { children: [count(running.length, "task"), " under way"] }), _jsx("ul", { children: running.map(row) })] })) }));
+    const row = (task) => (_jsxs("li", { children: [_jsx(Progress, { of: task }), _jsx("span", { class: "what", children: _jsx(Text, { of: task.description }) }), _jsx("small", { children: task.actor ?? "the cluster" }), _jsx(Buttons, { of: "task", it: task })] }, task.id));
+    return (_jsx("aside", { class: "running", "aria-label": "Running tasks", children: running.length === 1 ? (_jsx("ul", { children: running.map(row) })) : (_jsxs("details", { children: [_jsxs("summary", { children: [count(running.length, "task"), " under way"] }), _jsx("ul", { children: running.map(row) })] })) }));
 }
 let before = new Map();
 effect(() => {
-    notifyFinishedTasks(before, me.value?.who ?? "");
+    notifyFinishedTasks(before, me.value?.actor ?? "");
     before = new Map(all("task").map((task) => [task.id, task]));
 });
 effect(() => {

@@ -11,15 +11,15 @@ import { all, readOnlyReason, may, nodeName } from "./store.js";
 export const palette = signal(undefined);
 /** The icon, display name and page for each kind of object. */
 const THINGS = [
-    { noun: "node", icon: "hosts", named: (it) => [it.name, `/hosts/${it.id}`] },
-    { noun: "vm", icon: "vms", named: (it) => [it.name, `/vms/${it.name}`] },
-    { noun: "volume", icon: "volumes", named: (it) => [it.name, `/volumes/${it.name}`] },
-    { noun: "alarm", icon: "alarms", named: (it) => [it.summary, "/alarms"] },
-    { noun: "disk", icon: "hosts", named: (it) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
-    { noun: "network", icon: "settings", named: (it) => [`network ${it.name}`, "/settings?tab=networks"] },
-    { noun: "image", icon: "settings", named: (it) => [`image ${it.name}`, "/settings?tab=images"] },
+    { type: "node", icon: "hosts", named: (it) => [it.name, `/hosts/${it.id}`] },
+    { type: "vm", icon: "vms", named: (it) => [it.name, `/vms/${it.name}`] },
+    { type: "volume", icon: "volumes", named: (it) => [it.name, `/volumes/${it.name}`] },
+    { type: "alarm", icon: "alarms", named: (it) => [it.summary, "/alarms"] },
+    { type: "disk", icon: "hosts", named: (it) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
+    { type: "network", icon: "settings", named: (it) => [`network ${it.name}`, "/settings?tab=networks"] },
+    { type: "image", icon: "settings", named: (it) => [`image ${it.name}`, "/settings?tab=images"] },
 ];
-const doable = (noun, it, name) => readOnlyReason.value ? [] : offered(noun, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
+const doable = (type, it, name) => readOnlyReason.value ? [] : offered(type, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
 function everything() {
     const items = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
     for (const action of readOnlyReason.value ? [] : creations) {
@@ -27,12 +27,12 @@ function everything() {
             items.push({ icon: "more", text: action.label, run: () => startAction(action, undefined) });
     }
     const deeds = [];
-    for (const { noun, icon, named } of THINGS) {
-        for (const it of all(noun)) {
+    for (const { type, icon, named } of THINGS) {
+        for (const it of all(type)) {
             const [name, page] = named(it);
             items.push({ icon, text: name, run: () => go(page) });
-            if (actions[noun])
-                deeds.push(...doable(noun, it, `${name}: `));
+            if (actions[type])
+                deeds.push(...doable(type, it, `${name}: `));
         }
     }
     return [...items, ...deeds];
@@ -65,6 +65,6 @@ function Opened({ menu }) {
             return;
         event.preventDefault();
     };
-    const name = menu === "all" ? "Go to, or do" : menu.name;
-    return (_jsxs("dialog", { ref: box, class: "palette", "aria-label": name, onClose: () => (palette.value = undefined), onClick: (event) => event.target === box.current && box.current?.close(), children: [_jsx("input", { role: "combobox", "aria-expanded": "true", "aria-controls": "found", "aria-activedescendant": `found-${at}`, "aria-label": name, autofocus: true, placeholder: menu === "all" ? "A host, machine, volume, or what to do" : menu.name, value: words, onKeyDown: press, onInput: (event) => (setWords(event.currentTarget.value), setAt(0)) }), _jsxs("ul", { id: "found", role: "listbox", "aria-label": "Found", children: [found.map((item, index) => (_jsxs("li", { id: `found-${index}`, role: "option", "aria-selected": index === at, onClick: () => choose(item), onMouseMove: () => setAt(index), children: [_jsx(Icon, { of: item.icon }), item.text] }, item.text))), found.length === 0 && _jsx("li", { class: "dim", role: "option", "aria-selected": "false", children: "Nothing matches." })] })] }));
+    const name = menu === "all" ? "Search pages and actions" : menu.name;
+    return (_jsxs("dialog", { ref: box, class: "palette", "aria-label": name, onClose: () => (palette.value = undefined), onClick: (event) => event.target === box.current && box.current?.close(), children: [_jsx("input", { role: "combobox", "aria-expanded": "true", "aria-controls": "found", "aria-activedescendant": `found-${at}`, "aria-label": name, autofocus: true, placeholder: menu === "all" ? "Search for a host, VM, volume or action" : menu.name, value: words, onKeyDown: press, onInput: (event) => (setWords(event.currentTarget.value), setAt(0)) }), _jsxs("ul", { id: "found", role: "listbox", "aria-label": "Found", children: [found.map((item, index) => (_jsxs("li", { id: `found-${index}`, role: "option", "aria-selected": index === at, onClick: () => choose(item), onMouseMove: () => setAt(index), children: [_jsx(Icon, { of: item.icon }), item.text] }, item.text))), found.length === 0 && _jsx("li", { class: "dim", role: "option", "aria-selected": "false", children: "Nothing matches." })] })] }));
 }

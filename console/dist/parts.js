@@ -7,9 +7,9 @@ const TONES = {
     full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", slow: "warning",
     preparing: "busy",
     // volumes and their copies
-    healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", away: "warning", resyncing: "busy", behind: "warning",
+    healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", unavailable: "warning", resyncing: "busy", behind: "warning",
     // VMs and tasks
-    running: "ok", creating: "busy", starting: "busy", "shutting-down": "busy", paused: "warning", waiting: "warning",
+    running: "ok", creating: "busy", starting: "busy", "shutting-down": "busy", paused: "warning", pending: "warning",
     stopped: "off", unknown: "unknown", done: "ok", info: "info", warning: "warning", critical: "critical", error: "critical",
 };
 /** Shows a state as shape, colour and word, so that nobody depends on colour alone. */
@@ -36,11 +36,11 @@ export function outcome(task) {
     const report = task.result;
     if (!report?.findings)
         return "";
-    const wrong = report.findings.length + (report.unlisted ?? 0);
+    const wrong = report.findings.length + (report.omitted_blocks ?? 0);
     const skipped = report.skipped?.length ? `; ${count(report.skipped.length, "copy", "copies")} did not answer` : "";
-    return (wrong ? `${count(wrong, "place", "places")} where copies are wrong` : "all copies are equal") + skipped;
+    return (wrong ? `${count(wrong, "problem")} found` : "all copies are equal") + skipped;
 }
 /** A section of a page, with a heading. */
 export const Section = ({ title, tools, children }) => (_jsxs("section", { children: [_jsxs("header", { children: [_jsx("h2", { children: title }), tools] }), children] }));
 /** The page for an object that does not exist. */
-export const NotFound = ({ what, name, list }) => (_jsxs("div", { class: "gone", children: [_jsxs("h1", { children: ["There is no ", what, " ", name] }), _jsxs("p", { children: ["It may have been deleted. ", _jsx("a", { href: list, children: "See what there is" })] })] }));
+export const NotFound = ({ what, name, list }) => (_jsxs("div", { class: "gone", children: [_jsxs("h1", { children: ["There is no ", what, " ", name] }), _jsxs("p", { children: ["It may have been deleted. ", _jsx("a", { href: list, children: "Back to the list" })] })] }));

@@ -1,7 +1,7 @@
 export const PLACES = [
     { path: "/", name: "Overview", icon: "overview" },
     { path: "/hosts", name: "Hosts", icon: "hosts" },
-    { path: "/vms", name: "Machines", icon: "vms" },
+    { path: "/vms", name: "VMs", icon: "vms" },
     { path: "/volumes", name: "Volumes", icon: "volumes" },
     { path: "/alarms", name: "Alarms", icon: "alarms" },
     { path: "/tasks", name: "Tasks", icon: "tasks" },

@@ -3,9 +3,9 @@ import { batch, computed, signal } from "@preact/signals";
 import { Refused, callApi } from "./api.js";
 import { now } from "./format.js";
 const names = ["cluster", "node", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
-const tables = Object.fromEntries(names.map((noun) => [noun, signal(new Map())]));
-export const all = (noun) => [...tables[noun].value.values()];
-export const one = (noun, id) => tables[noun].value.get(String(id));
+const tables = Object.fromEntries(names.map((type) => [type, signal(new Map())]));
+export const all = (type) => [...tables[type].value.values()];
+export const one = (type, id) => tables[type].value.get(String(id));
 export const cluster = computed(() => one("cluster", ""));
 /** State of the watch stream. The displayed data is current only while it is `live`. */
 export const link = signal("connecting");
@@ -15,29 +15,29 @@ export const me = signal(undefined);
 /** The reason why changes are impossible now. Empty if they are possible. */
 export const readOnlyReason = computed(() => {
     if (link.value !== "live")
-        return "the node is not heard: what is shown may be old";
+        return "the node does not answer, so this page may be out of date";
     return cluster.value?.control_quorum === false ? "the control plane has no majority" : "";
 });
 /** Applies a batch of changes atomically, so that no page shows half of it. */
 function applyChanges(said, isFirst) {
-    // The cast is safe: the node sends each object under its own noun.
+    // The cast is safe: the node sends each object under its own type.
     const known = tables;
     const fresh = new Map();
     if (isFirst)
-        names.forEach((noun) => fresh.set(noun, new Map()));
-    for (const { set, gone } of said) {
-        const noun = (set ?? gone).noun;
+        names.forEach((type) => fresh.set(type, new Map()));
+    for (const { set, removed } of said) {
+        const type = (set ?? removed).type;
         // A newer daemon may send kinds of objects that this page does not know.
-        if (!(noun in known))
+        if (!(type in known))
             continue;
-        const table = fresh.get(noun) ?? new Map(known[noun].value);
-        fresh.set(noun, table);
+        const table = fresh.get(type) ?? new Map(known[type].value);
+        fresh.set(type, table);
         if (set)
             table.set(set.id, set.object);
         else
-            table.delete(gone.id);
+            table.delete(removed.id);
     }
-    batch(() => fresh.forEach((table, noun) => (known[noun].value = table)));
+    batch(() => fresh.forEach((table, type) => (known[type].value = table)));
 }
 /** Timeout of the watch stream. The node sends a keepalive at least every 15 s. */
 const STREAM_TIMEOUT_MS = 20_000;

@@ -8,7 +8,7 @@ import type { Alarm } from "./store.js";
 export const AlarmList = ({ of }: { of: Alarm[] }) => (
   <ul class="alarms">
     {of.map((alarm) => (
-      <AlarmItem key={`${alarm.code} ${alarm.subject.noun} ${alarm.subject.id} ${alarm.id}`} of={alarm} />
+      <AlarmItem key={`${alarm.code} ${alarm.subject.type} ${alarm.subject.id} ${alarm.id}`} of={alarm} />
     ))}
   </ul>
 );
@@ -23,14 +23,14 @@ function AlarmItem({ of: alarm }: { of: Alarm }) {
         <h2><a href={pageOf(subject)}><Text of={summary} /></a></h2>
         {meaning && <p>{meaning}</p>}
         {advice && <p class="advice"><b>To do</b> <Text of={advice} /></p>}
-        {acknowledged && <p class="dim">{acknowledged.who} knows of it since {time(acknowledged.at_ms)}</p>}
+        {acknowledged && <p class="dim">{acknowledged.actor} acknowledged this at {time(acknowledged.at_ms)}</p>}
         {isMuted(alarm) && <p class="dim">Muted until {time(muted_until_ms!)}</p>}
       </div>
       <span class="since">
         <Age at={since_ms} />
         <a class="dim" href={`/docs/problems/${code}`} target="_blank" rel="noreferrer">{code}</a>
         <span class="buttons">
-          {subject.noun !== "cluster" && <a class="button" href={pageOf(subject)}>Open</a>}
+          {subject.type !== "cluster" && <a class="button" href={pageOf(subject)}>Open</a>}
           <Buttons of="alarm" it={alarm} />
         </span>
       </span>

@@ -5,7 +5,7 @@ import { now } from "./format.js";
 import { type Alarm, all, cluster, one } from "./store.js";
 
 const ORDER: Severity[] = ["critical", "warning", "info"];
-const same = (a: Alarm, b: Alarm) => a.code === b.code && a.subject.noun === b.subject.noun && a.subject.id === b.subject.id;
+const same = (a: Alarm, b: Alarm) => a.code === b.code && a.subject.type === b.subject.type && a.subject.id === b.subject.id;
 
 export const isMuted = (alarm: Alarm) => (alarm.muted_until_ms ?? 0) > now.peek();
 
@@ -40,8 +40,8 @@ export function impact(alarm: Alarm): string {
 }
 
 /** Returns the path of the page that shows the subject. */
-export function pageOf({ noun, id }: Subject): string {
-  switch (noun) {
+export function pageOf({ type, id }: Subject): string {
+  switch (type) {
     case "node":
       return `/hosts/${id}`;
     case "disk":
@@ -50,12 +50,12 @@ export function pageOf({ noun, id }: Subject): string {
       return `/hosts/${id.split("-")[0]}`;
     case "vm":
     case "volume":
-      return `/${noun}s/${id}`;
+      return `/${type}s/${id}`;
     case "task":
       return `/tasks?q=${id}`;
     case "image":
     case "network":
-      return `/settings?tab=${noun}s`;
+      return `/settings?tab=${type}s`;
     default:
       return "/";
   }

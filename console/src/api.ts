@@ -33,7 +33,7 @@ export async function callApi<T>(method: Method, path: string, body?: object): P
   try {
     response = await fetch(`/v1${path}`, { method, cache: "no-store", ...(body && { body: JSON.stringify(body) }) });
   } catch {
-    const hint = method === "GET" ? "" : "nobody knows whether it was done: look before you repeat it";
+    const hint = method === "GET" ? "" : "the request may have succeeded; check before you retry";
     throw new Refused(0, "the node does not answer", hint);
   }
   compareClocks(response.headers.get("date"));

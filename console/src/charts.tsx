@@ -72,9 +72,9 @@ function ChartView({ of: { title, unit, lines }, stats }: { of: Chart; stats: St
           <span key={line.name} class={`line${nth}`}>{line.name} <output>{value(line.points)}</output></span>
         ))}
       </figcaption>
-      <div tabIndex={0} role="group" aria-label={`${title}: arrow keys go through time`} onKeyDown={step}
+      <div tabIndex={0} role="group" aria-label={`${title}: use the arrow keys to select a time`} onKeyDown={step}
         onPointerDown={point} onPointerMove={point} onPointerLeave={() => (hoveredStep.value = undefined)} onBlur={() => (hoveredStep.value = undefined)}>
-        <small>{known.length ? SHOWN[unit](most) : "nothing on record"}</small>
+        <small>{known.length ? SHOWN[unit](most) : "no data"}</small>
         <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label={`${title}, ${lines.map((line) => `${line.name}: ${value(line.points)}`).join(", ")}`}>
           <path class="grid" d={`M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}`} />
           {at !== undefined && <path class="grid" d={`M${((at + 0.5) * WIDTH) / steps} 0V${HEIGHT}`} />}
@@ -102,10 +102,10 @@ export function Charts({ of = "" }: { of?: string }) {
     </span>
   );
   return (
-    <Section title="The last" tools={picker}>
+    <Section title="Statistics" tools={picker}>
       <div class="charts">{stats?.charts.map((chart) => <ChartView key={chart.title} of={chart} stats={stats} />)}</div>
       {wrong && <p class="dim">{wrong.message}</p>}
-      {!!stats?.silent.length && <p class="dim">Without what {stats.silent.map(nodeName).join(", ")} had on record: they told nothing.</p>}
+      {!!stats?.unreachable_nodes.length && <p class="dim">Data from unreachable nodes is missing: {stats.unreachable_nodes.map(nodeName).join(", ")}.</p>}
     </Section>
   );
 }

@@ -53,7 +53,7 @@ function read(form: HTMLFormElement, fields: Field[]): Values {
     else if (kind === "number") values[name] = Number(text);
     else if (kind === "size") {
       const size = parseBytes(text);
-      if (size === undefined) throw new Refused(0, `${label}: a number and a unit, like 40G or 512M`, "", name);
+      if (size === undefined) throw new Refused(0, `${label}: enter a number and a unit, like 40G or 512M`, "", name);
       values[name] = size;
     } else values[name] = text;
   }
@@ -129,7 +129,7 @@ function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan,
         {planned && <div class="plan">{planned}</div>}
         {typed && (
           <div class="field">
-            <label for="typed">Type <b>{typed}</b> to go on</label>
+            <label for="typed">Type <b>{typed}</b> to confirm</label>
             <input id="typed" value={typedNow} onInput={(event) => setTyped(event.currentTarget.value)} autofocus />
           </div>
         )}

@@ -81,14 +81,14 @@ function Count({ of }: { of: string }) {
 }
 
 function CurrentUser() {
-  const { who = "", role = "", until_ms } = me.value ?? {};
+  const { actor = "", role = "", until_ms } = me.value ?? {};
   const leave = () => void fetch("/logout", { method: "POST" }).finally(() => location.assign("/"));
   const left = until_ms ? until_ms - now.value : Infinity;
   return (
     <p class="visitor">
-      <span title={who}>{who.replace(/^console \((.*)\)$/, "$1")}</span> <small>{role}</small>
+      <span title={actor}>{actor.replace(/^console \((.*)\)$/, "$1")}</span> <small>{role}</small>
       <button class="bare" onClick={leave}>Log out</button>
-      {left < 600_000 && <small class="soon">in {span(left)} you have to log in again</small>}
+      {left < 600_000 && <small class="soon">session expires in {span(left)}</small>}
     </p>
   );
 }
@@ -101,7 +101,7 @@ function Banner() {
       <p class="banner" role="alert">
         <Icon of="unknown" />
         <span>
-          <b>{nodeName(cluster.value?.answered_by)} is not heard{age}.</b> What is shown is as it was then. Every host has this console: <code>holdfast console</code> on another one opens it there.
+          <b>{nodeName(cluster.value?.answered_by)} has not answered{age}.</b> This page may be out of date. Run <code>holdfast console</code> on another host to open the console there.
         </span>
       </p>
     );
@@ -111,7 +111,7 @@ function Banner() {
     <p class="banner critical" role="alert">
       <Icon of="critical" />
       <span>
-        <b>The control plane has no majority{map_age_ms ? ` for ${span(map_age_ms)}` : ""}.</b> Nothing can be changed until it has. Reads and writes go on where enough copies answer.
+        <b>The control plane has no majority{map_age_ms ? ` (for ${span(map_age_ms)})` : ""}.</b> Changes are blocked. Reads and writes continue where enough copies answer.
       </span>
     </p>
   );
@@ -120,10 +120,10 @@ function Banner() {
 export const Progress = ({ of }: { of: Task }) => {
   const { done_bytes = 0, total_bytes = 0 } = of.progress ?? {};
   const share = total_bytes ? done_bytes / total_bytes : undefined;
-  const left = share && share > 0.02 ? ((now.value - of.began_ms) * (1 - share)) / share : 0;
+  const left = share && share > 0.02 ? ((now.value - of.started_ms) * (1 - share)) / share : 0;
   return (
     <span class="progress">
-      <progress max={1} value={share} aria-label={of.what} />
+      <progress max={1} value={share} aria-label={of.description} />
       {share !== undefined && `${Math.floor(share * 100)} %`} {left > 5000 && <small>{span(left)} left</small>}
     </span>
   );
@@ -136,13 +136,13 @@ function Running() {
   const row = (task: Task) => (
     <li key={task.id}>
       <Progress of={task} />
-      <span class="what"><Text of={task.what} /></span>
-      <small>{task.who ?? "the cluster"}</small>
+      <span class="what"><Text of={task.description} /></span>
+      <small>{task.actor ?? "the cluster"}</small>
       <Buttons of="task" it={task} />
     </li>
   );
   return (
-    <aside class="running" aria-label="Under way">
+    <aside class="running" aria-label="Running tasks">
       {running.length === 1 ? (
         <ul>{running.map(row)}</ul>
       ) : (
@@ -157,7 +157,7 @@ function Running() {
 
 let before = new Map<number, Task>();
 effect(() => {
-  notifyFinishedTasks(before, me.value?.who ?? "");
+  notifyFinishedTasks(before, me.value?.actor ?? "");
   before = new Map(all("task").map((task) => [task.id, task]));
 });
 

@@ -40,12 +40,12 @@ function App() {
     return (
       <main class="plain">
         <h1>Holdfast</h1>
-        <p>You are not logged in, or not any more.</p>
+        <p>You are not logged in, or your session has ended.</p>
         <p>Run <code>holdfast console</code> on a host, and open the link that it prints.</p>
       </main>
     );
   }
-  if (!cluster.value) return <main class="plain"><p class="dim">Asking the node…</p></main>;
+  if (!cluster.value) return <main class="plain"><p class="dim">Connecting…</p></main>;
   return <Frame><Page /></Frame>;
 }
 

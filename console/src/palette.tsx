@@ -5,11 +5,11 @@ import { actions, startAction, creations, offered } from "./actions.js";
 import { Icon, type Shape } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
-import { type Noun, type Nouns, all, readOnlyReason, may, nodeName } from "./store.js";
+import { type ObjectType, type Objects, all, readOnlyReason, may, nodeName } from "./store.js";
 
-interface Menu<N extends Noun = Noun> {
+interface Menu<N extends ObjectType = ObjectType> {
   of: N;
-  it: Nouns[N];
+  it: Objects[N];
   name: string;
 }
 /** The palette's scope: everything or one object. Undefined while it is closed. */
@@ -22,18 +22,18 @@ interface Item {
 }
 
 /** The icon, display name and page for each kind of object. */
-const THINGS: { noun: Noun; icon: Shape; named: (it: never) => [name: string, page: string] }[] = [
-  { noun: "node", icon: "hosts", named: (it: Nouns["node"]) => [it.name, `/hosts/${it.id}`] },
-  { noun: "vm", icon: "vms", named: (it: Nouns["vm"]) => [it.name, `/vms/${it.name}`] },
-  { noun: "volume", icon: "volumes", named: (it: Nouns["volume"]) => [it.name, `/volumes/${it.name}`] },
-  { noun: "alarm", icon: "alarms", named: (it: Nouns["alarm"]) => [it.summary, "/alarms"] },
-  { noun: "disk", icon: "hosts", named: (it: Nouns["disk"]) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
-  { noun: "network", icon: "settings", named: (it: Nouns["network"]) => [`network ${it.name}`, "/settings?tab=networks"] },
-  { noun: "image", icon: "settings", named: (it: Nouns["image"]) => [`image ${it.name}`, "/settings?tab=images"] },
+const THINGS: { type: ObjectType; icon: Shape; named: (it: never) => [name: string, page: string] }[] = [
+  { type: "node", icon: "hosts", named: (it: Objects["node"]) => [it.name, `/hosts/${it.id}`] },
+  { type: "vm", icon: "vms", named: (it: Objects["vm"]) => [it.name, `/vms/${it.name}`] },
+  { type: "volume", icon: "volumes", named: (it: Objects["volume"]) => [it.name, `/volumes/${it.name}`] },
+  { type: "alarm", icon: "alarms", named: (it: Objects["alarm"]) => [it.summary, "/alarms"] },
+  { type: "disk", icon: "hosts", named: (it: Objects["disk"]) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
+  { type: "network", icon: "settings", named: (it: Objects["network"]) => [`network ${it.name}`, "/settings?tab=networks"] },
+  { type: "image", icon: "settings", named: (it: Objects["image"]) => [`image ${it.name}`, "/settings?tab=images"] },
 ];
 
-const doable = <N extends Noun>(noun: N, it: Nouns[N], name: string): Item[] =>
-  readOnlyReason.value ? [] : offered(noun, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
+const doable = <N extends ObjectType>(type: N, it: Objects[N], name: string): Item[] =>
+  readOnlyReason.value ? [] : offered(type, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
 
 function everything(): Item[] {
   const items: Item[] = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
@@ -41,11 +41,11 @@ function everything(): Item[] {
     if (may(action.role)) items.push({ icon: "more", text: action.label, run: () => startAction(action, undefined) });
   }
   const deeds: Item[] = [];
-  for (const { noun, icon, named } of THINGS) {
-    for (const it of all(noun)) {
+  for (const { type, icon, named } of THINGS) {
+    for (const it of all(type)) {
       const [name, page] = named(it as never);
       items.push({ icon, text: name, run: () => go(page) });
-      if (actions[noun]) deeds.push(...doable(noun, it, `${name}: `));
+      if (actions[type]) deeds.push(...doable(type, it, `${name}: `));
     }
   }
   return [...items, ...deeds];
@@ -78,11 +78,11 @@ function Opened({ menu }: { menu: "all" | Menu }) {
     else return;
     event.preventDefault();
   };
-  const name = menu === "all" ? "Go to, or do" : menu.name;
+  const name = menu === "all" ? "Search pages and actions" : menu.name;
   return (
     <dialog ref={box} class="palette" aria-label={name} onClose={() => (palette.value = undefined)} onClick={(event) => event.target === box.current && box.current?.close()}>
       <input role="combobox" aria-expanded="true" aria-controls="found" aria-activedescendant={`found-${at}`} aria-label={name} autofocus
-        placeholder={menu === "all" ? "A host, machine, volume, or what to do" : menu.name} value={words} onKeyDown={press}
+        placeholder={menu === "all" ? "Search for a host, VM, volume or action" : menu.name} value={words} onKeyDown={press}
         onInput={(event) => (setWords(event.currentTarget.value), setAt(0))} />
       <ul id="found" role="listbox" aria-label="Found">
         {found.map((item, index) => (

@@ -12,9 +12,9 @@ const TONES: Record<string, Tone> = {
   full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", slow: "warning",
   preparing: "busy",
   // volumes and their copies
-  healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", away: "warning", resyncing: "busy", behind: "warning",
+  healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", unavailable: "warning", resyncing: "busy", behind: "warning",
   // VMs and tasks
-  running: "ok", creating: "busy", starting: "busy", "shutting-down": "busy", paused: "warning", waiting: "warning",
+  running: "ok", creating: "busy", starting: "busy", "shutting-down": "busy", paused: "warning", pending: "warning",
   stopped: "off", unknown: "unknown", done: "ok", info: "info", warning: "warning", critical: "critical", error: "critical",
 };
 
@@ -67,11 +67,11 @@ export function Facts({ of }: { of: [string, ComponentChildren][] }) {
 /** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task: Task): string {
   // The result of a volume check is a report.
-  const report = task.result as { findings?: object[]; unlisted?: number; skipped?: object[] } | null | undefined;
+  const report = task.result as { findings?: object[]; omitted_blocks?: number; skipped?: object[] } | null | undefined;
   if (!report?.findings) return "";
-  const wrong = report.findings.length + (report.unlisted ?? 0);
+  const wrong = report.findings.length + (report.omitted_blocks ?? 0);
   const skipped = report.skipped?.length ? `; ${count(report.skipped.length, "copy", "copies")} did not answer` : "";
-  return (wrong ? `${count(wrong, "place", "places")} where copies are wrong` : "all copies are equal") + skipped;
+  return (wrong ? `${count(wrong, "problem")} found` : "all copies are equal") + skipped;
 }
 
 /** A section of a page, with a heading. */
@@ -90,7 +90,7 @@ export const NotFound = ({ what, name, list }: { what: string; name: string; lis
   <div class="gone">
     <h1>There is no {what} {name}</h1>
     <p>
-      It may have been deleted. <a href={list}>See what there is</a>
+      It may have been deleted. <a href={list}>Back to the list</a>
     </p>
   </div>
 );

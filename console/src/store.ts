@@ -7,7 +7,7 @@ import { now } from "./format.js";
 /** An alarm, or a problem that has not become one yet. */
 export type Alarm = api.Problem & Partial<Omit<api.Alarm, keyof api.Problem>>;
 
-export interface Nouns {
+export interface Objects {
   cluster: Omit<api.Status, "nodes" | "pools" | "volumes">;
   node: api.Node;
   disk: api.Disk;
@@ -19,15 +19,15 @@ export interface Nouns {
   task: api.Task;
   alarm: Alarm;
 }
-export type Noun = keyof Nouns;
+export type ObjectType = keyof Objects;
 
-type Tables = { [N in Noun]: Signal<Map<string, Nouns[N]>> };
-const names: Noun[] = ["cluster", "node", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
-const tables = Object.fromEntries(names.map((noun) => [noun, signal(new Map())])) as unknown as Tables;
+type Tables = { [N in ObjectType]: Signal<Map<string, Objects[N]>> };
+const names: ObjectType[] = ["cluster", "node", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
+const tables = Object.fromEntries(names.map((type) => [type, signal(new Map())])) as unknown as Tables;
 
-export const all = <N extends Noun>(noun: N): Nouns[N][] => [...tables[noun].value.values()];
-export const one = <N extends Noun>(noun: N, id: string | number): Nouns[N] | undefined =>
-  tables[noun].value.get(String(id));
+export const all = <N extends ObjectType>(type: N): Objects[N][] => [...tables[type].value.values()];
+export const one = <N extends ObjectType>(type: N, id: string | number): Objects[N] | undefined =>
+  tables[type].value.get(String(id));
 export const cluster = computed(() => one("cluster", ""));
 
 /** State of the watch stream. The displayed data is current only while it is `live`. */
@@ -38,32 +38,32 @@ export const me = signal<api.Me | undefined>(undefined);
 
 /** The reason why changes are impossible now. Empty if they are possible. */
 export const readOnlyReason = computed(() => {
-  if (link.value !== "live") return "the node is not heard: what is shown may be old";
+  if (link.value !== "live") return "the node does not answer, so this page may be out of date";
   return cluster.value?.control_quorum === false ? "the control plane has no majority" : "";
 });
 
 interface WatchEvent {
-  set?: { noun: Noun; id: string; object: object };
-  gone?: { noun: Noun; id: string };
+  set?: { type: ObjectType; id: string; object: object };
+  removed?: { type: ObjectType; id: string };
   current?: object;
 }
 
 /** Applies a batch of changes atomically, so that no page shows half of it. */
 function applyChanges(said: WatchEvent[], isFirst: boolean) {
-  // The cast is safe: the node sends each object under its own noun.
-  const known = tables as unknown as Record<Noun, Signal<Map<string, object>>>;
-  const fresh = new Map<Noun, Map<string, object>>();
-  if (isFirst) names.forEach((noun) => fresh.set(noun, new Map()));
-  for (const { set, gone } of said) {
-    const noun = (set ?? gone)!.noun;
+  // The cast is safe: the node sends each object under its own type.
+  const known = tables as unknown as Record<ObjectType, Signal<Map<string, object>>>;
+  const fresh = new Map<ObjectType, Map<string, object>>();
+  if (isFirst) names.forEach((type) => fresh.set(type, new Map()));
+  for (const { set, removed } of said) {
+    const type = (set ?? removed)!.type;
     // A newer daemon may send kinds of objects that this page does not know.
-    if (!(noun in known)) continue;
-    const table = fresh.get(noun) ?? new Map(known[noun].value);
-    fresh.set(noun, table);
+    if (!(type in known)) continue;
+    const table = fresh.get(type) ?? new Map(known[type].value);
+    fresh.set(type, table);
     if (set) table.set(set.id, set.object);
-    else table.delete(gone!.id);
+    else table.delete(removed!.id);
   }
-  batch(() => fresh.forEach((table, noun) => (known[noun].value = table)));
+  batch(() => fresh.forEach((table, type) => (known[type].value = table)));
 }
 
 /** Timeout of the watch stream. The node sends a keepalive at least every 15 s. */

@@ -1,10 +1,7 @@
 // Made by types.mjs of docs/openapi.json.
 
-/** An explanation of what happened to a virtual machine, volume or node, and why. The field names match the report of `holdfast diagnose`. */
-export type Account = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (Missing)[]; timeline: (Claim)[]; verdict: Verdict; };
-
 /** The acknowledgement of an alarm. */
-export type Acknowledged = { at_ms: number; who: string; };
+export type Acknowledged = { actor: string; at_ms: number; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
@@ -19,16 +16,25 @@ export type AddNetwork = { bridge?: string | null; name: string; uplink?: string
 export type AddVmDisk = { copies?: number | null; pool?: string | null; size?: number | null; volume?: string | null; };
 
 /** An alarm: a problem that has persisted. */
-export type Alarm = { acknowledged?: Acknowledged | null; advice: string; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; told_ms?: number | null; };
+export type Alarm = { acknowledged?: Acknowledged | null; advice: string; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; notified_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; };
+
+/** A page of a list. */
+export type AlarmList = { items: (Alarm)[]; next?: string | null; revision: number; total: number; };
 
 /** A recipient of alarm notifications. */
-export type AlarmTarget = { kind: string; least: Severity; name: string; to: string; };
+export type AlarmTarget = { kind: string; min_severity: Severity; name: string; to: string; };
+
+/** A page of a list. */
+export type AlarmTargetList = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
 
 /** An API error. */
 export type ApiError = { detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
 
 /** An API token, without its secret. */
-export type ApiToken = { created_ms: number; expires_ms?: number | null; name: string; role: Role; used_ms?: number | null; };
+export type ApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; };
+
+/** A page of a list. */
+export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A type of boot device. */
 export type BootDevice = "disk" | "cdrom" | "network";
@@ -46,10 +52,10 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-cast-out" | "control-forgotten" | "writes-wait" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-homeless" | "copies-missing" | "packets-lost" | "path-broken" | "control-unwritten" | "control-writes-slow" | "vm-crashes" | "vm-waits" | "ha-no-room" | "ha-disarmed" | "clock-off" | "certificate-ends" | "disk-fills-up" | "alarms-untold";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing";
 
 /** State of a segment's copy. */
-export type CopyState = "in-sync" | "away" | "resyncing" | "behind";
+export type CopyState = "in-sync" | "unavailable" | "resyncing" | "behind";
 
 /** A request to create an API token. */
 export type CreateApiToken = { days?: number | null; name: string; role?: Role; };
@@ -72,6 +78,9 @@ export type CreateVm = { boot?: (BootDevice)[]; cdroms?: (string)[]; cloud_init?
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
 
+/** A request to declare a node or disk permanently lost. */
+export type DeclareLost = { accept_loss?: boolean; };
+
 /** A request to disarm high availability, or to arm it again. */
 export type Disarm = { seconds: number; };
 
@@ -80,6 +89,9 @@ export type Disk = { copies: number; free: number; id: string; incarnation: numb
 
 /** The bus through which a guest sees a disk. */
 export type DiskBus = "virtio" | "sata";
+
+/** A page of a list. */
+export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
 
 /** State of a disk. */
 export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing";
@@ -91,16 +103,19 @@ export type Empty = Record<string, unknown>;
 export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unknown" | "unreachable" | "internal";
 
 /** An entry in a node's event log. */
-export type Event = { about?: Record<string, string>; kind: string; level: EventLevel; node: number; seq: number; time_ms: number; what: string; who: string; why?: string; };
+export type Event = { actor: string; kind: string; level: EventLevel; message: string; node: number; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
 
 /** The severity level of an event. */
 export type EventLevel = "info" | "warning" | "error";
 
 /** Events from several nodes, oldest first. */
-export type Events = { items: (Event)[]; next: string; silent: (number)[]; };
+export type Events = { items: (Event)[]; next: string; unreachable_nodes: (number)[]; };
 
 /** A record from one host. */
 export type Evidence = { at_ms: number; node: number; source: Source; text: string; };
+
+/** An explanation of what happened to a virtual machine, volume or node, and why. The field names match the report of `holdfast diagnose`. */
+export type Explanation = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; timeline: (Claim)[]; verdict: Verdict; };
 
 /** A request to freeze the file systems of a guest. */
 export type FreezeVm = { seconds: number; };
@@ -109,7 +124,7 @@ export type FreezeVm = { seconds: number; };
 export type Frozen = { file_systems: number; };
 
 /** The current state of high availability. */
-export type HaStatus = { disarmed_until_ms?: number | null; without_a_place: (HostLoss)[]; };
+export type HaStatus = { disarmed_until_ms?: number | null; unprotected_vms: (HostLoss)[]; };
 
 /** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
@@ -119,6 +134,9 @@ export type HostLoss = { node: number; vms: (VmRelocation)[]; };
 
 /** A disk image from which virtual machines can be created. */
 export type Image = { checksum?: string | null; created_ms: number; name: string; size: number; source: string; task?: number | null; volume: string; };
+
+/** A page of a list. */
+export type ImageList = { items: (Image)[]; next?: string | null; revision: number; total: number; };
 
 /** The network adapter model that a guest sees. */
 export type InterfaceModel = "virtio" | "e1000e";
@@ -132,92 +150,62 @@ export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: s
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
 
-/** A page of a list. */
-export type List = { items: (Node)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List10 = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List11 = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List12 = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List2 = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List3 = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List4 = { items: (Volume)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List5 = { items: (Vm)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List6 = { items: (Image)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List7 = { items: (Network)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List8 = { items: (Task)[]; next?: string | null; revision: number; total: number; };
-
-/** A page of a list. */
-export type List9 = { items: (Alarm)[]; next?: string | null; revision: number; total: number; };
-
 /** A single-use login link to the web console. */
 export type LoginLink = { expires_ms: number; role: Role; url: string; };
 
-/** A request to declare a node or disk permanently lost. */
-export type Lose = { accept_loss?: boolean; };
-
-/** A request to enter or leave maintenance mode. */
-export type Maintain = { on: boolean; };
-
 /** The maintenance state of a node. For a dry run, this is a prediction. */
-export type Maintenance = { is_needed: boolean; node: number; since_ms?: number | null; vms: (VmRelocation)[]; };
+export type Maintenance = { node: number; since_ms?: number | null; stop_blocks_writes: boolean; vms: (VmRelocation)[]; };
 
 /** The identity of the caller. */
-export type Me = { role: Role; until_ms?: number | null; who: string; };
+export type Me = { actor: string; role: Role; until_ms?: number | null; };
 
 /** A request to live-migrate a virtual machine. */
 export type MigrateVm = { node?: string | null; };
 
-/** Evidence that is not available. */
-export type Missing = { decides: string; what: string; };
-
 /** A host that lacks the bridge of a network. */
 export type MissingBridge = { node: number; reason: string; };
 
+/** Evidence that is not available. */
+export type MissingEvidence = { description: string; would_show: string; };
+
 /** A rule that temporarily suppresses notifications for matching alarms. */
-export type Mute = { code?: Code | null; id: number; reason: string; subject?: Subject | null; until_ms: number; who: string; };
+export type Mute = { actor: string; code?: Code | null; id: number; reason: string; subject?: Subject | null; until_ms: number; };
+
+/** A page of a list. */
+export type MuteList = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
 
 /** A network for virtual machines. */
 export type Network = { bridge: string; created_ms: number; missing: (MissingBridge)[]; name: string; nodes: (number)[]; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
 
+/** A page of a list. */
+export type NetworkList = { items: (Network)[]; next?: string | null; revision: number; total: number; };
+
 /** A newly created API token. The secret is returned only once. */
-export type NewApiToken = { created_ms: number; expires_ms?: number | null; name: string; role: Role; token: string; used_ms?: number | null; };
+export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A member of the cluster. */
-export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance?: boolean; name: string; owned_segments: number; state: NodeState; };
+export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance?: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
 
 /** A node with its disks. */
-export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance?: boolean; name: string; nbd?: string | null; owned_segments: number; sessions: (Session)[]; state: NodeState; };
+export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance?: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; };
+
+/** A page of a list. */
+export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };
 
 /** State of a node. */
 export type NodeState = "up" | "down" | "stopping" | "stopped";
 
 /** The type of an object in the cluster. */
-export type Noun = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm";
+export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm";
 
 /** The address and identity of a node. */
 export type Peer = { address: string; key: string; };
 
 /** A group of disks on which volumes are placed. */
-export type Pool = { disks: number; free: number; name: string; promised: number; size: number; volumes: number; };
+export type Pool = { disks: number; free: number; name: string; provisioned: number; size: number; volumes: number; };
+
+/** A page of a list. */
+export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
 
 /** A current problem in the cluster. */
 export type Problem = { advice: string; code: Code; severity: Severity; since_ms?: number | null; subject: Subject; summary: string; };
@@ -249,8 +237,11 @@ export type Session = { initiator: string; node: number; protocol: string; volum
 /** A request to require CHAP for iSCSI logins. The API never returns the secret. */
 export type SetChap = { secret: string; user: string; };
 
+/** A request to enter or leave maintenance mode. */
+export type SetMaintenance = { on: boolean; };
+
 /** A request to create or replace a notification target. */
-export type SetTarget = { least?: Severity | null; via: Via; };
+export type SetTarget = { min_severity?: Severity | null; via: Via; };
 
 /** The severity of a problem, based on its impact. */
 export type Severity = "info" | "warning" | "critical";
@@ -259,16 +250,19 @@ export type Severity = "info" | "warning" | "critical";
 export type Source = "event" | "recorder" | "kernel" | "map";
 
 /** Load charts for the cluster, a node, a virtual machine or a volume. All charts share a time axis. */
-export type Stats = { charts: (Chart)[]; from_ms: number; silent: (number)[]; step_ms: number; };
+export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_nodes: (number)[]; };
 
 /** The state of the cluster, including its nodes, pools and volumes. */
-export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; nodes: (Node)[]; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; silent: (number)[]; version: string; volumes: (Volume)[]; };
+export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; nodes: (Node)[]; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; unreachable_nodes: (number)[]; version: string; volumes: (Volume)[]; };
 
 /** The object that a problem affects. */
-export type Subject = { id: string; noun: Noun; };
+export type Subject = { id: string; type: ObjectType; };
 
 /** A long-running operation. */
-export type Task = { began_ms: number; ended_ms?: number | null; error?: string | null; id: number; node: number; progress?: Progress | null; result?: unknown; state: TaskState; what: string; who?: string | null; };
+export type Task = { actor?: string | null; description: string; ended_ms?: number | null; error?: string | null; id: number; node: number; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };
+
+/** A page of a list. */
+export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
 
 /** The state of a task. */
 export type TaskState = "running" | "done" | "failed";
@@ -286,25 +280,28 @@ export type Verdict = "cause-found" | "nothing-conclusive";
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migrates_to?: number | null; name: string; next?: VmNext | null; node?: number | null; priority: number; reason?: string | null; revision?: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision?: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { bus: DiskBus; leaves: boolean; size: number; volume: string; };
+export type VmDisk = { bus: DiskBus; detaching: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
-export type VmEnded = { at_ms: number; how: string; node: number; why: string; };
+export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };
 
 /** A network interface of a virtual machine. */
-export type VmInterface = { addresses: (string)[]; leaves: boolean; mac: string; model: InterfaceModel; network: string; };
+export type VmInterface = { addresses: (string)[]; detaching: boolean; mac: string; model: InterfaceModel; network: string; };
+
+/** A page of a list. */
+export type VmList = { items: (Vm)[]; next?: string | null; revision: number; total: number; };
 
 /** Settings that take effect at the next start of a virtual machine. */
-export type VmNext = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; };
+export type VmPendingConfig = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; };
 
 /** The planned destination of a virtual machine that has to leave its node. */
-export type VmRelocation = { task?: number | null; to?: number | null; vm: string; why?: string | null; };
+export type VmRelocation = { reason?: string | null; task?: number | null; to?: number | null; vm: string; };
 
 /** The current state of a virtual machine. */
-export type VmState = "creating" | "stopped" | "waiting" | "starting" | "running" | "paused" | "shutting-down" | "unknown";
+export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "shutting-down" | "unknown";
 
 /** A volume. */
 export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; pool: string; revision?: string; size: number; };
@@ -312,8 +309,11 @@ export type Volume = { copies: number; created_ms: number; health: Health; id: n
 /** A volume with details of its segments and sessions. */
 export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; pool: string; revision?: string; segments: (Segment)[]; sessions: (Session)[]; size: number; urls: (VolumeUrls)[]; };
 
+/** A page of a list. */
+export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };
+
 /** The URLs at which a node serves a volume. */
 export type VolumeUrls = { iscsi: string; nbd: string; node: number; };
 
 /** A message in the watch stream. */
-export type WatchEvent = { set: { id: string; noun: Noun; object: unknown; }; } | { gone: { id: string; noun: Noun; }; } | { current: { revision: number; }; };
+export type WatchEvent = { set: { id: string; object: unknown; type: ObjectType; }; } | { removed: { id: string; type: ObjectType; }; } | { current: { revision: number; }; };

@@ -10,7 +10,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.code }}: {{ $labels.object }}"
-          description: "`holdfast alarm show {{ $labels.code }}` says what it means and what to do."
+          description: "`holdfast alarm show {{ $labels.code }}` explains the alarm and what to do."
       - alert: HoldfastWarning
         expr: max by (code, object) (holdfast_alarm{severity="warning"}) > 0
         for: 15m
@@ -18,34 +18,34 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.code }}: {{ $labels.object }}"
-          description: "`holdfast alarm show {{ $labels.code }}` says what it means and what to do."
+          description: "`holdfast alarm show {{ $labels.code }}` explains the alarm and what to do."
       - alert: HoldfastNodeNotScraped
         expr: up{job="holdfast"} == 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} gives no metrics"
-          description: "Its daemon does not run, or Prometheus does not reach its port 7403."
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: "The daemon is not running, or Prometheus cannot reach its metrics port."
       - alert: HoldfastSilent
         expr: absent(holdfast_alarms)
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "No node of the cluster gives metrics"
-          description: "Nothing says whether it does well."
+          summary: "No Holdfast node is reporting metrics"
+          description: "The health of the cluster is unknown. Run `holdfast status` on a host."
       - alert: HoldfastFillsUp
         expr: predict_linear(holdfast_disk_free_bytes[6h], 7 * 86400) < 0
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The disks of {{ $labels.instance }} are full within a week if it goes on like this"
-          description: "Add a disk, or discard what is not needed (fstrim in the guest)."
+          summary: "The disks of {{ $labels.instance }} will be full within a week at the current rate"
+          description: "Add a disk, or run fstrim in the guests to release unused space."
       - alert: HoldfastWatchdog
         expr: vector(1)
         labels:
           severity: none
         annotations:
-          summary: "Always there: where it is missing, alarms reach nobody"
+          summary: "This alert always fires. If it stops arriving, alert delivery is broken."

@@ -22,7 +22,7 @@ tests:
           - exp_labels: {code: node-down, object: node 2, severity: critical}
             exp_annotations:
               summary: "node-down: node 2"
-              description: "`holdfast alarm show node-down` says what it means and what to do."
+              description: "`holdfast alarm show node-down` explains the alarm and what to do."
       - eval_time: 15m
         alertname: HoldfastCritical
         exp_alerts: []
@@ -37,15 +37,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No node of the cluster gives metrics
-              description: Nothing says whether it does well.
+              summary: No Holdfast node is reporting metrics
+              description: The health of the cluster is unknown. Run `holdfast status` on a host.
       - eval_time: 10m
         alertname: HoldfastNodeNotScraped
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, job: holdfast}
             exp_annotations:
-              summary: a gives no metrics
-              description: Its daemon does not run, or Prometheus does not reach its port 7403.
+              summary: a cannot be scraped
+              description: The daemon is not running, or Prometheus cannot reach its metrics port.
   - name: a disk that fills up is told a week before
     interval: 10m
     input_series:
@@ -57,5 +57,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: The disks of a are full within a week if it goes on like this
-              description: Add a disk, or discard what is not needed (fstrim in the guest).
+              summary: The disks of a will be full within a week at the current rate
+              description: Add a disk, or run fstrim in the guests to release unused space.

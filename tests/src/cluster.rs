@@ -120,7 +120,7 @@ impl Cluster {
         // If the test host stalls for seconds, the request times out with an unknown outcome. Retry in that
         // case.
         until("the volume is made", LIMIT, || match cluster.try_cli(1, &create) {
-            Err(said) if said.contains("the change may have been made or not") => false,
+            Err(said) if said.contains("the change may or may not have been made") => false,
             Err(said) => said.contains("there is a volume named") || panic!("{said}"),
             Ok(_) => true,
         });
@@ -433,18 +433,18 @@ impl Cluster {
     /// Returns the events of the given kind from all running nodes.
     pub fn events(&self, kind: &str) -> Vec<Value> {
         let living = (1..=self.size()).filter(|n| self.node(*n).daemon.is_some());
-        let all =
-            living.filter_map(|n| self.try_json(n, &["events", "--last", "1000", "--of", &n.to_string()]));
+        let all = living
+            .filter_map(|n| self.try_json(n, &["events", "--last", "1000", "--recorded-by", &n.to_string()]));
         all.flat_map(|v| v.as_array().cloned().unwrap_or_default()).filter(|e| e["kind"] == kind).collect()
     }
 
-    /// Waits for an event of the given kind whose `what` and `why` fields contain the given strings.
+    /// Waits for an event of the given kind whose `message` and `reason` fields contain the given strings.
     pub fn wait_event(&self, kind: &str, what: &str, why: &str) {
         until(&format!("an event {kind}: {what}: {why}"), LIMIT, || {
             self.events(kind).iter().any(|e| {
                 let says =
                     |field: &str, words: &str| e[field].as_str().is_some_and(|said| said.contains(words));
-                says("what", what) && says("why", why)
+                says("message", what) && says("reason", why)
             })
         });
     }
@@ -452,7 +452,7 @@ impl Cluster {
     /// Returns the text of all replication events that contain `words`, from all running nodes.
     pub fn replication_events(&self, words: &str) -> Vec<String> {
         let events =
-            self.events("replication").into_iter().filter_map(|e| e["what"].as_str().map(str::to_owned));
+            self.events("replication").into_iter().filter_map(|e| e["message"].as_str().map(str::to_owned));
         events.filter(|what| what.contains(words)).collect()
     }
 

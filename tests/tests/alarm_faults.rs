@@ -31,18 +31,18 @@ impl Listener {
         Self { server, began: Instant::now() }
     }
 
-    /// Returns the `about` field and the alarm codes of each received message.
+    /// Returns the `kind` field and the alarm codes of each received message.
     fn messages(&self) -> Vec<(String, Vec<String>)> {
         let read = |body: &str| -> Option<(String, Vec<String>)> {
             let message: Value = serde_json::from_str(body).ok()?;
             let codes =
                 message["alarms"].as_array()?.iter().filter_map(|a| Some(a["code"].as_str()?.to_owned()));
-            Some((message["about"].as_str()?.to_owned(), codes.collect()))
+            Some((message["kind"].as_str()?.to_owned(), codes.collect()))
         };
         self.server.posts().iter().filter_map(|post| read(&post.body)).collect()
     }
 
-    /// Waits for a message with the given `about` field and alarm code, and prints the elapsed time.
+    /// Waits for a message with the given `kind` field and alarm code, and prints the elapsed time.
     fn wait_message(&self, about: &str, code: &str) {
         let is_it =
             |message: &(String, Vec<String>)| message.0 == about && message.1.iter().any(|c| c == code);
@@ -153,9 +153,9 @@ fn a_disk_that_is_full_within_a_week_if_it_goes_on_like_this() {
     // lasted for hours.
     cluster.wait_healthy();
     set_clocks("+32h");
-    listener.wait_message("raised", "disk-fills-up");
+    listener.wait_message("raised", "disk-filling");
     client.trim(0, 96 << 20).expect("it can be discarded");
-    listener.wait_message("ended", "disk-fills-up");
+    listener.wait_message("ended", "disk-filling");
     listener.assert_notified_once();
 }
 
@@ -167,11 +167,11 @@ fn a_clock_that_is_off() {
     // Shift the leader's clock, which is the reference for the other clocks and for all notifications.
     let victim = cluster.leader();
     cluster.set_clock(victim, "+1h");
-    listener.wait_message("raised", "clock-off");
+    listener.wait_message("raised", "clock-skew");
     let first = listener.server.posts()[0].body.clone();
     assert!(first.contains(&format!("the clock of node {victim} is ")), "it says whose: {first}");
     cluster.set_clock(victim, "+0");
-    listener.wait_message("ended", "clock-off");
+    listener.wait_message("ended", "clock-skew");
     listener.assert_notified_once();
 }
 
@@ -188,11 +188,11 @@ fn a_certificate_that_cannot_be_renewed() {
         cluster.set_clock(node, "+355d");
         cluster.spawn(node);
     }
-    listener.wait_message("raised", "certificate-ends");
+    listener.wait_message("raised", "certificate-expiring");
     let first = listener.server.posts()[0].body.clone();
-    assert!(first.contains("the certificate of node 3 ends in"), "it says whose: {first}");
+    assert!(first.contains("the certificate of node 3 expires in"), "it says whose: {first}");
     std::fs::rename(&aside, &key).expect("the key can be brought back");
-    listener.wait_message("ended", "certificate-ends");
+    listener.wait_message("ended", "certificate-expiring");
     listener.assert_notified_once();
 }
 
@@ -242,9 +242,9 @@ fn a_machine_that_crashes_again_and_again() {
         cluster.signal_vms(home, Signal::Kill);
         until("it has ended", LIMIT, || cluster.vm_pids(home) != before);
     }
-    listener.wait_message("raised", "vm-crashes");
+    listener.wait_message("raised", "vm-crashing");
     cluster.cli(1, &["vm", "stop", "web"]);
-    listener.wait_message("ended", "vm-crashes");
+    listener.wait_message("ended", "vm-crashing");
     listener.assert_notified_once();
 }
 
@@ -258,9 +258,9 @@ fn a_machine_that_no_host_can_run() {
     // No host has the bridge for `lan`, so the VM is created but cannot start. The command reports this, so
     // ignore its result.
     let _ = cluster.try_cli(1, &["vm", "run", "tiny", "web", "--memory", "128M", "--network", "lan"]);
-    listener.wait_message("raised", "vm-waits");
+    listener.wait_message("raised", "vm-pending");
     cluster.cli(1, &["vm", "stop", "web"]);
-    listener.wait_message("ended", "vm-waits");
+    listener.wait_message("ended", "vm-pending");
     listener.assert_notified_once();
 }
 
@@ -274,7 +274,7 @@ fn two_hosts_that_die_at_once_and_writes_that_wait_for_them() {
     carriers[..2].iter().for_each(|node| cluster.kill(*node));
     listener.wait_message("raised", "node-down");
     let first = listener.server.posts()[0].body.clone();
-    assert!(first.contains("writes-wait"), "it says what follows: {first}");
+    assert!(first.contains("writes-blocked"), "it says what follows: {first}");
     carriers[..2].iter().for_each(|node| cluster.start_node(*node));
     listener.wait_message("ended", "node-down");
     listener.assert_notified_once();
@@ -288,9 +288,9 @@ fn a_pager_that_takes_nothing() {
     cluster.cli(1, &["alarm", "target", "webhook", "dead", "http://127.0.0.1:1/"]);
     cluster.kill(3);
     listener.wait_message("raised", "node-down");
-    listener.wait_message("raised", "alarms-untold");
+    listener.wait_message("raised", "notifications-failing");
     cluster.cli(1, &["alarm", "target", "rm", "dead"]);
-    listener.wait_message("ended", "alarms-untold");
+    listener.wait_message("ended", "notifications-failing");
 }
 
 /// A normal workload with rolling restarts must cause no notification. The test restarts each node once, and

@@ -16,7 +16,7 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
     let (mail, web) =
         (MailServer::start(cluster.address(1), cluster.folder()), WebServer::start(cluster.address(1)));
     let said = cluster.refused(1, &["alarm", "test"]);
-    assert!(said.contains("nobody is told of alarms"), "{said}");
+    assert!(said.contains("there are no notification targets"), "{said}");
     let (server, hook) = (mail.url(), web.url());
     cluster.cli(
         1,
@@ -71,15 +71,15 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
             && letter.contains("what to do"),
         "{letter}"
     );
-    // Poll for the alarm's delivery time (`told_ms`), which is recorded shortly after the mail arrives.
+    // Poll for the alarm's delivery time (`notified_ms`), which is recorded shortly after the mail arrives.
     let down = wait_for("it is listed as told", LIMIT, || {
         let alarms = cluster.json(other, &["alarm", "ls"]);
         let mut all = alarms.as_array()?.iter();
-        all.find(|alarm| alarm["code"] == "node-down" && alarm["told_ms"].as_u64() > Some(0)).cloned()
+        all.find(|alarm| alarm["code"] == "node-down" && alarm["notified_ms"].as_u64() > Some(0)).cloned()
     });
     let id = down["id"].to_string();
-    assert!(cluster.cli(other, &["alarm", "ack", &id]).contains("is taken up"));
-    assert!(cluster.cli(other, &["alarm", "show", &id]).contains("taken up by operator"));
+    assert!(cluster.cli(other, &["alarm", "ack", &id]).contains("is acknowledged"));
+    assert!(cluster.cli(other, &["alarm", "show", &id]).contains("acknowledged by operator"));
     assert!(cluster.metrics_page(other).contains(&format!(
         "holdfast_alarm{{code=\"node-down\",severity=\"critical\",object=\"node {victim}\"}} 1"
     )));
@@ -87,13 +87,16 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
     cluster.start_node(victim);
     until("they hear that it is over", NOTIFY_TIMEOUT, || mail.messages().len() > 2);
     let subjects = mail.subjects();
-    assert!(subjects.len() == 3 && subjects[2].contains("over: node"), "one message for each: {subjects:?}");
+    assert!(
+        subjects.len() == 3 && subjects[2].contains("resolved: node"),
+        "one message for each: {subjects:?}"
+    );
     // Each target receives three messages: the test, the alarm and its resolution.
     let about = |path: &str| -> Vec<String> {
         let posts = web.posts().into_iter().filter(|post| post.path == path);
         posts
             .map(|post| {
-                serde_json::from_str::<serde_json::Value>(&post.body).expect("JSON")["about"]
+                serde_json::from_str::<serde_json::Value>(&post.body).expect("JSON")["kind"]
                     .as_str()
                     .unwrap_or_default()
                     .to_owned()
@@ -128,7 +131,7 @@ fn the_last_node_sends_alarms_without_a_majority() {
     let ended = || {
         web.posts()
             .iter()
-            .any(|post| post.body.contains("\"about\":\"ended\"") && post.body.contains("no-quorum"))
+            .any(|post| post.body.contains("\"kind\":\"ended\"") && post.body.contains("no-quorum"))
     };
     until("they hear that it is over", NOTIFY_TIMEOUT, ended);
 }

@@ -72,7 +72,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let again = admin.request(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
     assert_eq!((first.0, &first), (200, &again));
     let events = cluster.events("volume-created");
-    let by = events.iter().filter(|event| event["who"] == "deploy").count();
+    let by = events.iter().filter(|event| event["actor"] == "deploy").count();
     assert_eq!(by, 1, "{events:?}");
 
     // A conditional update succeeds only with the current revision.
@@ -91,7 +91,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
 
     // A long operation returns a task, which later holds the result.
     let (status, task) = admin.request(1, "POST", "/v1/volumes/db/check", &[]);
-    assert_eq!((status, &task["who"]), (202, &json!("deploy")), "{task}");
+    assert_eq!((status, &task["actor"]), (202, &json!("deploy")), "{task}");
     let path = format!("/v1/tasks/{}?wait_ms=30000", task["id"]);
     let (_, ended) = admin.request(2, "GET", &path, &[]);
     assert_eq!((&ended["state"], &ended["result"]["findings"]), (&json!("done"), &json!([])), "{ended}");

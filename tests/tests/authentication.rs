@@ -87,7 +87,7 @@ fn a_stranger_with_an_expired_or_foreign_certificate_is_refused_counted_and_repo
         assert!(said.contains("alert unknown ca"), "port {port}: {said}");
     }
     assert_eq!(refused(&cluster, "other-cluster"), 2.0);
-    cluster.wait_event("connection-refused", "its certificate is of another cluster", "another cluster");
+    cluster.wait_event("connection-refused", "its certificate belongs to another cluster", "another cluster");
     // Expect two events, one per reason for refusal (expired and foreign certificate), however many
     // connections were refused.
     assert_eq!(cluster.events("connection-refused").len(), 2);
@@ -122,8 +122,12 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
     }
     let each = Purpose::ALL.len() as f64;
     assert_eq!((refused(&cluster, "other-key"), refused(&cluster, "not-a-member")), (each, each));
-    cluster.wait_event("connection-refused", "its key is not that of the node", "made a certificate");
-    cluster.wait_event("connection-refused", "it is no member", "holdfast node ls");
+    cluster.wait_event(
+        "connection-refused",
+        "its key does not match the node",
+        "issued with the cluster's CA key",
+    );
+    cluster.wait_event("connection-refused", "it is not a member", "holdfast node ls");
     cluster.wait_healthy();
 }
 

@@ -33,7 +33,7 @@ fn assert_blocks_intact(client: &mut Client) {
 /// Returns the events that report a repaired block. Normally a read triggers the repair. If the copy left the
 /// in-sync set while it was down, the resync repairs the block instead.
 fn repair_events(cluster: &Cluster) -> Vec<String> {
-    [" healed from ", "copied again"].iter().flat_map(|words| cluster.replication_events(words)).collect()
+    [" repaired from ", "copied again"].iter().flat_map(|words| cluster.replication_events(words)).collect()
 }
 
 #[test]
@@ -86,13 +86,12 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
     stop_cleanly(&mut cluster, node);
     DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
     cluster.start_node(node);
-    cluster.wait_event("scrub-found", &format!("node {node}"), "");
-    let found = cluster.events("scrub-found");
-    let what = found[0]["what"].to_string();
+    cluster.wait_event("scrub-errors", &format!("node {node}"), "");
+    let found = cluster.events("scrub-errors");
+    let what = found[0]["message"].to_string();
     println!("{what}");
     assert!(
-        what.contains("volume demo, segment 0: 1 block of a copy")
-            && what.contains("wrong checksum; 1 healed")
+        what.contains("volume demo, segment 0: 1 bad block") && what.contains("wrong checksum; 1 repaired")
     );
     assert_eq!(found[0]["level"], "warning");
     let metrics: Vec<f64> = (1..=3).map(|n| cluster.metric(n, "holdfast_scrub_findings_total")).collect();
@@ -123,7 +122,7 @@ fn a_sector_of_the_journal_that_cannot_be_read_costs_a_block_and_not_the_disk() 
     });
     let opened = cluster.events("disk-opened");
     let told: Vec<_> =
-        opened.iter().filter(|e| e["what"].to_string().contains("could not be read")).collect();
+        opened.iter().filter(|e| e["message"].to_string().contains("could not be read")).collect();
     println!("node {node}: {told:?}");
     assert!(matches!(told[..], [e] if e["level"] == "warning"), "{opened:?}");
 }
@@ -145,7 +144,7 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
     until("the damage is found when what was in the journal alone is put in place", LIMIT, || {
         !cluster.events("store").is_empty()
     });
-    let found: Vec<String> = cluster.events("store").iter().map(|e| e["what"].to_string()).collect();
+    let found: Vec<String> = cluster.events("store").iter().map(|e| e["message"].to_string()).collect();
     assert!(
         matches!(&found[..], [e] if e.contains("block 17 of segment") && e.contains("damaged in the journal")),
         "{found:?}"
@@ -207,9 +206,9 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     assert_blocks_intact(&mut client);
     until("the damage is reported", LIMIT, || !cluster.events("store").is_empty());
-    let found: Vec<String> = cluster.events("store").iter().map(|e| e["what"].to_string()).collect();
+    let found: Vec<String> = cluster.events("store").iter().map(|e| e["message"].to_string()).collect();
     assert!(matches!(&found[..], [e] if e.contains("metadata page") && e.contains("extent 0")), "{found:?}");
-    let dropped = cluster.replication_events("it lost a part of what it held");
+    let dropped = cluster.replication_events("it lost part of its data");
     cluster.wait_healthy();
     println!("{}; {}", found.join("; "), dropped.join("; "));
     cluster.assert_copies_equal();
@@ -238,7 +237,8 @@ fn a_sector_of_an_extents_page_that_cannot_be_read_while_its_disk_is_opened_cost
         powered.lose_sector(node, disk, newest[0]);
     });
     let told: Vec<_> = cluster.events("disk-opened");
-    let told: Vec<_> = told.iter().filter(|e| e["what"].to_string().contains("could not be read")).collect();
+    let told: Vec<_> =
+        told.iter().filter(|e| e["message"].to_string().contains("could not be read")).collect();
     assert!(matches!(told[..], [e] if e["level"] == "warning"), "{told:?}");
 }
 
@@ -273,14 +273,14 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let id = disk["id"].as_str().expect("an id is text");
     assert!(said.contains(&format!("disk={}", &id[..8])), "the disk {id} is not named: {said}");
     let events = cluster.events("disk-refused");
-    let event = events.last().map(|e| e["why"].as_str().unwrap_or("")).expect("it is an event");
+    let event = events.last().map(|e| e["reason"].as_str().unwrap_or("")).expect("it is an event");
     for word in words {
         assert!(said.contains(word), "'{word}' is not in the log: {said}");
         assert!(event.contains(word), "'{word}' is not in the event: {event}");
     }
     let path = cluster.disk(node).display().to_string();
     let status = cluster.cli(1, &["status"]);
-    assert!(status.contains(&format!("disk {path} of node {node} is not found or was refused")), "{status}");
+    assert!(status.contains(&format!("disk {path} of node {node} is missing or cannot be used")), "{status}");
     // The other nodes keep serving I/O.
     client.write(0, &content(0, 2)).expect("a write meanwhile");
     assert_version(0, &client.read(0, BLOCK).expect("a read meanwhile"), 2);
@@ -290,7 +290,7 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
 fn a_truncated_disk_is_refused_by_name() {
     check_disk_refused(
         |c, n| DiskImage::open(c.disk(n)).truncate(512 << 20),
-        &["its superblock says", "restore its size, or wipe it"],
+        &["its superblock says", "restore its size and restart the daemon"],
     );
 }
 
@@ -298,7 +298,7 @@ fn a_truncated_disk_is_refused_by_name() {
 fn a_disk_with_two_bad_superblocks_is_refused_by_name() {
     check_disk_refused(
         |c, n| DiskImage::open(c.disk(n)).write(0, &[0xa5; 2 * BLOCK]),
-        &["both superblocks are damaged", "replace the disk, or format it anew"],
+        &["both superblocks are damaged", "replace the disk; to reuse it"],
     );
 }
 
@@ -315,7 +315,7 @@ fn a_disk_of_another_cluster_is_refused_by_name() {
         |c, n| {
             std::fs::copy(&other, c.disk(n)).expect("the disk can be copied");
         },
-        &["belongs to cluster", "return it there, or wipe it"],
+        &["belongs to cluster", "return the disk to that cluster"],
     );
     std::fs::remove_file(&other).expect("the copy is ours");
 }
@@ -404,7 +404,7 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
         succeed("fallocate", &["-l", "2G", &cluster.disk(n).to_string_lossy()]);
         cluster.start_node(n);
         let grown = |e: &serde_json::Value| {
-            e["node"] == n && e["what"].as_str().is_some_and(|what| what.contains("has grown"))
+            e["node"] == n && e["message"].as_str().is_some_and(|what| what.contains("has grown"))
         };
         until("the node says that its disk has grown", LIMIT, || {
             cluster.events("disk-opened").iter().any(grown)

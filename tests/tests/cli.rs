@@ -208,14 +208,14 @@ fn rotation_invalidates_old_admin_and_join_tokens() {
     let kept = kept.to_string_lossy();
     json(&["status", "--node", cluster.address(1), "--token-file", &kept]);
     cluster.kill(3);
-    assert!(cluster.cli(2, &["token", "rotate"]).contains("have to be made anew"));
+    assert!(cluster.cli(2, &["token", "rotate"]).contains("Replace your copies"));
     until("both have the new one", LIMIT, || {
         token(&cluster, 1) != old && token(&cluster, 1) == token(&cluster, 2)
     });
     let new = cluster.dir(1).join("admin.token");
     for n in [1, 2] {
         let said = refused(&["status", "--node", cluster.address(n), "--token-file", &kept]);
-        assert!(said.contains("this is not the token"), "{said}");
+        assert!(said.contains("the token is unknown"), "{said}");
         json(&["status", "--node", cluster.address(n), "--token-file", &new.to_string_lossy()]);
     }
     let join_token = made["token"].as_str().expect("a token is text");

@@ -49,14 +49,14 @@ fn the_console_shows_what_happens_without_a_reload() {
 
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.kill(3);
-    browser.wait_text(&["needs you now", "node-3", "look at its host", "Others own what it owned"]);
+    browser.wait_text(&["needs attention now", "node-3", "check its host", "Its segments and VMs fail over"]);
     cluster.start_node(3);
     cluster.wait_healthy();
     browser.wait_text(&["All is well"]);
 
     // When the serving node dies, the page marks its data as stale. It reconnects when the node is back.
     cluster.kill(1);
-    browser.wait_text(&["Not known", "node-1 is not heard"]);
+    browser.wait_text(&["Status unknown", "node-1 has not answered"]);
     cluster.start_node(1);
     browser.wait_text(&["All is well"]);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
@@ -81,7 +81,7 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     let cookie = browser.cookie(COOKIE).expect("it has a session");
     assert_eq!(browser.evaluate("document.cookie"), "", "no script sees it");
     browser.open(&link);
-    browser.wait_text(&["Not logged in", "was opened already"]);
+    browser.wait_text(&["Not logged in", "has already been used"]);
 
     // Every node accepts the session cookie. Forged cookies and cross-origin requests are rejected.
     let with = |cookie: &str| format!("Cookie: {COOKIE}={cookie}");
@@ -96,8 +96,8 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     );
     // With the correct origin, the request is rejected because of the viewer role.
     assert_eq!(status(&cluster, 2, "/v1/vms?dry_run=true", &[&thaw[..], &[&origin]].concat()), "403");
-    cluster.wait_event("browser-refused", "this cluster did not give", "");
-    cluster.wait_event("browser-refused", "a page of another server", "");
+    cluster.wait_event("browser-refused", "invalid console session", "");
+    cluster.wait_event("browser-refused", "a page from another site", "");
     browser.open(&format!("https://{}:7402/", cluster.address(1)));
     browser.wait_text(&["All is well", "viewer"]);
     cluster.cli(1, &["token", "rotate"]);

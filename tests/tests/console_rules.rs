@@ -166,7 +166,7 @@ fn the_console_keeps_its_rules() {
     println!("ok    rule 6, a task of the command line is on the page");
 
     choose(&mut browser, "node-2: begin maintenance");
-    browser.wait_text(&["No machine runs there"]);
+    browser.wait_text(&["No VMs run on this host"]);
     println!("ok    rule 7, it says what would happen before it asks");
 
     open(&mut browser, &cluster, 1, "/volumes");
@@ -212,7 +212,7 @@ fn the_console_keeps_its_rules() {
     let began = Instant::now();
     cluster.kill(leader);
     let name = format!("node-{leader}");
-    browser.wait_text(&["needs you now", &name, "look at its host"]);
+    browser.wait_text(&["needs attention now", &name, "check its host"]);
     record_measurement(
         "rule 1, until the page says which host died, and what to do",
         began.elapsed(),

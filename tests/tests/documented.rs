@@ -1,4 +1,4 @@
-//! Tests the examples in docs/operations.md. The QEMU options run in a real QEMU with only the address
+//! Tests the examples in docs/manual/clients.md. The QEMU options run in a real QEMU with only the address
 //! changed, and must attach the right volume. The libvirt XML is validated against libvirt's schema.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
@@ -6,13 +6,13 @@ use holdfast_tests::succeed;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-const OPERATIONS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations.md"));
+const MANUAL: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/manual/clients.md"));
 const PATTERN: &str = "0x5a";
 
 /// Returns the QEMU options of each example VM: a `-blockdev` line and the lines that follow it.
 fn machines() -> Vec<Vec<String>> {
     let mut machines: Vec<Vec<String>> = Vec::new();
-    for line in OPERATIONS.lines().filter_map(|l| l.strip_prefix("    -")) {
+    for line in MANUAL.lines().filter_map(|l| l.strip_prefix("    -")) {
         let words = format!("-{line}").split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         match machines.last_mut() {
             Some(machine) if !line.starts_with("blockdev") => machine.extend(words),
@@ -62,9 +62,9 @@ fn qemu_takes_the_lines_of_the_manual_and_connects() {
 
 #[test]
 fn the_machines_of_the_manual_wait_for_a_daemon_that_is_away() {
-    let nbd = OPERATIONS.lines().find(|l| l.contains("-blockdev driver=nbd")).expect("it is shown");
+    let nbd = MANUAL.lines().find(|l| l.contains("-blockdev driver=nbd")).expect("it is shown");
     assert!(nbd.contains("reconnect-delay="), "without it QEMU fails requests at once");
-    assert!(OPERATIONS.contains("<reconnect delay='"), "and so does libvirt");
+    assert!(MANUAL.contains("<reconnect delay='"), "and so does libvirt");
     for machine in machines() {
         let device = machine.iter().find(|o| o.contains("virtio-blk")).expect("each has a device");
         assert!(device.contains("rerror=stop") && device.contains("werror=stop"), "{device}");
@@ -76,10 +76,10 @@ const SCHEMAS: &str = "/usr/share/libvirt/schemas";
 const MACHINE: &str = "<name>vm</name><memory unit='MiB'>64</memory>\
     <os><type arch='x86_64' machine='q35'>hvm</type></os>";
 
-/// Returns the XML elements with this name from the code blocks of docs/operations.md.
+/// Returns the XML elements with this name from the code blocks of docs/manual/clients.md.
 fn elements(name: &str) -> Vec<String> {
     let (begin, end) = (format!("    <{name} "), format!("    </{name}>"));
-    let mut lines = OPERATIONS.lines();
+    let mut lines = MANUAL.lines();
     let mut found = Vec::new();
     while let Some(first) = lines.find(|l| l.starts_with(&begin)) {
         let rest = lines.by_ref().take_while(|l| **l != end);
@@ -106,7 +106,7 @@ fn refused_by_libvirt(domain: &str) -> Option<String> {
 }
 
 /// Returns true if the installed libvirt schema supports `<reconnect delay=…/>`. Versions before 9.1, as in
-/// Debian 12, do not (see docs/operations.md).
+/// Debian 12, do not (see docs/manual/clients.md).
 fn knows_reconnect_delay() -> bool {
     let common = std::fs::read_to_string(format!("{SCHEMAS}/storagecommon.rng"));
     let common = common.expect("libvirt-common (before Debian 13: libvirt0) is installed");

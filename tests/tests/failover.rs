@@ -234,15 +234,12 @@ fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64
         cluster.json(through, &["node", "show", &node.to_string()])["state"] == "stopped"
     });
     let said = cluster.cli(through, &["status"]);
-    assert!(
-        said.contains("is stopped, as it was asked to be") && !said.contains("does not answer"),
-        "{said}"
-    );
+    assert!(said.contains("is stopped on request") && !said.contains("does not answer"), "{said}");
     cluster.start_node(node);
     cluster.wait_healthy();
     // Check that the stop was clean. The `node-stopped` event is logged only if writeback finishes before the
     // shutdown timeout.
-    let events = cluster.json(node, &["events", "--last", "1000", "--of", &node.to_string()]);
+    let events = cluster.json(node, &["events", "--last", "1000", "--recorded-by", &node.to_string()]);
     let is_clean = events.as_array().is_some_and(|all| all.iter().any(|e| e["kind"] == "node-stopped"));
     assert!(is_clean, "the stop of {what} took {ended:?} and was cut off: {events}");
     let reports: Vec<_> = writers.into_iter().map(Writer::stop).collect();

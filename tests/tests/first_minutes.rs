@@ -115,11 +115,11 @@ fn up_on_a_terminal(dir: &str, folder: &std::path::Path) {
     until("the state is shown, and shown anew", LIMIT, || {
         let ended = terminal.try_wait().expect("it is our child");
         assert!(ended.is_none(), "./x up left by itself: {}", shown());
-        shown().matches("Ctrl-C leaves").count() > 1
+        shown().matches("Ctrl-C to exit").count() > 1
     });
     keys.write_all(b"\x03").expect("the terminal reads");
     let left = terminal.wait().expect("it is our child");
-    assert!(left.success() && shown().contains("The cluster goes on"), "{left}: {}", shown());
+    assert!(left.success() && shown().contains("The cluster keeps running"), "{left}: {}", shown());
     let status = works(&["status", "--dir", dir]);
     assert!(!status.contains("not running"), "{status}");
 }

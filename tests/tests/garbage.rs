@@ -135,7 +135,7 @@ fn a_node_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
         status["nodes"].as_array().is_some_and(|n| n.iter().any(|n| n["id"] == 3 && n["state"] == "down"))
     });
     // Check that node 3 is down because its certificate is rejected, and not because its daemon has exited.
-    cluster.wait_event("no-connection", "node 3", "not of this cluster");
+    cluster.wait_event("no-connection", "node 3", "does not belong to this cluster");
     assert!(!cluster.is_healthy());
     assert_serves(&cluster, 3);
 }

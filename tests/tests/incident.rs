@@ -13,19 +13,19 @@ use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use std::time::{Duration, Instant};
 
-const OPERATIONS: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations.md"));
+const MANUAL: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/manual/clients.md"));
 const UDEV_RULE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/60-holdfast.rules"));
 const OUTAGE: Duration = Duration::from_secs(40);
 
-/// Returns the content that docs/operations.md gives for a configuration file: the indented lines after the
-/// file name.
+/// Returns the content that docs/manual/clients.md gives for a configuration file: the indented lines after
+/// the file name.
 fn config_from_manual(file: &str) -> String {
-    let (_, after) = OPERATIONS.split_once(&format!("    # {file}\n")).expect("the manual has the file");
+    let (_, after) = MANUAL.split_once(&format!("    # {file}\n")).expect("the manual has the file");
     after.lines().map_while(|line| line.strip_prefix("    ")).map(|line| format!("{line}\n")).collect()
 }
 
 /// Connects the guest's kernel initiator to the daemon on its host, with the settings from
-/// docs/operations.md.
+/// docs/manual/clients.md.
 fn connect(guest: &mut Guest, host: usize) {
     let manual = config_from_manual("/etc/iscsi/iscsid.conf");
     let target = format!("-T iqn.2026-11.io.holdfast:{VOLUME} -p 10.0.2.2");

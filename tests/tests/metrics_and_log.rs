@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::process::{Command, Stdio};
 
-const MANUAL: &str = include_str!("../../docs/operations.md");
+const MANUAL: &str = include_str!("../../docs/manual/monitoring.md");
 
 /// Returns the metric families that have a comment of the given kind, such as `# HELP name …`.
 fn families(page: &str, kind: &str) -> BTreeSet<String> {

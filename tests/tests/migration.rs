@@ -42,9 +42,9 @@ fn a_machine_moves_and_its_guest_does_not_notice() {
     let after = wait_progress(&mut pulse);
     assert_eq!(after.generation, before.generation, "it did not boot");
     until("the old process is gone", LIMIT, || cluster.vm_pids(home).is_empty());
-    let events = cluster.json(home, &["events", "--of", &home.to_string()]);
+    let events = cluster.json(home, &["events", "--recorded-by", &home.to_string()]);
     let moved = events.as_array().expect("a list").iter().find(|e| e["kind"] == "vm-migrated");
-    let why = moved.expect("the host tells of it")["why"].as_str().expect("a text").to_owned();
+    let why = moved.expect("the host tells of it")["reason"].as_str().expect("a text").to_owned();
     let still = why.split(' ').find_map(|word| word.parse().ok()).expect("milliseconds");
     record::record_measurement(
         "a machine that moves stands still for",

@@ -113,7 +113,7 @@ fn a_bridge_is_made_on_each_host_and_again_and_never_of_what_the_host_needs() {
         until("the machine says what it waits for", LIMIT, || {
             let (vm, why) =
                 (cluster.vm("web"), "net has the host's own address 10.77.0.1: make a bridge yourself");
-            vm["state"] == "waiting" && vm["reason"].as_str().is_some_and(|said| said.contains(why))
+            vm["state"] == "pending" && vm["reason"].as_str().is_some_and(|said| said.contains(why))
         });
         assert!(cluster.is_healthy());
 

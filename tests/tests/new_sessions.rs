@@ -63,7 +63,7 @@ fn a_crowd_of_idle_initiators_leaves_the_node_the_files_that_it_needs() {
     until("the node says that it does well", LIMIT, || cluster.json(1, &["status"])["health"] == "healthy");
     until("an event tells of it", LIMIT, || {
         let events = cluster.json(1, &["events", "--last", "1000"]).to_string();
-        events.contains("connection-refused") && events.contains("as many initiators are connected")
+        events.contains("connection-refused") && events.contains("too many initiators are connected")
     });
     assert!(crowd.len() > files / 4, "{} are served", crowd.len());
     drop(crowd);

@@ -89,7 +89,7 @@ fn check_relay(cut: Cut) {
     let third = 6 - owner - other;
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "node {third} carries nothing");
     let (low, high) = (owner.min(other), owner.max(other));
-    let line = format!("nodes {low} and {high} do not reach one another directly");
+    let line = format!("nodes {low} and {high} cannot reach each other directly");
     let says = |p: &serde_json::Value| p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
     until("the third node's status tells of the two", LIMIT, || {
         cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
@@ -150,7 +150,7 @@ fn a_port_that_is_blocked_between_two_hosts_is_gone_around() {
 fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
     let status = cluster.json(at, &["status"]);
     let problems = status["problems"].as_array().expect("status lists problems");
-    let is_one = |p: &&str| p.starts_with("packets from node") && p.contains(says);
+    let is_one = |p: &&str| p.starts_with("packet loss from node") && p.contains(says);
     problems.iter().filter_map(|p| p["summary"].as_str()).filter(is_one).count()
 }
 
@@ -181,7 +181,7 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
         wait_more(&writers, SMOOTH_WRITES);
         let until_then = Instant::now();
         until("the third node's status tells of both directions", LIMIT, || {
-            count_lossy_paths(&cluster, third, "goes through another node") == 2
+            count_lossy_paths(&cluster, third, "is relayed through another node") == 2
         });
         assert_eq!(cluster.events("path-lossy").len(), 2);
         record_false_positives(&cluster, directed);
@@ -298,7 +298,7 @@ fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_d
             moment.elapsed(),
             2 * GOAL,
         );
-        cluster.wait_event("lead-passed", "receives no heartbeats", "firewall");
+        cluster.wait_event("leadership-transferred", "receives no heartbeats", "firewall");
         until("the deaf node is down", LIMIT, || {
             cluster.json(others[0], &["node", "ls"])[deaf - 1]["state"] == "down"
         });

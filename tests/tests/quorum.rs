@@ -123,12 +123,12 @@ fn sorted(nodes: &[usize]) -> Vec<usize> {
 #[test]
 fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     let mut cluster = Cluster::start(3);
-    assert_eq!(cluster.json(1, &["status"])["silent"], serde_json::json!([]));
+    assert_eq!(cluster.json(1, &["status"])["unreachable_nodes"], serde_json::json!([]));
     cluster.kill(2);
     cluster.signal(3, Signal::Stop);
     until("the control quorum is lost", LIMIT, || cluster.json(1, &["status"])["control_quorum"] == false);
     let status = cluster.json(1, &["status"]);
-    assert_eq!(numbers(&status["silent"]), [2, 3], "{status:#}");
+    assert_eq!(numbers(&status["unreachable_nodes"]), [2, 3], "{status:#}");
     assert_eq!(status["health"], "stalled", "one copy of three serves no write: {status:#}");
     assert_eq!(status["segments"]["healthy"], 0, "{status:#}");
     let states: Vec<&str> = status["nodes"]
@@ -140,7 +140,10 @@ fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     assert_eq!(states, ["up", "down", "down"]);
     let age = status["map_age_ms"].as_u64().expect("a majority was heard once");
     let text = cluster.cli(1, &["status"]);
-    assert!(text.contains("no majority: 1 of its 3 members answer, too few for "), "{text}");
+    assert!(
+        text.contains("no majority: 1 of its 3 members answer, and this status has not been updated for "),
+        "{text}"
+    );
     assert!(text.contains("node 2 ") && text.contains("does not answer"), "{text}");
     let later = cluster.json(1, &["status"])["map_age_ms"].as_u64().expect("still");
     assert!(later > age, "it grows older: {age}, {later}");
@@ -153,7 +156,7 @@ fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     cluster.signal(3, Signal::Cont);
     cluster.start_node(2);
     cluster.wait_healthy();
-    assert_eq!(cluster.json(1, &["status"])["silent"], serde_json::json!([]));
+    assert_eq!(cluster.json(1, &["status"])["unreachable_nodes"], serde_json::json!([]));
 }
 
 #[test]
@@ -186,7 +189,7 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     println!("{:.0} I/Os a second outside of the longest stall", report.rate_excluding_stall());
     record_measurement("longest stall while the control quorum is lost", stall, GOAL);
     report.assert_intact(&cluster, &[owner]);
-    assert_eq!(numbers(&status["silent"]), sorted(&gone), "{status:#}");
+    assert_eq!(numbers(&status["unreachable_nodes"]), sorted(&gone), "{status:#}");
     // Restarting the nodes restores the majority, and the cluster recovers.
     gone.iter().for_each(|n| cluster.spawn(*n));
     gone.iter().for_each(|n| cluster.wait_responsive(*n));

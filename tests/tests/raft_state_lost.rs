@@ -42,12 +42,12 @@ fn a_node_whose_control_database_is_damaged_or_gone_is_let_in_again_with_its_cop
         cluster.kill(node);
         damage_both(&cluster, node, turn);
         cluster.spawn(node);
-        until("it was let in again", LIMIT, || cluster.events("let-in-again").len() > turn);
+        until("it was let in again", LIMIT, || cluster.events("node-readmitted").len() > turn);
         cluster.wait_healthy();
         writer.wait_more(500, LIMIT);
     }
-    cluster.wait_event("control-forgotten", "its disks and their copies are untouched", "kept as");
-    cluster.wait_event("control-forgotten", "takes no part until", "not there, or empty");
+    cluster.wait_event("control-state-lost", "its disks and their copies are untouched", "saved as");
+    cluster.wait_event("control-state-lost", "is inactive until", "missing or empty");
     let kept = cluster.dir(2).join("control").join("control.redb.damaged-1");
     assert!(kept.exists(), "what was damaged is evidence");
     // The nodes kept their disks; none was reinitialised.
@@ -80,7 +80,7 @@ fn a_two_node_cluster_recovers_manually_when_one_node_lost_its_raft_state() {
         status["problems"].to_string().contains("holdfast recover")
     });
     cluster.kill(2);
-    assert!(cluster.cli(2, &["recover"]).contains("it is left at 0.0"));
+    assert!(cluster.cli(2, &["recover"]).contains("ends at position 0.0"));
     cluster.kill(1);
     assert!(cluster.refused(1, &["recover", "--survivor", "2=1.1"]).contains("a majority"));
     let dry = cluster.json(1, &["recover", "--survivor", "2=0.0", "--dry-run"]);
@@ -126,7 +126,7 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
         volumes.as_array().is_some_and(|all| all.len() == 7)
     });
     assert_eq!(cluster.leader(), leader, "it is in nobody's way");
-    let what = format!("node {node}'s record of the control plane is older");
+    let what = format!("node {node} has lost control plane changes");
     cluster.wait_event("control-reverted", &what, "its disk lost");
     // The restored node still counts towards the majority.
     let third = (1..=3).find(|n| *n != node && *n != cluster.leader()).expect("three nodes");
@@ -193,14 +193,14 @@ fn the_only_node_of_a_cluster_says_that_its_record_is_damaged_or_gone_and_ends()
     let good = cluster.folder().join("good");
     cluster.kill(1);
     std::fs::copy(&files(&cluster, 1)[0], &good).expect("a copy");
-    for (turn, why) in ["is damaged", "is gone or empty", "is gone or empty"].into_iter().enumerate() {
+    for (turn, why) in ["is damaged", "is missing or empty", "is missing or empty"].into_iter().enumerate() {
         damage_both(&cluster, 1, turn);
         let log = cluster.folder().join("node1.log");
         let before = std::fs::read_to_string(&log).expect("its log").len();
         cluster.spawn(1);
         cluster.wait_exit(1);
         let said = std::fs::read_to_string(&log).expect("its log")[before..].to_owned();
-        assert!(said.contains("control's database") && said.contains(why), "{said}");
+        assert!(said.contains("control plane database") && said.contains(why), "{said}");
     }
     std::fs::copy(&good, &files(&cluster, 1)[0]).expect("it is put back");
     cluster.start_node(1);
@@ -229,7 +229,7 @@ fn a_node_whose_control_database_is_damaged_in_one_file_goes_on_with_the_other()
             assert_eq!(read, content);
         }
     }
-    assert_eq!(cluster.events("control-mended").len(), 2);
-    cluster.wait_event("control-mended", "from its second file", "control.copy.redb.damaged-1");
-    assert!(cluster.events("disk-regressed").is_empty() && cluster.events("control-forgotten").is_empty());
+    assert_eq!(cluster.events("control-state-repaired").len(), 2);
+    cluster.wait_event("control-state-repaired", "from its second file", "control.copy.redb.damaged-1");
+    assert!(cluster.events("disk-regressed").is_empty() && cluster.events("control-state-lost").is_empty());
 }

@@ -58,7 +58,7 @@ fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
     let began = Instant::now();
     let done = cluster.json(1, &["recover", "--lost", "node-2"]);
     assert_eq!(done["lost"], serde_json::json!([2]));
-    assert!(std::path::Path::new(done["kept"].as_str().expect("a path")).exists());
+    assert!(std::path::Path::new(done["backup_path"].as_str().expect("a path")).exists());
     cluster.start_node(1);
     writer.wait_more(1000, LIMIT);
     println!("from `recover` to 1,000 more answers to the writer: {:.1?}", began.elapsed());
@@ -77,7 +77,7 @@ fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
     cluster.assert_copies_equal();
     let events = cluster.events("control-recovery");
     assert!(
-        events.iter().any(|e| e["what"].as_str().is_some_and(|w| w.contains("without nodes 2"))),
+        events.iter().any(|e| e["message"].as_str().is_some_and(|w| w.contains("without nodes 2"))),
         "{events:?}"
     );
     // Restart both remaining nodes, to check that the result of `recover` is persistent.
@@ -107,16 +107,16 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     let (node, follower) = (left[best], left[other]);
     let lost = lost.join(",");
     let said = cluster.refused(node, &["recover", "--lost", &lost]);
-    assert!(said.contains(&format!("nothing is said of node {follower}")), "{said}");
+    assert!(said.contains(&format!("node {follower} must be named too")), "{said}");
     let further = format!("{follower}={}.{}", positions[best].0, positions[best].1 + 1);
     let said = cluster.refused(node, &["recover", "--lost", &lost, "--survivor", &further]);
-    assert!(said.contains(&format!("the log of node {follower} goes further")), "{said}");
+    assert!(said.contains(&format!("node {follower} has a newer log")), "{said}");
     let survivor = format!("{follower}={}.{}", positions[other].0, positions[other].1);
     let done = cluster.json(node, &["recover", "--lost", &lost, "--survivor", &survivor]);
     let ticket = done["ticket"].as_str().expect("a ticket").to_owned();
-    assert!(cluster.refused(node, &["recover", "--follow", &ticket]).contains("for the others"));
+    assert!(cluster.refused(node, &["recover", "--follow", &ticket]).contains("use it on the other nodes"));
     cluster.cli(follower, &["recover", "--follow", &ticket]);
-    assert!(cluster.refused(follower, &["recover", "--follow", &ticket]).contains("follows already"));
+    assert!(cluster.refused(follower, &["recover", "--follow", &ticket]).contains("already follows"));
     cluster.spawn(node);
     cluster.spawn(follower);
     left.iter().for_each(|n| cluster.wait_responsive(*n));
@@ -125,11 +125,15 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
     // the cluster.
     cluster.start_node(found);
     until("it says so itself", LIMIT, || problems(&cluster, found).contains("recover --follow"));
-    cluster.wait_event("node-taken-for-lost", &format!("node {found} runs"), "");
+    cluster.wait_event("lost-node-running", &format!("node {found} is running"), "");
     let order = ["volume", "resize", VOLUME, "--size", "2G"];
     assert!(cluster.refused(found, &order).contains("recover --follow"));
     writer.wait_more(500, LIMIT);
     cluster.kill(found);
+    // A ticket with an older position is refused. The advice must not lead to a second control plane.
+    let (_, generation) = ticket.rsplit_once('-').expect("a ticket ends with its generation");
+    let said = cluster.refused(found, &["recover", "--follow", &format!("{node}-1.1-{generation}")]);
+    assert!(said.contains("add --discard") && said.contains("do not start another recovery"), "{said}");
     // Let the node that was declared lost rejoin. `--discard` drops any state that only this node has.
     cluster.cli(found, &["recover", "--follow", &ticket, "--discard"]);
     cluster.start_node(found);
@@ -163,10 +167,13 @@ fn where_acknowledged_writes_may_be_lost_it_is_said_first_and_what_is_left_is_se
     cluster.assert_copies_equal();
     cluster.kill_all();
     let dry = cluster.json(1, &["recover", "--lost", "2,3", "--dry-run"]);
-    let loss = serde_json::json!([{ "volume": VOLUME, "segments": 1, "in_doubt": 1, "gone": 0 }]);
+    let loss = serde_json::json!([{ "volume": VOLUME, "segments": 1, "in_doubt": 1, "lost": 0 }]);
     assert_eq!(dry["losses"], loss);
     let said = cluster.refused(1, &["recover", "--lost", "2,3"]);
-    assert!(said.contains("volume demo in 1 of its 1 segments") && said.contains("--accept-loss"), "{said}");
+    assert!(
+        said.contains("volume demo (1 of 1 segments in doubt") && said.contains("--accept-loss"),
+        "{said}"
+    );
     assert_eq!(cluster.json(1, &["recover"])["ticket"], Value::Null, "nothing was changed");
     cluster.cli(1, &["recover", "--lost", "2,3", "--accept-loss"]);
     destroy(&mut cluster, 2);

@@ -54,9 +54,9 @@ fn a_host_that_is_gone_for_good_is_replaced_under_writes_and_frees_its_copy_when
     println!("a lost host's copy was placed anew and in sync {took:.1?} after the SIGKILL");
     assert!(took >= REPLACE_AFTER, "it was not waited for");
     assert!(cluster.copies().0.contains(&spare), "the spare node took it over");
-    let events = cluster.events("copy-placed-anew");
-    let why = format!("node {lost} stays away");
-    assert!(events.iter().any(|e| e["why"] == why.as_str()), "no event says why: {events:?}");
+    let events = cluster.events("copy-replaced");
+    let why = format!("node {lost} has been unavailable for too long");
+    assert!(events.iter().any(|e| e["reason"] == why.as_str()), "no event says why: {events:?}");
     writer.wait_more(500, LIMIT);
     cluster.assert_copies_equal();
     // Restart the lost node. Its copy has been replaced, so the node must free that copy and not use it
@@ -88,7 +88,7 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
         let problems = c.query_any(&["status"])["problems"].to_string();
         problems.contains(words)
     };
-    until("status says what to add", LIMIT, || says(&cluster, "1 copy that is gone has no other place"));
+    until("status says what to add", LIMIT, || says(&cluster, "1 lost copy has no disk to be rebuilt on"));
     let old = disks(&cluster, lost)[0]["id"].clone();
     cluster.cli(lost, &["disk", "add", &format!("{}:1G", path(&cluster, lost))]);
     let added = Instant::now();
@@ -127,11 +127,11 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     let writer = Writer::start(WritePlan::through(&cluster, others[0]));
     writer.wait_more(500, LIMIT);
     let said = cluster.refused(others[0], &["node", "rm", &name]);
-    assert!(said.contains("answers") && said.contains("holdfast node stop"), "{said}");
+    assert!(said.contains("is still running") && said.contains("holdfast node stop"), "{said}");
     cluster.kill(lost);
     until("the node is down", LIMIT, || node(&cluster, lost).is_some_and(|n| n["state"] == "down"));
     let said = cluster.refused(others[1], &["node", "rm", &name]);
-    assert!(said.contains("still carries 1 copies of segments"), "{said}");
+    assert!(said.contains("still holds 1 copies of segments"), "{said}");
     until("its copy has another place", LIMIT, || {
         let (nodes, in_sync) = cluster.copies();
         in_sync && !nodes.contains(&lost)
@@ -156,7 +156,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     });
     let order = ["volume", "resize", VOLUME, "--size", "2G"];
     assert!(cluster.refused(lost, &order).contains("this node was removed from the cluster"));
-    cluster.wait_event("connection-refused", "no member", "wipe its data folder");
+    cluster.wait_event("connection-refused", "not a member", "was removed, stop its daemon");
     cluster.start_node(others[2]);
     let said_by = |n: usize| cluster.try_json(n, &["status"]).unwrap_or_default();
     until("the others are healthy", LIMIT, || others.iter().all(|n| said_by(*n)["health"] == "healthy"));
@@ -198,7 +198,7 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     let (file, away) = (cluster.disk(lost).to_owned(), cluster.folder().join("pulled-out"));
     let id = disks(&cluster, lost)[0]["id"].as_str().unwrap_or_default().to_owned();
     let said = cluster.refused(lost, &["disk", "rm", &id]);
-    assert!(said.contains("serves"), "{said}");
+    assert!(said.contains("is still in service"), "{said}");
     cluster.kill(lost);
     std::fs::rename(&file, &away).expect("the disk can be taken away");
     cluster.start_node(lost);
@@ -213,7 +213,7 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     cluster.kill(lost);
     std::fs::rename(&away, &file).expect("the disk can be put back");
     cluster.start_node(lost);
-    until("it is said that the disk is not opened", LIMIT, || !cluster.events("disk-left-out").is_empty());
+    until("it is said that the disk is not opened", LIMIT, || !cluster.events("disk-skipped").is_empty());
     cluster.wait_healthy();
     assert!(disks(&cluster, lost).is_empty());
     // The disk still holds data, so reusing it requires `--wipe-disk`.
@@ -291,7 +291,7 @@ fn a_disk_that_cannot_be_added_to_the_end_is_not_counted_on() {
     println!("{why}");
     assert_eq!(ids(&cluster), before);
     let refused = cluster.events("disk-refused");
-    assert!(matches!(&refused[..], [e] if e["why"].to_string().contains("openings.json")), "{refused:?}");
+    assert!(matches!(&refused[..], [e] if e["reason"].to_string().contains("openings.json")), "{refused:?}");
     std::fs::remove_dir(&openings)
         .and_then(|()| std::fs::rename(&aside, &openings))
         .expect("it can be put back");
@@ -320,10 +320,10 @@ fn a_disk_that_control_knows_and_its_node_does_not_is_said_to_be_missing() {
     cluster.start_node(node);
     until("the disk is found to be missing", LIMIT, || state(&cluster) == Some("missing".into()));
     let problems = cluster.query_any(&["status"])["problems"].to_string();
-    assert!(problems.contains(&format!("{path} of node {node} is not found or was refused")), "{problems}");
+    assert!(problems.contains(&format!("{path} of node {node} is missing or cannot be used")), "{problems}");
     let refused = cluster.events("disk-refused");
     assert!(
-        refused.iter().any(|e| e["why"].as_str().is_some_and(|w| w.contains("was not added to the end"))),
+        refused.iter().any(|e| e["reason"].as_str().is_some_and(|w| w.contains("disk add` was interrupted"))),
         "{refused:?}"
     );
     let id =
@@ -358,9 +358,9 @@ fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third
     let waits = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, others[1]) });
     cluster.cli(asked, &["node", "lost", &first]);
     let said = cluster.refused(asked, &["node", "lost", &second]);
-    assert!(said.contains("may be nowhere else") && said.contains("--accept-loss"), "{said}");
+    assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
     let said = cluster.refused(asked, &["volume", "salvage", VOLUME, "--yes"]);
-    assert!(said.contains("nothing of volume 'demo' is to be salvaged"), "{said}");
+    assert!(said.contains("volume 'demo' has nothing to salvage"), "{said}");
     cluster.cli(asked, &["node", "lost", &second, "--accept-loss"]);
     until("status says what to do", LIMIT, || {
         cluster.query_any(&["status"])["problems"].to_string().contains("holdfast volume salvage demo")
@@ -402,13 +402,13 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
     let missing = |c: &Cluster, n: usize| disks(c, n)[0]["state"] == "missing";
     until("both disks are found to be missing", LIMIT, || missing(&cluster, 2) && missing(&cluster, 3));
     let said = cluster.refused(1, &["volume", "salvage", VOLUME, "--yes"]);
-    assert!(said.contains("nothing of volume 'demo' is to be salvaged"), "they may be found: {said}");
+    assert!(said.contains("volume 'demo' has nothing to salvage"), "they may be found: {said}");
     let id = |c: &Cluster, n: usize| disks(c, n)[0]["id"].as_str().expect("an id").to_owned();
     let said = cluster.refused(1, &["disk", "lost", &id(&cluster, 1)]);
-    assert!(said.contains("serves"), "{said}");
+    assert!(said.contains("is still in service"), "{said}");
     cluster.cli(1, &["disk", "lost", &id(&cluster, 2)]);
     let said = cluster.refused(1, &["disk", "lost", &id(&cluster, 3)]);
-    assert!(said.contains("may be nowhere else") && said.contains("--accept-loss"), "{said}");
+    assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
     cluster.cli(1, &["disk", "lost", &id(&cluster, 3), "--accept-loss"]);
     cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
     // The only surviving copy must serve reads. Writes need two of three copies, so they wait until a disk is

@@ -52,8 +52,8 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
         );
         report.assert_intact(cluster, &[1, 2, 3]);
     }
-    cluster.wait_event("disk-silent", "does not answer", "kernel's log");
-    assert_eq!(cluster.events("disk-answers").len(), 1);
+    cluster.wait_event("disk-silent", "does not answer", "kernel log");
+    assert_eq!(cluster.events("disk-responding").len(), 1);
     cluster.assert_copies_equal();
 }
 

@@ -78,8 +78,8 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
         "{:.0} requests a second were answered while the disk was slow",
         answered as f64 / ended.duration_since(begun).as_secs_f64()
     );
-    cluster.wait_event("disk-slow", "a write of the journal takes", "SMART");
-    assert_eq!(cluster.events("disk-keeps-up").len(), 1);
+    cluster.wait_event("disk-slow", "a journal write takes", "SMART");
+    assert_eq!(cluster.events("disk-speed-recovered").len(), 1);
     cluster.assert_copies_equal();
 }
 
@@ -114,7 +114,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
          the longest {longest:.3?}",
         moment.elapsed()
     );
-    let line = format!("node {victim} takes long to write what control decides");
+    let line = format!("node {victim} is slow to write its control plane state");
     until("every node names it", LIMIT, || cluster.all_report_problem(&line));
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
     times.sort_unstable();
@@ -129,5 +129,5 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
     until("nobody complains any more", LIMIT, || {
         cluster.json(asked, &["status"])["problems"] == serde_json::json!([])
     });
-    cluster.wait_event("lead-passed", "it passed the lead on", "slow");
+    cluster.wait_event("leadership-transferred", "transferred leadership", "slow");
 }

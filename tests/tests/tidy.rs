@@ -444,7 +444,7 @@ fn constant(sources: &[Source], name: &str) -> Option<u64> {
 fn the_limits_in_the_documents_are_those_of_the_code() {
     let sources = files(&[".rs"]);
     let text =
-        std::fs::read_to_string(root().join("docs/operations.md")).expect("docs/operations.md is there");
+        std::fs::read_to_string(root().join("docs/manual/reference.md")).expect("the reference is there");
     let limits = text.split("\n## Limits").nth(1).expect("it has limits");
     let mut broken = Vec::new();
     let mut judged = 0;
@@ -471,7 +471,7 @@ fn the_limits_in_the_documents_are_those_of_the_code() {
         }
     }
     assert!(judged > 8, "only {judged} limits were found");
-    assert_no_violations("docs/operations.md, limits", broken);
+    assert_no_violations("docs/manual/reference.md, limits", broken);
 }
 
 #[test]

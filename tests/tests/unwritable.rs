@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// Goal for the longest I/O stall in these tests, the same as when an owner's host fails.
 const GOAL: Duration = Duration::from_secs(3);
-const PROBLEM_TEXT: &str = "cannot write what control decides";
+const PROBLEM_TEXT: &str = "cannot write its control plane state";
 
 /// Starts one writer on each node. A broken connection counts as an error.
 fn writers(cluster: &Cluster, round: u64) -> [Writer; 3] {
@@ -107,8 +107,8 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         until("it is written again", LIMIT, || {
             !reports_problem(&cluster, asked) && !reports_problem(&cluster, victim)
         });
-        cluster.wait_event("control-unwritten", "cannot be written", "No space left");
-        until("the event log tells of it", LIMIT, || !cluster.events("control-written").is_empty());
+        cluster.wait_event("control-write-failed", "cannot write", "No space left");
+        until("the event log tells of it", LIMIT, || !cluster.events("control-write-recovered").is_empty());
         until("it knows what was decided", LIMIT, || {
             cluster.json(victim, &["volume", "ls"]).to_string().contains("without")
         });

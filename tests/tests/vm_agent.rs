@@ -32,7 +32,7 @@ fn the_agent_says_the_guests_address_and_holds_its_file_systems_and_shuts_it_dow
     cluster.add_image();
     cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "192M"]);
     HeartbeatReader::connect(&cluster, 1, "web").wait_newer_than(0);
-    assert!(cluster.refused(1, &["vm", "freeze", "web"]).contains("install qemu-guest-agent in it"));
+    assert!(cluster.refused(1, &["vm", "freeze", "web"]).contains("install and start qemu-guest-agent"));
     attach_generated_disk(&cluster, "web", "agent", AGENT);
     attach_generated_disk(&cluster, "web", "files", FILE_SYSTEM);
     until("the guest has a file system", LIMIT, || {
@@ -62,5 +62,5 @@ fn the_agent_says_the_guests_address_and_holds_its_file_systems_and_shuts_it_dow
 
     cluster.cli(1, &["vm", "shutdown", "web"]);
     until("the guest has shut down", LIMIT, || cluster.vm("web")["state"] == "stopped");
-    assert_eq!(cluster.vm("web")["ended"]["how"], "shut-down");
+    assert_eq!(cluster.vm("web")["ended"]["cause"], "shut-down");
 }

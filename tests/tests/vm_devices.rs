@@ -66,7 +66,7 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     let vm = cluster.vm("web");
     let mib = |value: &serde_json::Value| value.as_u64().map(|bytes| bytes >> 20);
     assert_eq!(
-        (mib(&vm["memory"]), mib(&vm["next"]["memory"]), &vm["priority"]),
+        (mib(&vm["memory"]), mib(&vm["pending_config"]["memory"]), &vm["priority"]),
         (Some(128), Some(192), &7.into())
     );
     assert!(guest("nproc").contains("\n1\r"));
@@ -76,18 +76,18 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     assert_eq!(pulse.wait_newer_than(first.generation + 1).corrupt_blocks, 0);
     assert!(guest("nproc").contains("\n2\r"));
     assert_eq!(
-        (mib(&cluster.vm("web")["memory"]), &cluster.vm("web")["next"]),
+        (mib(&cluster.vm("web")["memory"]), &cluster.vm("web")["pending_config"]),
         (Some(192), &serde_json::Value::Null)
     );
 
     for (case, reason) in [
         (vec!["vm", "disk", "rm", "web", "web"], "a virtual machine has 1 to 16 disks, not 0"),
         (vec!["vm", "disk", "rm", "web", "demo"], "virtual machine web has no disk demo"),
-        (vec!["vm", "disk", "add", "web"], "no size for a new one"),
-        (vec!["vm", "disk", "add", "web", "--volume", "demo", "--size", "1G"], "is there already"),
+        (vec!["vm", "disk", "add", "web"], "specify --size to create it"),
+        (vec!["vm", "disk", "add", "web", "--volume", "demo", "--size", "1G"], "already exists"),
         (vec!["vm", "disk", "add", "web", "--volume", "image-tiny"], "is the image tiny"),
         (vec!["vm", "interface", "add", "web", "lan"], "there is no network named 'lan'"),
-        (vec!["vm", "interface", "rm", "web", "52:54"], "is no hardware address"),
+        (vec!["vm", "interface", "rm", "web", "52:54"], "invalid MAC address"),
         (vec!["vm", "set", "web", "--cdrom", "none"], "there is no image named 'none'"),
         (vec!["vm", "set", "web", "--memory", "900T"], "no host has 900 TiB of memory"),
         (vec!["vm", "set", "web", "--cpus", "999"], "a virtual machine has 1 to 255 processors, not 999"),

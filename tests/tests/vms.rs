@@ -96,7 +96,7 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
     // A guest that shuts down stays stopped.
     cluster.cli(other, &["vm", "shutdown", "web"]);
     until("the guest has shut down", LIMIT, || cluster.vm("web")["state"] == "stopped");
-    assert_eq!(cluster.vm("web")["ended"]["how"], "shut-down");
+    assert_eq!(cluster.vm("web")["ended"]["cause"], "shut-down");
     assert!(cluster.vm_pids(other).is_empty());
     cluster.cli(1, &["vm", "start", "web"]);
     let third = pulse.wait_newer_than(second.generation);
@@ -108,7 +108,7 @@ fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants(
         cluster.type_into("web", 1, "cat /sys/block/vda/size\n").contains(&(256 * 2048).to_string())
     });
 
-    assert!(cluster.refused(1, &["vm", "rm", "web", "--yes"]).contains("virtual machine web runs"));
+    assert!(cluster.refused(1, &["vm", "rm", "web", "--yes"]).contains("virtual machine web is running"));
     cluster.cli(1, &["vm", "rm", "web", "--yes", "--force"]);
     assert_eq!(cluster.json(1, &["vm", "ls"]).as_array().map(Vec::len), Some(0));
     let volumes = cluster.json(1, &["volume", "ls"]);
@@ -145,9 +145,9 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
         (run("tiny web --memory 1000K"), "a multiple of 1MiB"),
         (run("tiny web --disk 4K"), "too small for image tiny"),
         (run("tiny web --disk 60T"), "too large for pool 'default'"),
-        (run("tiny Web"), "a name has"),
+        (run("tiny Web"), "use 1 to 63 characters"),
         (vec!["image", "add", "other", &broken], "qcow2"),
-        (vec!["image", "add", "other", &part], "the rest is in"),
+        (vec!["image", "add", "other", &part], "depends on another file"),
         (vec!["image", "add", "other", &empty], "is empty"),
         (vec!["image", "add", "other", "/nothing/there"], "No such file"),
     ];
@@ -163,7 +163,7 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     assert!(cluster.refused(1, &run("tiny web")).contains("there is a virtual machine named 'web' already"));
     let said = cluster.refused(1, &["volume", "rm", "web", "--yes"]);
     assert!(said.contains("the disk of virtual machine web"), "{said}");
-    assert!(cluster.refused(1, &["vm", "reset", "web"]).contains("does not run"));
+    assert!(cluster.refused(1, &["vm", "reset", "web"]).contains("is not running"));
 }
 
 /// Subscribes to `/v1/watch` on a node's API socket and returns the events.
@@ -183,14 +183,14 @@ fn the_watch_stream_sends_the_current_state_and_then_changes() {
     let mut next = |what: &str, is_it: &dyn Fn(&serde_json::Value) -> bool| {
         stream.find(|line| is_it(line)).unwrap_or_else(|| panic!("the stream ended before {what}"))
     };
-    next("the image", &|line| line["set"]["noun"] == "image" && line["set"]["id"] == "tiny");
+    next("the image", &|line| line["set"]["type"] == "image" && line["set"]["id"] == "tiny");
     next("the end of what there is", &|line| line["current"]["revision"].as_u64() > Some(0));
     cluster.run_vm("web", &["--copies", "1"]);
     next("the machine runs", &|line| {
         line["set"]["id"] == "web" && line["set"]["object"]["state"] == "running"
     });
     cluster.cli(1, &["vm", "rm", "web", "--yes", "--force"]);
-    next("it is gone", &|line| line["gone"]["noun"] == "vm" && line["gone"]["id"] == "web");
+    next("it is gone", &|line| line["removed"]["type"] == "vm" && line["removed"]["id"] == "web");
 }
 
 /// Serves the cluster's directory over HTTP until the test ends. Returns the base URL.
@@ -234,7 +234,7 @@ fn an_image_is_fetched_and_compared_with_what_was_published() {
         (format!("{server}/own.qcow2"), format!("{server}/SHA256SUMS"), format!("{server}/WRONG"));
 
     let said = cluster.refused(1, &["image", "add", "own", &url, "--checksums", &wrong_list]);
-    assert!(said.contains("it is not what was published"), "{said}");
+    assert!(said.contains("checksum mismatch"), "{said}");
     let said = cluster.refused(1, &["image", "add", "own", &format!("{server}/nothing")]);
     assert!(said.contains("404"), "{said}");
     assert_eq!(
@@ -272,9 +272,9 @@ fn a_machine_has_the_disk_that_tells_its_guest_who_it_is() {
             ["vm", "run", "tiny", "web", "--memory", "128M", "--stopped", "--user", user, "--ssh-key", &key];
         cluster.try_cli(1, &line)
     };
-    assert!(run("Not allowed", &file).expect_err("a bad name").contains("cannot be a user name"));
+    assert!(run("Not allowed", &file).expect_err("a bad name").contains("is not a valid user name"));
     assert!(
-        run("admin", &cluster.dir(1).join("holdfast.toml")).expect_err("no key").contains("no public key")
+        run("admin", &cluster.dir(1).join("holdfast.toml")).expect_err("no key").contains("not a public key")
     );
     run("admin", &file).expect("a machine");
     let disk = cluster.folder().join("seed.img").to_string_lossy().into_owned();
@@ -314,7 +314,7 @@ fn a_machine_of_libvirts_is_taken_over_with_its_disks() {
     assert_eq!((&vm["state"], &vm["cpus"]), (&"stopped".into(), &2.into()), "the old one may still run");
     assert_eq!(vm["interfaces"][0]["mac"], "52:54:00:12:34:56");
     let again = cluster.refused(1, &["vm", "import", &at("web.xml"), "--name", "other"]);
-    assert!(again.contains("virtual machine old-web has this UUID already"), "{again}");
+    assert!(again.contains("virtual machine old-web already has this UUID"), "{again}");
     cluster.cli(1, &["vm", "start", "old-web"]);
     HeartbeatReader::connect(&cluster, 1, "old-web").wait_newer_than(0);
     assert!(cluster.type_into("old-web", 1, "head -c 5 /dev/vdb\n").contains("ddddd"));

@@ -29,22 +29,22 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         let home = cluster.wait_vm_runs("web", None);
         cluster.cut_power(home);
         let other = cluster.wait_vm_runs("web", Some(home));
-        let (on, host) = (format!("started anew on node {other}"), format!("its host, node {home}, "));
-        let account = wait_headline(&cluster, "web", &[&on, &host, "was not heard any more"]);
+        let (on, host) = (format!("restarted on node {other}"), format!("its host, node {home}, "));
+        let account = wait_headline(&cluster, "web", &[&on, &host, "became unreachable"]);
         assert_eq!(account["verdict"], "nothing-conclusive", "{account:#}");
         let missing = format!("the flight recorder of node {home}");
         assert!(account["missing_evidence"].to_string().contains(&missing), "{account:#}");
 
         simulate_reboot(cluster.folder());
         cluster.start_node(home);
-        let cause = "was reset or lost its power at";
+        let cause = "was reset or lost power at";
         let account = wait_headline(&cluster, "web", &[&on, &host, cause]);
         assert_eq!(account["verdict"], "cause-found", "{account:#}");
         println!("{}", cluster.cli(other, &["why", "web"]));
         wait_headline(
             &cluster,
             &format!("node:{home}"),
-            &[&format!("Node {home} {cause}"), "its daemon runs since"],
+            &[&format!("Node {home} {cause}"), "its daemon has been running since"],
         );
     });
 }
@@ -88,6 +88,6 @@ fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory
 
     cluster.wait_vm_runs("web", None);
     cluster.cli(1, &["vm", "stop", "web"]);
-    wait_headline(&cluster, "web", &["somebody stopped it by command"]);
+    wait_headline(&cluster, "web", &["it was stopped by command"]);
     assert!(cluster.refused(1, &["why", "nothing"]).contains("no virtual machine, node or volume is named"));
 }

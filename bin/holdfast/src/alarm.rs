@@ -5,7 +5,7 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::Subcommand;
 use holdfast_api::alarms::{self, CreateMute, SetTarget, Via};
-use holdfast_api::cluster::{Code, Noun, Severity, Subject};
+use holdfast_api::cluster::{Code, ObjectType, Severity, Subject};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -108,7 +108,7 @@ pub enum TargetCommand {
         password_file: Option<PathBuf>,
         /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
-        least: Option<Severity>,
+        min_severity: Option<Severity>,
     },
     /// Send notifications to a webhook, as an HTTP POST with JSON
     #[command(after_help = "Examples:
@@ -126,7 +126,7 @@ secret.")]
         secret_file: Option<PathBuf>,
         /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
-        least: Option<Severity>,
+        min_severity: Option<Severity>,
     },
     /// Send notifications to Slack, Mattermost, Rocket.Chat or Teams
     #[command(after_help = "Examples:
@@ -138,7 +138,7 @@ secret.")]
         url: String,
         /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
-        least: Option<Severity>,
+        min_severity: Option<Severity>,
     },
     /// Send alarms to an Alertmanager, which does its own grouping and routing
     #[command(after_help = "Examples:
@@ -150,7 +150,7 @@ secret.")]
         url: String,
         /// Minimum severity to send: info, warning or critical
         #[arg(long, value_parser = severity)]
-        least: Option<Severity>,
+        min_severity: Option<Severity>,
     },
     /// List the notification targets
     #[command(after_help = "Examples:
@@ -171,18 +171,19 @@ fn parse_enum<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
 
 fn code(text: &str) -> Result<Code, String> {
     let words = || Code::ALL.map(|code| code.entry().word).join(", ");
-    Code::named(text).ok_or_else(|| format!("the codes are {}", words()))
+    Code::named(text).ok_or_else(|| format!("valid codes are {}", words()))
 }
 
 fn severity(text: &str) -> Result<Severity, String> {
-    parse_enum(text).ok_or_else(|| "it is info, warning or critical".to_owned())
+    parse_enum(text).ok_or_else(|| "use info, warning or critical".to_owned())
 }
 
 fn subject(text: &str) -> Result<Subject, String> {
-    let parts = text.split_once(':').and_then(|(noun, id)| Some(Subject::new(parse_enum::<Noun>(noun)?, id)));
+    let parts =
+        text.split_once(':').and_then(|(noun, id)| Some(Subject::new(parse_enum::<ObjectType>(noun)?, id)));
     parts
         .filter(|subject| !subject.id.is_empty())
-        .ok_or_else(|| "it is like node:2, volume:web or vm:web".to_owned())
+        .ok_or_else(|| "use TYPE:ID, such as node:2, volume:web or vm:web".to_owned())
 }
 
 fn secret(path: Option<PathBuf>) -> Result<String, Failure> {
@@ -207,8 +208,8 @@ impl Alarm {
                     let entry = code.entry();
                     let rows = [
                         ("severity", output::api_name(&entry.severity)),
-                        ("means", entry.impact.to_owned()),
-                        ("to do", entry.advice.to_owned()),
+                        ("impact", entry.impact.to_owned()),
+                        ("advice", entry.advice.to_owned()),
                     ];
                     output::line(&format!("{}\n{}", entry.title, output::fields(10, &rows)))
                 }
@@ -226,7 +227,7 @@ impl Alarm {
                 output::done(
                     context.json(),
                     &alarm,
-                    &format!("Alarm {id} is taken up: {}", output::printable(&alarm.summary)),
+                    &format!("Alarm {id} is acknowledged: {}", output::printable(&alarm.summary)),
                 )
             }
             Alarm::Mute { code, about, time, reason } => {
@@ -235,7 +236,7 @@ impl Alarm {
                 output::done(
                     context.json(),
                     &done,
-                    "Nobody is told of these alarms until then; `holdfast alarm mutes` has it.",
+                    "Matching alarms are muted; `holdfast alarm mutes` lists the mutes.",
                 )
             }
             Alarm::Mutes => {
@@ -244,23 +245,23 @@ impl Alarm {
                     return output::json(&all);
                 }
                 let row = |mute: &alarms::Mute| {
-                    let about = mute.subject.as_ref().map_or_else(|| "anything".into(), ToString::to_string);
+                    let about = mute.subject.as_ref().map_or_else(|| "any".into(), ToString::to_string);
                     let code = mute.code.map_or("any", |code| code.entry().word);
                     [
                         mute.id.to_string(),
                         code.into(),
                         about,
                         output::time(mute.until_ms),
-                        mute.who.clone(),
+                        mute.actor.clone(),
                         mute.reason.clone(),
                     ]
                 };
-                let head = ["MUTE", "CODE", "ABOUT", "UNTIL", "WHO", "WHY"];
+                let head = ["MUTE", "CODE", "SUBJECT", "UNTIL", "ACTOR", "REASON"];
                 output::table(head, all.iter().map(row).collect(), "Nothing is muted.")
             }
             Alarm::Unmute { mute } => {
                 let done = context.call(|c| async move { c.unmute(mute).await })?;
-                output::done(context.json(), &done, &format!("Mute {mute} is over."))
+                output::done(context.json(), &done, &format!("Mute {mute} is removed."))
             }
             Alarm::Test { target } => test(context, target),
             Alarm::Target(target) => target.run(context),
@@ -280,7 +281,7 @@ fn test(context: &Context, only: Option<String>) -> Result<(), Failure> {
         }
         for name in targets {
             let done = client.test_alarm_target(&name).await?;
-            output::done(context.json(), &done, &format!("{name} has taken a test message."))?;
+            output::done(context.json(), &done, &format!("Target {name} accepted a test notification."))?;
         }
         Ok(())
     })
@@ -288,49 +289,55 @@ fn test(context: &Context, only: Option<String>) -> Result<(), Failure> {
 
 impl TargetCommand {
     fn run(self, context: &Context) -> Result<(), Failure> {
-        let (name, via, least) = match self {
-            TargetCommand::Mail { name, server, from, to, user, password_file, least } => {
+        let (name, via, min_severity) = match self {
+            TargetCommand::Mail { name, server, from, to, user, password_file, min_severity } => {
                 let (user, password) = (user.unwrap_or_default(), secret(password_file)?);
-                (name, Via::Mail { server, user, password, from, to }, least)
+                (name, Via::Mail { server, user, password, from, to }, min_severity)
             }
-            TargetCommand::Webhook { name, url, secret_file, least } => {
-                (name, Via::Webhook { url, secret: secret(secret_file)? }, least)
+            TargetCommand::Webhook { name, url, secret_file, min_severity } => {
+                (name, Via::Webhook { url, secret: secret(secret_file)? }, min_severity)
             }
-            TargetCommand::Chat { name, url, least } => (name, Via::Chat { url }, least),
-            TargetCommand::Alertmanager { name, url, least } => (name, Via::Alertmanager { url }, least),
+            TargetCommand::Chat { name, url, min_severity } => (name, Via::Chat { url }, min_severity),
+            TargetCommand::Alertmanager { name, url, min_severity } => {
+                (name, Via::Alertmanager { url }, min_severity)
+            }
             TargetCommand::Ls => {
                 let all = context.call(|c| async move { c.alarm_targets().await })?;
                 if context.json() {
                     return output::json(&all);
                 }
                 let row = |t: &alarms::AlarmTarget| {
-                    [t.name.clone(), t.kind.clone(), t.to.clone(), output::api_name(&t.least)]
+                    [t.name.clone(), t.kind.clone(), t.to.clone(), output::api_name(&t.min_severity)]
                 };
-                let empty = "Nobody is told of alarms; `holdfast alarm target mail` tells somebody.";
-                return output::table(["TARGET", "KIND", "TO", "FROM"], all.iter().map(row).collect(), empty);
+                let empty = "No notification targets; add one with `holdfast alarm target mail`.";
+                return output::table(
+                    ["TARGET", "KIND", "TO", "MIN SEVERITY"],
+                    all.iter().map(row).collect(),
+                    empty,
+                );
             }
             TargetCommand::Rm { name } => {
                 let asked = name.clone();
                 let done = context.call(|c| async move { c.delete_alarm_target(&asked).await })?;
-                return output::done(context.json(), &done, &format!("{name} is told no more."));
+                return output::done(context.json(), &done, &format!("Target {name} is removed."));
             }
         };
-        let (asked, request) = (name.clone(), SetTarget { via, least });
+        let (asked, request) = (name.clone(), SetTarget { via, min_severity });
         let done = context.call(|c| async move { c.set_alarm_target(&asked, &request).await })?;
         output::done(
             context.json(),
             &done,
-            &format!("{name} is told of alarms; `holdfast alarm test {name}` tries it."),
+            &format!("Target {name} is saved; test it with `holdfast alarm test {name}`."),
         )
     }
 }
 
-const COLUMNS: [&str; 5] = ["ALARM", "SEVERITY", "SINCE", "WHAT", "STATE"];
+const COLUMNS: [&str; 5] = ["ALARM", "SEVERITY", "SINCE", "SUMMARY", "STATE"];
 
 fn row(alarm: &alarms::Alarm) -> [String; 5] {
     let state = match (&alarm.acknowledged, alarm.ended_ms, alarm.muted_until_ms) {
-        (_, Some(ended), _) => format!("over since {}", output::time(ended)),
-        (Some(by), ..) => format!("taken up by {}", by.who),
+        (_, Some(ended), _) => format!("resolved at {}", output::time(ended)),
+        (Some(by), ..) => format!("acknowledged by {}", by.actor),
         (None, None, Some(until)) => format!("muted until {}", output::time(until)),
         (None, None, None) => "open".to_owned(),
     };
@@ -345,16 +352,16 @@ fn row(alarm: &alarms::Alarm) -> [String; 5] {
 
 fn text(alarm: &alarms::Alarm) -> String {
     let [id, severity, since, what, state] = row(alarm);
-    let told = alarm.told_ms.map_or_else(|| "nobody yet".to_owned(), output::time);
+    let told = alarm.notified_ms.map_or_else(|| "not yet".to_owned(), output::time);
     let rows = [
         ("alarm", format!("{id} ({})", alarm.code.entry().word)),
         ("severity", severity),
-        ("what", what),
+        ("summary", what),
         ("since", since),
         ("state", state),
-        ("told", told),
-        ("means", alarm.impact.clone()),
-        ("to do", alarm.advice.clone()),
+        ("notified", told),
+        ("impact", alarm.impact.clone()),
+        ("advice", alarm.advice.clone()),
     ];
     output::fields(10, &rows)
 }

@@ -55,7 +55,7 @@ Events record the token's name as the user who acted.")]
     /// List the tokens with their role, expiry and last use
     #[command(after_help = "Examples:
   holdfast api-token ls
-  holdfast --json api-token ls | jq -r '.[] | select(.used_ms == null).name'")]
+  holdfast --json api-token ls | jq -r '.[] | select(.last_used_ms == null).name'")]
     Ls,
     /// Revoke a token
     #[command(after_help = "Examples:
@@ -75,9 +75,9 @@ impl ApiToken {
                 if context.json() {
                     return output::json(&made);
                 }
-                let until = made.about.expires_ms.map(|at| format!(" until {}", output::time(at)));
+                let until = made.about.expires_ms.map(|at| format!(" and expires at {}", output::time(at)));
                 output::line(&format!(
-                    "{}\nThis is the token {}, for the role {}{}. It is not shown again.",
+                    "{}\nToken {} has the role {}{}. Save it now; it is not shown again.",
                     made.token,
                     made.about.name,
                     output::api_name(&made.about.role),
@@ -95,16 +95,16 @@ impl ApiToken {
                         token.name.clone(),
                         output::api_name(&token.role),
                         time(token.expires_ms, "never"),
-                        time(token.used_ms, "never"),
+                        time(token.last_used_ms, "never"),
                     ]
                 };
-                let empty = "No tokens but the admin's; `holdfast api-token create` makes one.";
-                output::table(["TOKEN", "ROLE", "ENDS", "LAST USED"], all.iter().map(row).collect(), empty)
+                let empty = "No named tokens; `holdfast api-token create NAME` creates one.";
+                output::table(["TOKEN", "ROLE", "EXPIRES", "LAST USED"], all.iter().map(row).collect(), empty)
             }
             ApiToken::Rm { name } => {
                 let asked = name.clone();
                 let done = context.call(|c| async move { c.delete_api_token(&asked).await })?;
-                output::done(context.json(), &done, &format!("Token {name} is taken no more."))
+                output::done(context.json(), &done, &format!("Token {name} is revoked."))
             }
         }
     }

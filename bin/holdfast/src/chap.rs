@@ -44,11 +44,11 @@ impl Chap {
             Chap::Set { user, secret_file } => {
                 let chap = SetChap { user, secret: secret(secret_file)? };
                 let done = context.call(|c| async move { c.set_chap(&chap).await })?;
-                (done, "iSCSI logins are asked for CHAP from now on; sessions that are there stay.")
+                (done, "New iSCSI logins require CHAP. Existing sessions stay connected.")
             }
             Chap::Clear => {
                 let done = context.call(|c| async move { c.clear_chap().await })?;
-                (done, "iSCSI logins are not asked for CHAP any more.")
+                (done, "iSCSI logins no longer require CHAP.")
             }
         };
         if context.json() { output::json(&done) } else { output::line(text) }

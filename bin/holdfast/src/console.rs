@@ -43,7 +43,7 @@ impl Console {
             output::line(&render_qr_code(&link.url))?;
         }
         output::line(&format!(
-            "{}\nIt lets one browser in, once, within {} minutes, with the role {}.",
+            "{}\nThis link logs you in once, within {} minutes, with the role {}.",
             link.url,
             LINK_SECONDS / 60,
             output::api_name(&link.role)

@@ -89,7 +89,7 @@ impl Disk {
                     return output::json(&disk);
                 }
                 output::line(&format!(
-                    "Disk {} is in use: {} in pool {}.",
+                    "Disk {} is added: {} in pool {}.",
                     disk.id,
                     show(disk.size),
                     disk.pool
@@ -99,7 +99,11 @@ impl Disk {
                 let asked = disk.clone();
                 let done = context
                     .call_or_dry_run(dry_run, |c| async move { c.lose_disk(&asked, accept_loss).await })?;
-                let what = if dry_run { "would be given up; it was only asked" } else { "is given up" };
+                let what = if dry_run {
+                    "would be marked as lost. Nothing was changed"
+                } else {
+                    "is marked as lost"
+                };
                 output::done(context.json(), &done, &format!("Disk {disk} {what}."))
             }
             Disk::Rm { disk } => {
@@ -112,7 +116,7 @@ impl Disk {
                 if context.json() {
                     return output::json(&disks);
                 }
-                output::table(COLUMNS, rows(&disks), "No disks; `holdfast disk add PATH` takes one into use.")
+                output::table(COLUMNS, rows(&disks), "No disks; `holdfast disk add PATH` adds one.")
             }
             Disk::Show { disk } => {
                 let disk = context.call(|c| async move { c.disk(&disk).await })?;

@@ -12,9 +12,9 @@ use holdfast_api::events::{Event, EventQuery};
 #[command(after_help = "Examples:
   holdfast events
   holdfast events --since 2h --last 1000
-  holdfast events --of 3
+  holdfast events --recorded-by 3
   holdfast events --follow
-  holdfast --json events --follow | jq -r 'select(.level == \"error\").what'
+  holdfast --json events --follow | jq -r 'select(.level == \"error\").message'
 
 Each node keeps its own event log. This command merges them, ordered by the nodes' clocks.")]
 pub struct Events {
@@ -29,22 +29,25 @@ pub struct Events {
     since: Option<u64>,
     /// Show only events recorded by the node with this ID
     #[arg(long, value_name = "NODE")]
-    of: Option<u16>,
+    recorded_by: Option<u16>,
 }
 
 impl Events {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let query = EventQuery { after: None, since_ms: self.since, last: Some(self.last), node: self.of };
+        let query =
+            EventQuery { after: None, since_ms: self.since, last: Some(self.last), node: self.recorded_by };
         if !self.follow {
             let events = context.call(|c| async move { c.events(&query).await })?;
             if context.json() {
                 return output::json(&events.items);
             }
             events.items.iter().try_for_each(|e| output::line(&text(e)))?;
-            let silent: Vec<String> = events.silent.iter().map(ToString::to_string).collect();
+            let silent: Vec<String> = events.unreachable_nodes.iter().map(ToString::to_string).collect();
             return match silent.len() {
                 0 => Ok(()),
-                _ => output::line(&format!("Not here: what was seen by node {}.", silent.join(", "))),
+                _ => {
+                    output::line(&format!("Events of unreachable nodes are missing: {}.", silent.join(", ")))
+                }
             };
         }
         let client = context.client()?;
@@ -63,7 +66,7 @@ impl Events {
 }
 
 fn text(e: &Event) -> String {
-    let why = if e.why.is_empty() { String::new() } else { format!(" ({})", e.why) };
+    let why = if e.reason.is_empty() { String::new() } else { format!(" ({})", e.reason) };
     let (time, level) = (output::time(e.time_ms), output::api_name(&e.level));
-    output::printable(&format!("{time}  node {}  {level:7}  {}: {}{why}", e.node, e.who, e.what))
+    output::printable(&format!("{time}  node {}  {level:7}  {}: {}{why}", e.node, e.actor, e.message))
 }

@@ -33,9 +33,7 @@ pub enum Failure {
     #[error("{0:#}")]
     Daemon(anyhow::Error),
     /// `HOLDFAST_LOG` is not a valid log filter.
-    #[error(
-        "HOLDFAST_LOG: {0}; write a level (error, warn, info, debug, trace) or target=level, with commas between"
-    )]
+    #[error("HOLDFAST_LOG: {0}; use a level (error, warn, info, debug, trace) or target=level,target=level")]
     LogFilter(tracing_subscriber::filter::ParseError),
     /// A file named on the command line could not be used.
     #[error("{path}: {source}")]
@@ -44,10 +42,10 @@ pub enum Failure {
     #[error("{path}: {source}")]
     TokenFile { path: PathBuf, source: holdfast_api::token::TokenError },
     /// `--node` was given without `--token-file`.
-    #[error("--node needs --token-file: a copy of admin.token from the data folder of a node")]
+    #[error("--node needs --token-file: a copy of admin.token from a node's data directory")]
     NoTokenFile,
     /// `holdfast vm screen` could not listen or accept connections on its local VNC port.
-    #[error("no VNC viewer can connect: {0}; choose another --port")]
+    #[error("cannot listen for VNC viewers: {0}; choose another --port")]
     Port(io::Error),
     /// The CHAP secret is invalid.
     #[error("the secret has {len} characters; CHAP needs 12 to 255 printable ones, without spaces")]
@@ -56,33 +54,34 @@ pub enum Failure {
         len: usize,
     },
     /// The operator did not confirm the operation.
-    #[error("nothing was changed; give --yes to go on without being asked")]
+    #[error("nothing was changed; add --yes to skip the confirmation")]
     NotConfirmed,
     /// A volume check found differences. The report has already been printed.
-    #[error("{count} findings in volume {volume}; what has a good copy is healed when it is read")]
+    #[error("{count} findings in volume {volume}; a damaged block is repaired on read if a good copy exists")]
     Findings { volume: String, count: u64 },
     /// A volume check ended without a report.
-    #[error("the check ended before its report; run it again")]
+    #[error("the check ended without a report; run it again")]
     NoReport,
     /// The program that implements `diagnose` and `collect` is not installed.
     #[error(
-        "{PROGRAM}, which does this, is neither in {folder} nor on the PATH; install it there, or build it: cargo build --release -p {PROGRAM}"
+        "this command needs {PROGRAM}, which is not in {folder} or on the PATH; install it there, \
+         or build it: cargo build --release -p {PROGRAM}"
     )]
     NoAnalyser {
         /// Directory of this binary.
         folder: PathBuf,
     },
     /// The program that implements `diagnose` and `collect` failed to start.
-    #[error("{program} does not start: {source}")]
+    #[error("cannot start {program}: {source}")]
     Analyser { program: PathBuf, source: io::Error },
     /// Writing the output failed.
     #[error("cannot write the output: {0}")]
     Output(io::Error),
     /// The argument is neither an alarm ID nor an alarm code.
-    #[error("{0:?} is neither the number of an alarm nor a code; `holdfast alarm ls` has the numbers")]
+    #[error("{0:?} is not an alarm ID or code; `holdfast alarm ls` lists the IDs")]
     NoCode(String),
     /// A test notification was requested, but no targets are configured.
-    #[error("nobody is told of alarms; `holdfast alarm target mail` tells somebody")]
+    #[error("there are no notification targets; add one with `holdfast alarm target mail`")]
     NoTargets,
     /// The async runtime failed to start.
     #[error("cannot start: {0}")]

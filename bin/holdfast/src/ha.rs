@@ -14,7 +14,7 @@ pub enum Ha {
     /// Check whether all virtual machines could be restarted after a host failure
     #[command(after_help = "Examples:
   holdfast ha status
-  holdfast --json ha status | jq '.without_a_place | length'")]
+  holdfast --json ha status | jq '.unprotected_vms | length'")]
     Status,
     /// Show what would happen to a node's virtual machines if it failed
     #[command(after_help = "Examples:
@@ -64,28 +64,29 @@ impl Ha {
     }
 }
 
-const COLUMNS: [&str; 3] = ["VM", "STARTS", "WHY"];
+const COLUMNS: [&str; 3] = ["VM", "RESTARTS", "REASON"];
 
 fn row(vm: &VmRelocation) -> [String; 3] {
-    let starts = vm.to.map_or_else(|| "waits".to_owned(), |to| format!("on node {to}"));
-    [vm.vm.clone(), starts, vm.why.clone().unwrap_or_default()]
+    let starts = vm.to.map_or_else(|| "no".to_owned(), |to| format!("on node {to}"));
+    [vm.vm.clone(), starts, vm.reason.clone().unwrap_or_default()]
 }
 
 fn text(status: &HaStatus) -> String {
     let mut lines = vec![match status.disarmed_until_ms {
         Some(until) => {
-            format!("Disarmed until {}: machines of a host that dies wait for it.", output::time(until))
+            format!("Disarmed until {}: VMs of a failed node are not restarted.", output::time(until))
         }
-        None => "Armed: machines of a host that dies are started on others.".into(),
+        None => "Armed: VMs of a failed node restart on other nodes while the control plane has a majority."
+            .into(),
     }];
-    if status.without_a_place.is_empty() {
-        lines.push("Every machine has a place if one host dies.".into());
+    if status.unprotected_vms.is_empty() {
+        lines.push("There is capacity to restart the VMs of any one node.".into());
     }
-    for loss in &status.without_a_place {
+    for loss in &status.unprotected_vms {
         let names: Vec<String> = loss.vms.iter().map(|vm| output::printable(&vm.vm)).collect();
         let node = loss.node;
         lines.push(format!(
-            "If node {node} died, these would wait: {} (`holdfast ha what-if {node}`)",
+            "If node {node} fails, these VMs cannot restart: {} (`holdfast ha what-if {node}`)",
             names.join(", ")
         ));
     }

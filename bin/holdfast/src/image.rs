@@ -69,7 +69,7 @@ impl Image {
                 if context.json() {
                     output::json(&done)
                 } else {
-                    output::line(&format!("Image {name} is made."))
+                    output::line(&format!("Image {name} is added."))
                 }
             }
             Image::Ls => {
@@ -79,11 +79,11 @@ impl Image {
                 }
                 let row = |image: &images::Image| {
                     let state =
-                        image.task.map_or_else(|| "ready".into(), |task| format!("made by task {task}"));
+                        image.task.map_or_else(|| "ready".into(), |task| format!("creating (task {task})"));
                     [image.name.clone(), show(image.size), state, output::time(image.created_ms)]
                 };
-                let empty = "No images; `holdfast image add NAME FILE` makes one.";
-                output::table(["IMAGE", "SIZE", "STATE", "MADE"], all.iter().map(row).collect(), empty)
+                let empty = "No images; `holdfast image add NAME FILE` adds one.";
+                output::table(["IMAGE", "SIZE", "STATE", "CREATED"], all.iter().map(row).collect(), empty)
             }
             Image::Rm { name, yes } => {
                 crate::volume::require_confirmation(yes, &name, &format!("This deletes image {name}."))?;

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::start_advice::start_advice;
 use crate::{output, value};
 use clap::Args;
 use holdfast_api::joining::{InitReport, Token};
@@ -102,11 +103,14 @@ impl Init {
             });
         }
         output::line(&format!(
-            "Cluster {} is made; this host is its node 1, {}.\n\n\
-             Start its daemon:\n  holdfast node run --dir {dir}\n\n\
-             Then, on the next host (once, within {JOIN_TOKEN_HOURS} hours; `holdfast token create` makes another):\n  \
+            "Cluster {} is created; this host is node 1, {}.\n\n\
+             {}\n\n\
+             Then run this on the next host (valid once, for {JOIN_TOKEN_HOURS} hours; \
+             `holdfast token create` prints another):\n  \
              {command}",
-            self.name, options.name
+            self.name,
+            options.name,
+            start_advice(context)
         ))
     }
 }

@@ -4,6 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::init::SetupArguments;
 use crate::output;
+use crate::start_advice::start_advice;
 use clap::Args;
 use holdfast_api::joining::JoinReport;
 use holdfast_api::token::{JoinToken, TokenError};
@@ -53,8 +54,11 @@ impl Join {
             return output::json(&JoinReport { cluster, name, node: done.node.0, dir });
         }
         output::line(&format!(
-            "This host is node {} of cluster {}, {}.\n\nStart its daemon:\n  holdfast node run --dir {dir}",
-            done.node, done.cluster_name, options.name
+            "This host is node {} of cluster {}, {}.\n\n{}",
+            done.node,
+            done.cluster_name,
+            options.name,
+            start_advice(context)
         ))
     }
 }

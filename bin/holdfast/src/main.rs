@@ -27,6 +27,7 @@ mod output;
 mod pool;
 mod recording;
 mod recover;
+mod start_advice;
 mod stats;
 mod status;
 mod task;
@@ -184,6 +185,9 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             .map_err(|source| Failure::File { path: folder, source }),
     }
 }
+
+#[cfg(test)]
+mod mention_tests;
 
 #[cfg(test)]
 mod tests {

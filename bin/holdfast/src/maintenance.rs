@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::ValueEnum;
-use holdfast_api::maintenance::{Maintain, Maintenance, VmRelocation};
+use holdfast_api::maintenance::{Maintenance, SetMaintenance, VmRelocation};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -24,16 +24,16 @@ pub fn run(context: &Context, node: &str, switch: Switch, dry_run: bool) -> Resu
     let (client, on) = (context.client()?, switch == Switch::On);
     let client = if dry_run { client.dry_run() } else { client };
     context.block_on(async {
-        let mut now = client.maintain(node, &Maintain { on }).await?;
+        let mut now = client.maintain(node, &SetMaintenance { on }).await?;
         if !on || dry_run {
             return print_result(&now, on, dry_run, context.json());
         }
         let bar = output::progress(now.vms.len() as u64, context.json());
-        // Wait until all VMs that can migrate have left the node. A VM with `why` set cannot migrate and
+        // Wait until all VMs that can migrate have left the node. A VM with `reason` set cannot migrate and
         // needs an operator.
-        while now.vms.iter().any(|vm| vm.why.is_none()) {
-            let left = now.vms.iter().filter(|vm| vm.why.is_none()).map(|vm| vm.vm.as_str());
-            bar.set_message(format!("{} to leave", left.collect::<Vec<_>>().join(", ")));
+        while now.vms.iter().any(|vm| vm.reason.is_none()) {
+            let left = now.vms.iter().filter(|vm| vm.reason.is_none()).map(|vm| vm.vm.as_str());
+            bar.set_message(format!("migrating {}", left.collect::<Vec<_>>().join(", ")));
             sleep(POLL_INTERVAL).await;
             now = client.maintenance(node).await?;
         }
@@ -47,24 +47,35 @@ fn print_result(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Resul
         return output::json(now);
     }
     if !on {
-        return output::line(&format!("Node {} may have virtual machines again.", now.node));
+        let outcome = match dry_run {
+            true => "would leave maintenance. Nothing was changed",
+            false => "is out of maintenance and can run VMs again",
+        };
+        return output::line(&format!("Node {} {outcome}.", now.node));
     }
     let row = |leaving: &VmRelocation| {
-        let to = leaving.to.map_or_else(|| "stays".to_owned(), |to| format!("to node {to}"));
-        [leaving.vm.clone(), to, leaving.why.clone().unwrap_or_default()]
+        let to = leaving.to.map_or_else(|| "none".to_owned(), |to| format!("node {to}"));
+        [leaving.vm.clone(), to, leaving.reason.clone().unwrap_or_default()]
     };
     if !now.vms.is_empty() {
-        output::line(&output::table_text(["VM", "GOES", "WHY"], now.vms.iter().map(row).collect()))?;
+        output::line(&output::table_text(
+            ["VM", "DESTINATION", "REASON"],
+            now.vms.iter().map(row).collect(),
+        ))?;
     }
-    let needed = match now.is_needed {
-        true => " Do not stop it yet: volumes would wait for it. `holdfast status` says until when.",
-        false => "",
+    let needed = match now.stop_blocks_writes {
+        true => format!(
+            "\nSome volumes need this node for their write quorum. Run `holdfast node stop {}` before you \
+             power it off, so that they continue without it.",
+            now.node
+        ),
+        false => String::new(),
     };
     let said = match (dry_run, now.vms.is_empty()) {
-        (true, true) => "has no virtual machines to move",
-        (true, false) => "is as it was: this was only asked",
+        (true, true) => "would enter maintenance and has no VMs to migrate. Nothing was changed",
+        (true, false) => "would enter maintenance. Nothing was changed",
         (false, true) => "is in maintenance and has no virtual machines",
-        (false, false) => "is in maintenance; these virtual machines stay on it",
+        (false, false) => "is in maintenance; the VMs above cannot migrate and stay on it",
     };
     output::line(&format!("Node {} {said}.{needed}", now.node))
 }

@@ -77,7 +77,7 @@ impl Network {
                 }
                 let name = &network.name;
                 output::line(&format!(
-                    "Network {name} is added; `holdfast network show {name}` says which hosts have it."
+                    "Network {name} is added; `holdfast network show {name}` lists the nodes that have it."
                 ))
             }
             Network::Ls => {
@@ -91,7 +91,7 @@ impl Network {
                     [network.name.clone(), describe_backing(network), hosts, network.vms.len().to_string()]
                 };
                 let empty = "No networks; `holdfast network add NAME --bridge BRIDGE` adds one.";
-                output::table(["NETWORK", "IS", "HOSTS", "MACHINES"], all.iter().map(row).collect(), empty)
+                output::table(["NETWORK", "DEVICE", "NODES", "VMS"], all.iter().map(row).collect(), empty)
             }
             Network::Show { name } => {
                 let network = context.call(|c| async move { c.network(&name).await })?;
@@ -117,11 +117,11 @@ fn describe_backing(network: &networks::Network) -> String {
 }
 
 fn text(network: &networks::Network) -> String {
-    let mut rows = vec![("name", network.name.clone()), ("is", describe_backing(network))];
+    let mut rows = vec![("name", network.name.clone()), ("device", describe_backing(network))];
     rows.extend(network.uplink.iter().map(|_| ("bridge", network.bridge.clone())));
-    rows.extend(network.nodes.iter().map(|node| ("there on", format!("node {node}"))));
-    rows.extend(network.missing.iter().map(|m| ("not on", format!("node {}: {}", m.node, m.reason))));
-    rows.extend(network.vms.iter().map(|vm| ("machine", vm.clone())));
+    rows.extend(network.nodes.iter().map(|node| ("ready", format!("node {node}"))));
+    rows.extend(network.missing.iter().map(|m| ("missing", format!("node {}: {}", m.node, m.reason))));
+    rows.extend(network.vms.iter().map(|vm| ("vm", vm.clone())));
     rows.push(("added", output::time(network.created_ms)));
     output::fields(10, &rows)
 }

@@ -138,7 +138,7 @@ impl Node {
                 output::done(
                     context.json(),
                     &done,
-                    &format!("Node {name} hands over what it owns, then stops."),
+                    &format!("Node {name} will hand over its segments and stop."),
                 )
             }
             Node::Lost { name, accept_loss, dry_run } => {
@@ -146,9 +146,9 @@ impl Node {
                 let done = context
                     .call_or_dry_run(dry_run, |c| async move { c.lose_node(&asked, accept_loss).await })?;
                 let what = if dry_run {
-                    "would be given up, with its disks; it was only asked"
+                    "and its disks would be marked as lost. Nothing was changed"
                 } else {
-                    "is given up, with its disks"
+                    "and its disks are marked as lost"
                 };
                 output::done(context.json(), &done, &format!("Node {name} {what}."))
             }
@@ -195,7 +195,8 @@ pub fn rows(nodes: &[nodes::Node]) -> Vec<[String; 7]> {
     let row = |n: &nodes::Node| {
         let leads = if n.leader { ", leader" } else { "" };
         let maintenance = if n.maintenance { ", in maintenance" } else { "" };
-        let state = format!("{}{leads}{maintenance}", output::api_name(&n.state));
+        let quarantined = if n.quarantine_reason.is_some() { ", quarantined" } else { "" };
+        let state = format!("{}{leads}{maintenance}{quarantined}", output::api_name(&n.state));
         let counts = [n.disks.to_string(), n.owned_segments.to_string(), n.copies.to_string()];
         let [disks, owned, copies] = counts;
         [n.id.to_string(), n.name.clone(), n.address.clone(), state, disks, owned, copies]
@@ -216,6 +217,9 @@ fn text(detail: &nodes::NodeDetail) -> String {
         output::or_dash(detail.nbd),
         n.owned_segments
     );
+    if let Some(reason) = &n.quarantine_reason {
+        text.push_str(&format!("\nThis node is quarantined: {reason}. See `holdfast why node:{}`.\n", n.id));
+    }
     text.push_str(&format!("\n{}\n", output::table_text(disk::COLUMNS, disk::rows(&detail.attached))));
     text.push_str(&format!("\n{}", output::table_text(SESSION_COLUMNS, session_rows(&detail.sessions))));
     text

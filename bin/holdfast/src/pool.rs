@@ -28,11 +28,11 @@ impl Pool {
     }
 }
 
-pub const COLUMNS: [&str; 6] = ["POOL", "DISKS", "SIZE", "FREE", "PROMISED", "VOLUMES"];
+pub const COLUMNS: [&str; 6] = ["POOL", "DISKS", "SIZE", "FREE", "PROVISIONED", "VOLUMES"];
 
 pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 6]> {
     let row = |p: &pools::Pool| {
-        let sizes = [show(p.size), show(p.free), show(p.promised)];
+        let sizes = [show(p.size), show(p.free), show(p.provisioned)];
         let [size, free, promised] = sizes;
         [p.name.clone(), p.disks.to_string(), size, free, promised, p.volumes.to_string()]
     };

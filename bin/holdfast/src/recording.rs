@@ -16,7 +16,7 @@ const WINDOW_MS: u64 = 60_000;
 #[command(after_help = "Examples:
   holdfast recording /var/lib/holdfast/recorder.ring
   holdfast recording from-the-dead-host.ring --at 03:12
-  holdfast --json recording recorder.ring | jq -c 'select(.what.Kernel)'
+  holdfast --json recording recorder.ring | jq -c 'select(.data.Kernel)'
 
 Shows the last recorded minute, or one minute before and after the given time.")]
 pub struct Recording {
@@ -31,7 +31,7 @@ impl Recording {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let ring = std::fs::read(&self.file).map_err(|source| Failure::File { path: self.file, source })?;
         let Some(around) = self.at.or_else(|| records(&ring).last().map(|record| record.at_ms)) else {
-            return output::line("Nothing is on record in this file.");
+            return output::line("This file contains no records.");
         };
         for record in records(&ring).filter(|record| record.at_ms.abs_diff(around) <= WINDOW_MS) {
             match context.json() {
@@ -44,5 +44,5 @@ impl Recording {
 }
 
 fn text(record: &Record) -> String {
-    output::printable(&format!("{}  {:?}", format_utc(record.at_ms), record.what))
+    output::printable(&format!("{}  {:?}", format_utc(record.at_ms), record.data))
 }

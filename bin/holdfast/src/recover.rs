@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
+use crate::start_advice::start_advice;
 use clap::Args;
 use holdfast_api::recovery::{FollowReport, RecoverReport, VolumeLoss};
 use holdfast_node::recover::{
@@ -77,17 +78,19 @@ impl Recover {
         }
         let done = stopped.recover(&choice)?;
         report.ticket = Some(done.ticket.to_string());
-        report.kept = Some(done.kept.display().to_string());
+        report.backup_path = Some(done.kept.display().to_string());
         let mut text = format!(
-            "Node {} is the whole control plane of cluster {} now{}.\n\nStart its daemon:\n  \
-             holdfast node run --dir {dir}\n\nThen, on each other node that is left, and on a lost one that is found \
-             after all, with its daemon stopped:\n  holdfast recover --follow {}\n\n",
+            "Node {} is now the whole control plane of cluster {}{}.\n\n{}\n\nThen, on every other surviving \
+             node, stop the daemon and run:\n  holdfast recover --follow {ticket}\n\nIf a lost node comes \
+             back, stop its daemon and run this there. --discard drops the control plane changes\nthat the \
+             recovered node never received:\n  holdfast recover --follow {ticket} --discard\n\n",
             report.node,
             report.name,
             without(&report.lost),
-            done.ticket
+            start_advice(context),
+            ticket = done.ticket
         );
-        text += &format!("Control's database as it was: {}", done.kept.display());
+        text += &format!("Backup of the previous control plane database: {}", done.kept.display());
         print(context, &report, &text)
     }
 }
@@ -100,16 +103,16 @@ fn follow(
 ) -> Result<(), Failure> {
     let node = stopped.node().0;
     let kept = stopped.follow(ticket, discard)?.display().to_string();
-    let report = FollowReport { node, follows: ticket.node.0, kept };
+    let report = FollowReport { node, follows: ticket.node.0, backup_path: kept };
     if context.json() {
         return output::json(&report);
     }
     output::line(&format!(
-        "Node {node} follows node {} once both daemons run.\n\nStart its daemon:\n  holdfast node run --dir {}\n\n\
-         Control's database as it was: {}",
+        "Node {node} will rejoin the control plane of node {} once both daemons are running.\n\n{}\n\nBackup \
+         of the previous control plane database: {}",
         report.follows,
-        context.dir().path().display(),
-        report.kept
+        start_advice(context),
+        report.backup_path
     ))
 }
 
@@ -141,26 +144,28 @@ fn table(stopped: &StoppedNode) -> String {
         [node.id.to_string(), node.name.clone(), node.address.clone(), votes.into(), here.into()]
     });
     let rows = rows.collect();
-    output::table_text(["NODE", "NAME", "ADDRESS", "VOTES", ""], rows)
+    output::table_text(["NODE", "NAME", "ADDRESS", "VOTER", ""], rows)
 }
 
 fn what_next(stopped: &StoppedNode, dir: &str) -> String {
     let Some(position) = stopped.position() else {
         return format!(
-            "This node has nothing to recover from: it was never let into the control plane, or its record of it is \
-             gone. If it was a member, it is left at {}.",
+            "This node has nothing to recover from: it never joined the control plane, or it lost its \
+             database. If it was a member, its position for --survivor is {}.",
             RaftPosition::NONE
         );
     };
     let others: Vec<String> = stopped.others().map(|n| n.to_string()).collect();
-    let mut text = format!("The log of node {} ends at {position}.", stopped.node());
+    let mut text = format!("The log of node {} ends at position {position}.", stopped.node());
     if others.is_empty() {
-        return text + " It needs nobody else: start its daemon.";
+        return text + " It is the only node, so no recovery is needed: start its daemon.";
     }
     text += &format!(
-        "\n\nNothing was changed. Is a majority of the voters lost for good, and goes no log further of those that are \
-         left:\n  holdfast recover --dir {dir} --lost {}\nwith each that is left as --survivor NODE=POSITION instead; \
-         --dry-run says what would be lost.",
+        "\n\nNothing was changed. Recover only if a majority of the voters is permanently lost, and only on\n\
+         the surviving node with the highest position. If all other nodes are lost, run:\n  \
+         holdfast recover --dir {dir} --lost {}\n\
+         If another node survives, remove it from --lost and add --survivor NODE=POSITION.\n\
+         Add --dry-run to see first which volumes could lose writes.",
         others.join(",")
     );
     text
@@ -171,20 +176,21 @@ fn loss(loss: &Loss) -> VolumeLoss {
         volume: loss.volume.clone(),
         segments: loss.segments as u64,
         in_doubt: loss.in_doubt as u64,
-        gone: loss.gone as u64,
+        lost: loss.gone as u64,
     }
 }
 
 fn loss_table(losses: &[Loss]) -> String {
     if losses.is_empty() {
-        return "No acknowledged write is lost, as far as this node's log knows.".into();
+        return "No acknowledged write would be lost, according to this node's log.".into();
     }
     let row =
         |l: &Loss| [l.volume.clone(), l.segments.to_string(), l.in_doubt.to_string(), l.gone.to_string()];
     let rows = losses.iter().map(row).collect();
-    let table = output::table_text(["VOLUME", "SEGMENTS", "IN DOUBT", "GONE"], rows);
+    let table = output::table_text(["VOLUME", "SEGMENTS", "IN DOUBT", "LOST"], rows);
     format!(
-        "{table}\n\nIn doubt: acknowledged writes may be on the lost nodes only. Gone: no copy is left that was in sync."
+        "{table}\n\nIn doubt: acknowledged writes may exist only on the lost nodes. Lost: no in-sync copy \
+         remains."
     )
 }
 

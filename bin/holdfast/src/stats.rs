@@ -54,9 +54,9 @@ fn text(answer: &Answer) -> String {
             sparkline(line),
         ]
     });
-    let mut text = output::table_text(["WHAT", "LAST", "MEAN", "MOST", "OVER TIME"], rows.collect());
-    for node in &answer.silent {
-        text += &format!("\nNode {node} has told nothing: what it has on record is missing.");
+    let mut text = output::table_text(["METRIC", "LAST", "MEAN", "MAX", "OVER TIME"], rows.collect());
+    for node in &answer.unreachable_nodes {
+        text += &format!("\nNode {node} did not answer, so its data is missing.");
     }
     text
 }

@@ -38,8 +38,8 @@ fn text(status: &cluster::Status) -> String {
     let whole = &status.whole;
     let leader = match whole.leader {
         Some(node) => format!("led by node {node}"),
-        None if whole.control_quorum => "between two leaders".to_owned(),
-        None => "without a majority; I/O goes on, changes wait".to_owned(),
+        None if whole.control_quorum => "electing a leader".to_owned(),
+        None => "without a majority; I/O continues where possible, changes are blocked".to_owned(),
     };
     let s = whole.segments;
     let mut text = format!(
@@ -64,7 +64,7 @@ fn text(status: &cluster::Status) -> String {
     text.push_str(&format!("\n{}\n", output::table_text(node::COLUMNS, node::rows(&status.nodes))));
     text.push_str(&format!("\n{}\n", output::table_text(pool::COLUMNS, pool::rows(&status.pools))));
     if status.volumes.is_empty() {
-        text.push_str("\nNo volumes; `holdfast volume create demo --size 4G` makes one.");
+        text.push_str("\nNo volumes; `holdfast volume create demo --size 4G` creates one.");
     } else {
         text.push_str(&format!("\n{}", output::table_text(volume::COLUMNS, volume::rows(&status.volumes))));
     }

@@ -46,21 +46,21 @@ impl Task {
                     let per_cent = task.progress.map(|p| p.done_bytes * 100 / p.total_bytes.max(1));
                     let state = match (task.state, &task.error) {
                         (TaskState::Running, _) => {
-                            per_cent.map_or_else(|| "runs".into(), |p| format!("{p} %"))
+                            per_cent.map_or_else(|| "running".into(), |p| format!("{p} %"))
                         }
                         (TaskState::Failed, Some(error)) => format!("failed: {error}"),
                         (state, _) => output::api_name(&state),
                     };
                     [
                         task.id.to_string(),
-                        output::time(task.began_ms),
+                        output::time(task.started_ms),
                         task.node.to_string(),
-                        output::or_dash(task.who.as_ref()),
-                        task.what.clone(),
+                        output::or_dash(task.actor.as_ref()),
+                        task.description.clone(),
                         state,
                     ]
                 };
-                let head = ["TASK", "BEGAN", "NODE", "WHO", "WHAT", "STATE"];
+                let head = ["TASK", "STARTED", "NODE", "ACTOR", "DESCRIPTION", "STATE"];
                 output::table(head, all.iter().map(row).collect(), "No tasks.")
             }
             Task::Wait { id } => {
@@ -75,8 +75,8 @@ impl Task {
             Task::Cancel { id } => {
                 let task = context.call(|c| async move { c.cancel_task(id).await })?;
                 let said = match task.state {
-                    TaskState::Done => format!("Task {id} was done already."),
-                    _ => format!("Task {id} is given up."),
+                    TaskState::Done => format!("Task {id} has already finished."),
+                    _ => format!("Task {id} is cancelled."),
                 };
                 if context.json() { output::json(&task) } else { output::line(&said) }
             }
@@ -93,7 +93,7 @@ pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task
             break task;
         }
         if let Some(progress) = task.progress {
-            bar.set_message(task.what);
+            bar.set_message(task.description);
             bar.set_length(progress.total_bytes);
             bar.set_position(progress.done_bytes);
         }
@@ -101,8 +101,8 @@ pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task
     bar.finish_and_clear();
     match task.error {
         Some(error) => {
-            let what = format!("{}: {error}", task.what);
-            Err(ApiError::new(ErrorKind::Refused, what).hint("nothing half made is left").into())
+            let what = format!("{}: {error}", task.description);
+            Err(ApiError::new(ErrorKind::Refused, what).hint("no cleanup is needed").into())
         }
         None => Ok(task),
     }

@@ -32,14 +32,15 @@ impl Token {
                     return output::json(&token);
                 }
                 output::line(&format!(
-                    "On the host that is to join (once, until {}):\n  {}",
+                    "Run this on the new host (valid once, until {}):\n  {}",
                     output::time(token.expires_ms),
                     token.command
                 ))
             }
             Token::Rotate => {
                 let done = context.call(|c| async move { c.rotate_admin_token().await })?;
-                let said = "The admin token is another one. Copies of admin.token have to be made anew.";
+                let said =
+                    "The admin token is rotated. Replace your copies of admin.token with the new file.";
                 output::done(context.json(), &done, said)
             }
         }

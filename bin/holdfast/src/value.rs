@@ -18,10 +18,10 @@ pub fn name(text: &str) -> Result<String, String> {
     match is_valid_name(text) {
         true => Ok(text.to_owned()),
         false if text.len() > MAX_NAME => Err(format!(
-            "it has {} characters; a name has 1 to {MAX_NAME} of a-z, 0-9 and inner hyphens",
+            "it has {} characters; use 1 to {MAX_NAME} characters from a-z, 0-9 and inner hyphens",
             text.chars().count()
         )),
-        false => Err(format!("a name has 1 to {MAX_NAME} of a-z, 0-9 and inner hyphens")),
+        false => Err(format!("use 1 to {MAX_NAME} characters from a-z, 0-9 and inner hyphens")),
     }
 }
 
@@ -44,7 +44,7 @@ fn time_before(text: &str, now: OffsetDateTime) -> Result<u64, String> {
         date => parse(date),
     };
     let ms = found.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
-    ms.ok_or_else(|| "a time is 03:12, '2026-12-20 03:12' or 2026-12-20T03:12:07Z, in UTC".to_owned())
+    ms.ok_or_else(|| "use a time like 03:12, '2026-12-20 03:12' or 2026-12-20T03:12:07Z, in UTC".to_owned())
 }
 
 /// Parses an age such as `2h`, or a time in the format of [`time`], into milliseconds since 1970.
@@ -52,9 +52,8 @@ pub fn since(text: &str) -> Result<u64, String> {
     let now = u64::try_from(OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000).unwrap_or_default();
     match duration(text) {
         Ok(ago) => Ok(now.saturating_sub(ago.as_millis() as u64)),
-        Err(_) => {
-            time(text).map_err(|_| "it is 90s, 30m, 2h, 1d, 03:12 or '2026-12-20 03:12' in UTC".to_owned())
-        }
+        Err(_) => time(text)
+            .map_err(|_| "use a time like 90s, 30m, 2h, 1d, 03:12 or '2026-12-20 03:12' in UTC".to_owned()),
     }
 }
 
@@ -63,7 +62,7 @@ pub fn memory(text: &str) -> Result<u64, String> {
     let bytes = size::parse(text).map_err(|e| e.to_string())?;
     match bytes != 0 && bytes.is_multiple_of(MEBIBYTE) {
         true => Ok(bytes),
-        false => Err("a virtual machine's memory is a multiple of 1MiB, like 512M or 4G".to_owned()),
+        false => Err("memory must be a multiple of 1MiB, like 512M or 4G".to_owned()),
     }
 }
 
@@ -71,11 +70,11 @@ pub fn memory(text: &str) -> Result<u64, String> {
 pub fn volume_size(text: &str) -> Result<u64, String> {
     let bytes = size::parse(text).map_err(|e| e.to_string())?;
     if bytes == 0 {
-        return Err("a volume has at least 4KiB".to_owned());
+        return Err("the size must be at least 4KiB".to_owned());
     }
     if !bytes.is_multiple_of(BLOCK) {
         return Err(format!(
-            "a volume's size is a multiple of 4KiB; the next one is {}",
+            "the size must be a multiple of 4KiB; the next one is {}",
             bytes.checked_next_multiple_of(BLOCK).unwrap_or(bytes - bytes % BLOCK)
         ));
     }
@@ -89,7 +88,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     seconds
         .filter(|s| *s > 0)
         .map(Duration::from_secs)
-        .ok_or_else(|| "a time is like 90s, 30m, 2h or 1d".to_owned())
+        .ok_or_else(|| "use a duration like 90s, 30m, 2h or 1d".to_owned())
 }
 
 #[cfg(test)]

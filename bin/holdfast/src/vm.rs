@@ -23,6 +23,9 @@ use tokio::time::sleep;
 /// Maximum time that `vm run` and `vm start` wait for a VM to run. On timeout the command prints the VM's
 /// current state, and the cluster keeps trying to start the VM.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time after which these commands stop waiting for a blocked VM. Some obstacles clear quickly, such as a new
+/// network that the nodes have not reported yet.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Manage virtual machines, which restart on another node when their node fails
@@ -298,7 +301,7 @@ impl Vm {
                 output::done(
                     context.json(),
                     &frozen,
-                    &format!("File systems that stand still: {count}, for {time} s at most."),
+                    &format!("File systems frozen: {count}. They thaw automatically after {time} s."),
                 )
             }
             Vm::Thaw { name } => {
@@ -306,7 +309,7 @@ impl Vm {
                 output::done(
                     context.json(),
                     &thawed,
-                    &format!("File systems that go on: {}.", thawed.file_systems),
+                    &format!("File systems thawed: {}.", thawed.file_systems),
                 )
             }
             Vm::Screen { name, port } => context.block_on(screen::show(&client, &name, port)),
@@ -315,7 +318,7 @@ impl Vm {
                 if context.json() {
                     return output::json(&all);
                 }
-                let empty = "No virtual machines; `holdfast vm run IMAGE NAME` makes one.";
+                let empty = "No virtual machines; `holdfast vm run IMAGE NAME` creates one.";
                 output::table(COLUMNS, all.iter().map(row).collect(), empty)
             }
             Vm::Show { name } => {
@@ -340,7 +343,7 @@ impl Vm {
             }),
             Vm::Console { name } => context.block_on(open_console(&client, &name)),
             Vm::Rm { name, yes, force } => {
-                let what = format!("This deletes virtual machine {name} and what its disks hold.");
+                let what = format!("This deletes virtual machine {name} and all data on its disks.");
                 crate::volume::require_confirmation(yes, &name, &what)?;
                 let asked = name.clone();
                 let done = context.call(|c| async move { c.delete_vm(&asked, force).await })?;
@@ -396,7 +399,7 @@ impl Install {
         request.disks = vec![disk];
         like.create(&client, &request, json).await?;
         if !json && io::stderr().is_terminal() {
-            let next = format!("Its screen: holdfast vm screen {}", request.name);
+            let next = format!("To see its screen: holdfast vm screen {}", request.name);
             writeln!(io::stderr(), "{next}").map_err(Failure::Output)?;
         }
         Ok(())
@@ -433,6 +436,11 @@ impl NewVmOptions {
         if !self.console {
             return print_state(&vm, json);
         }
+        if vm.is_blocked() {
+            let message = format!("VM {} is created but pending: {}", vm.name, vm.reason.unwrap_or_default());
+            let error = ApiError::new(holdfast_api::ErrorKind::Refused, message);
+            return Err(error.hint("when it runs, open its console with `holdfast vm console NAME`").into());
+        }
         open_console(client, &request.name).await
     }
 }
@@ -442,12 +450,13 @@ fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
     print_state(&vm, context.json())
 }
 
-/// Polls until the VM runs or `START_TIMEOUT` elapses, and returns its latest state.
+/// Polls until the VM runs or the timeout for its state elapses, and returns its latest state.
 async fn until_running(client: &Client, name: &str) -> Result<vms::Vm, ApiError> {
-    let until = Instant::now() + START_TIMEOUT;
+    let started = Instant::now();
     loop {
         let vm = client.vm(name).await?;
-        if vm.state == VmState::Running || Instant::now() >= until {
+        let timeout = if vm.is_blocked() { BLOCKED_TIMEOUT } else { START_TIMEOUT };
+        if vm.state == VmState::Running || started.elapsed() >= timeout {
             return Ok(vm);
         }
         sleep(POLL_INTERVAL).await;
@@ -468,7 +477,7 @@ async fn open_console(client: &Client, name: &str) -> Result<(), Failure> {
         }
     };
     if io::stderr().is_terminal() {
-        let told = writeln!(io::stderr(), "Console of {name}; Ctrl-] leaves it, and the machine goes on.");
+        let told = writeln!(io::stderr(), "Console of {name}; Ctrl-] detaches and leaves the VM running.");
         told.map_err(Failure::Output)?;
     }
     terminal::attach(console).await
@@ -488,7 +497,7 @@ fn state_text(state: VmState) -> String {
     output::api_name(&state).replace('-', " ")
 }
 
-const COLUMNS: [&str; 6] = ["NAME", "STATE", "NODE", "CPUS", "MEMORY", "WHY"];
+const COLUMNS: [&str; 6] = ["NAME", "STATE", "NODE", "CPUS", "MEMORY", "REASON"];
 
 fn row(vm: &vms::Vm) -> [String; 6] {
     let why = vm.reason.clone().unwrap_or_default();
@@ -508,7 +517,7 @@ fn boot_order_text(boot: &[BootDevice]) -> String {
 }
 
 /// Describes the changes that take effect at the next start.
-fn pending_changes_text(vm: &vms::Vm, next: &vms::VmNext) -> String {
+fn pending_changes_text(vm: &vms::Vm, next: &vms::VmPendingConfig) -> String {
     let mut all = Vec::new();
     if next.cpus != vm.cpus {
         all.push(format!("{} CPUs", next.cpus));
@@ -526,43 +535,46 @@ fn pending_changes_text(vm: &vms::Vm, next: &vms::VmNext) -> String {
     if next.boot != vm.boot {
         all.push(format!("boots from {}", boot_order_text(&next.boot)));
     }
-    format!("{} from its next start on", all.join(", "))
+    format!("{} at the next start", all.join(", "))
 }
 
 fn text(vm: &vms::Vm) -> String {
-    let mut rows = vec![("name", format!("{} (number {})", vm.name, vm.id)), ("state", state_text(vm.state))];
-    rows.extend(vm.reason.clone().map(|reason| ("why", reason)));
+    let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
+    rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
     rows.extend(vm.node.map(|node| ("node", node.to_string())));
     let cpus = if vm.cpus == 1 { "1 CPU".to_owned() } else { format!("{} CPUs", vm.cpus) };
-    rows.push(("made of", format!("{cpus}, {} of memory", show(vm.memory))));
-    rows.extend(vm.next.as_ref().map(|next| ("next", pending_changes_text(vm, next))));
+    rows.push(("size", format!("{cpus}, {} of memory", show(vm.memory))));
+    rows.extend(vm.pending_config.as_ref().map(|next| ("pending", pending_changes_text(vm, next))));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
     let boot = if vm.uefi { ", with UEFI" } else { "" };
     rows.push(("boots", format!("from {}{boot}", boot_order_text(&vm.boot))));
-    let leaves = |leaves: bool| if leaves { ", goes once the guest lets it" } else { "" };
+    let leaves = |leaves: bool| if leaves { ", detaching (waiting for the guest)" } else { "" };
     rows.extend(vm.disks.iter().map(|disk| {
         let sata = if disk.bus == DiskBus::Sata { ", SATA" } else { "" };
-        ("disk", format!("volume {}, {}{sata}{}", disk.volume, show(disk.size), leaves(disk.leaves)))
+        ("disk", format!("volume {}, {}{sata}{}", disk.volume, show(disk.size), leaves(disk.detaching)))
     }));
     rows.extend(vm.cdroms.iter().map(|image| ("cdrom", image.clone())));
     rows.extend(vm.interfaces.iter().map(|i| {
         let e1000e = if i.model == InterfaceModel::E1000e { ", e1000e" } else { "" };
         let addresses: String = i.addresses.iter().map(|address| format!(", {address}")).collect();
-        ("network", format!("{}, {}{e1000e}{addresses}{}", i.network, i.mac, leaves(i.leaves)))
+        ("network", format!("{}, {}{e1000e}{addresses}{}", i.network, i.mac, leaves(i.detaching)))
     }));
     let ha = if vm.high_availability {
-        "started on another node when its own one fails"
+        "on (restarts on another node if its node fails)"
     } else {
-        "stays on its node"
+        "off (stays on its node)"
     };
-    rows.push(("failure", ha.into()));
+    rows.push(("ha", ha.into()));
     if vm.priority > 0 {
         rows.push(("priority", vm.priority.to_string()));
     }
     rows.extend(vm.ended.as_ref().map(|ended| {
         let when = output::time(ended.at_ms);
-        ("ended", format!("{when} on node {}: {} ({})", ended.node, ended.how.replace('-', " "), ended.why))
+        (
+            "ended",
+            format!("{when} on node {}: {} ({})", ended.node, ended.cause.replace('-', " "), ended.reason),
+        )
     }));
-    rows.push(("made", output::time(vm.created_ms)));
+    rows.push(("created", output::time(vm.created_ms)));
     output::fields(9, &rows)
 }

@@ -111,14 +111,14 @@ impl Volume {
             Volume::Create { name, size, copies, pool } => {
                 let request = CreateVolume { name, size, pool, copies };
                 let volume = context.call(|c| async move { c.create_volume(&request).await })?;
-                changed(context, &volume, "is made")
+                changed(context, &volume, "is created")
             }
             Volume::Ls => {
                 let volumes = context.call(|c| async move { c.volumes().await })?;
                 if context.json() {
                     return output::json(&volumes);
                 }
-                let empty = "No volumes; `holdfast volume create demo --size 4G` makes one.";
+                let empty = "No volumes; `holdfast volume create demo --size 4G` creates one.";
                 output::table(COLUMNS, rows(&volumes), empty)
             }
             Volume::Show { name } => {
@@ -137,15 +137,15 @@ impl Volume {
                 require_confirmation(
                     yes,
                     &name,
-                    &format!("Writes that volume {name} acknowledged may be lost by this."),
+                    &format!("Salvaging volume {name} may lose acknowledged writes."),
                 )?;
                 let asked = name.clone();
                 let done = context.call(|c| async move { c.salvage_volume(&asked).await })?;
-                let text = format!("Volume {name} goes on with the copies that are left.");
+                let text = format!("Volume {name} continues with its remaining copies.");
                 output::done(context.json(), &done, &text)
             }
             Volume::Rm { name, yes, disconnect } => {
-                require_confirmation(yes, &name, &format!("This destroys what volume {name} holds."))?;
+                require_confirmation(yes, &name, &format!("This deletes volume {name} and all its data."))?;
                 let asked = name.clone();
                 let done = context.call(|c| async move { c.delete_volume(&asked, disconnect).await })?;
                 output::done(context.json(), &done, &format!("Volume {name} is deleted."))
@@ -160,7 +160,7 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
     }
     let (name, size, copies) = (&volume.name, show(volume.size), volume.copies);
     output::line(&format!(
-        "Volume {name} {what}: {size}, {copies} copies. `holdfast volume show {name}` has its URLs."
+        "Volume {name} {what}: {size}, {copies} copies. `holdfast volume show {name}` lists its URLs."
     ))
 }
 
@@ -175,7 +175,7 @@ pub fn require_confirmation(yes: bool, name: &str, what: &str) -> Result<(), Fai
 
 fn confirm(name: &str, what: &str) -> Result<bool, Failure> {
     let mut err = io::stderr();
-    let asked = write!(err, "{what} Type its name to go on: ").and_then(|()| err.flush());
+    let asked = write!(err, "{what} Type its name to confirm: ").and_then(|()| err.flush());
     asked.map_err(Failure::Output)?;
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line).map_err(Failure::Output)?;
@@ -194,7 +194,7 @@ pub fn rows(volumes: &[volumes::Volume]) -> Vec<[String; 5]> {
 fn text(detail: &volumes::VolumeDetail) -> String {
     let v = &detail.volume;
     let mut text = format!(
-        "volume   {} (number {})\nsize     {}\ncopies   {} in pool {}\nhealth   {}\nmade     {}\niqn      {}\n\n",
+        "volume   {} (ID {})\nsize     {}\ncopies   {} in pool {}\nhealth   {}\ncreated  {}\niqn      {}\n\n",
         v.name,
         v.id,
         show(v.size),

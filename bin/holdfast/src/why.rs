@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
-use holdfast_api::why::{Account, Claim, Evidence, WhyQuery, format_utc};
+use holdfast_api::why::{Claim, Evidence, Explanation, WhyQuery, format_utc};
 
 /// Explain what happened to a virtual machine, a node or a volume, and why
 #[derive(Args)]
@@ -34,14 +34,14 @@ impl Why {
 }
 
 /// Formats the report: the conclusion on the first line, followed by the evidence.
-fn text(account: &Account) -> String {
+fn text(account: &Explanation) -> String {
     let mut text = format!("{}\n", output::printable(&account.headline));
-    let missing = account.missing_evidence.iter().map(|m| format!("{}: {}", m.what, m.decides));
+    let missing = account.missing_evidence.iter().map(|m| format!("{}: {}", m.description, m.would_show));
     let sections = [
         ("what happened", claims(&account.timeline, &[])),
         ("why", claims(&account.causes, &account.timeline)),
-        ("does not fit", claims(&account.contradictions, &[])),
-        ("would decide more", missing.collect()),
+        ("conflicting evidence", claims(&account.contradictions, &[])),
+        ("missing evidence", missing.collect()),
     ];
     for (title, lines) in sections.into_iter().filter(|(_, lines)| !lines.is_empty()) {
         text += &format!("\n{title}\n");

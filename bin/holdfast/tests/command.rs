@@ -142,6 +142,28 @@ fn tables_are_as_recorded() {
 }
 
 #[test]
+fn dry_runs_say_that_nothing_was_changed() {
+    let cluster = cluster();
+    for line in ["node maintenance on beta", "node maintenance off beta", "node lost beta", "disk lost 3fa2"]
+    {
+        let dry = cluster.ok(&format!("{line} --dry-run"));
+        assert!(dry.contains(" would ") && dry.ends_with("Nothing was changed.\n"), "{line}: {dry}");
+        assert!(!cluster.ok(line).contains("Nothing was changed"), "{line}");
+    }
+}
+
+#[test]
+fn vm_run_reports_a_blocked_vm_before_the_start_timeout() {
+    let cluster = cluster();
+    let started = Instant::now();
+    let out = cluster.ok("vm run tiny mail");
+    assert!(out.contains("mail is pending: ") && out.contains("256 MiB"), "{out}");
+    assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
+    let (code, err) = fails(&cluster.dir(), "vm run tiny mail --console");
+    assert!(code == 1 && err.contains("created but pending") && err.contains("256 MiB"), "{err}");
+}
+
+#[test]
 fn json_is_what_the_api_says() {
     let cluster = cluster();
     cluster.ok("volume create demo --size 4G");
@@ -256,7 +278,10 @@ fn without_a_daemon_every_command_says_so() {
 fn a_daemon_that_cannot_start_says_why_in_one_line() {
     let folder = tempfile::tempdir().unwrap();
     let (code, err) = fails(folder.path(), "node run");
-    assert!(code == 1 && err.contains("make one with `holdfast init` or `holdfast join`"), "{code} {err}");
+    assert!(
+        code == 1 && err.contains("set up this host with `holdfast init` or `holdfast join`"),
+        "{code} {err}"
+    );
     std::fs::write(folder.path().join("holdfast.toml"), "name = 'a'\naddress = 'b'\n").unwrap();
     let (code, err) = fails(folder.path(), "node run --log-format json");
     assert!(
@@ -283,7 +308,7 @@ fn another_node_is_asked_over_tls_with_the_token() {
     std::fs::write(&token, other.to_string()).unwrap();
     let (code, err) = fails(nowhere.path(), &format!("node ls {options}"));
     assert_eq!(code, 1);
-    assert!(err.contains("this is not the token; it is in the file admin.token"), "{err}");
+    assert!(err.contains("the token is unknown or has been revoked; use admin.token"), "{err}");
 }
 
 #[test]
@@ -306,7 +331,7 @@ fn a_check_tells_of_blocks_that_were_written_too_often_to_be_compared() {
     let wanted = "No differences; 12 blocks were written too often to be compared: run it again when the volume is quieter.\n";
     assert!(said.ends_with(wanted), "{said}");
     let report: serde_json::Value = serde_json::from_str(&cluster.ok("volume check busy --json")).unwrap();
-    assert_eq!((&report["unsettled"], &report["unlisted"]), (&12.into(), &0.into()));
+    assert_eq!((&report["busy_blocks"], &report["omitted_blocks"]), (&12.into(), &0.into()));
 }
 
 #[test]
@@ -355,7 +380,8 @@ fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
 }
 
 fn log(cluster: &Cluster, what: &str) {
-    let event = NewEvent { who: "operator".into(), kind: "test", what: what.into(), ..NewEvent::default() };
+    let event =
+        NewEvent { actor: "operator".into(), kind: "test", message: what.into(), ..NewEvent::default() };
     cluster.events.append(event);
 }
 
@@ -396,9 +422,9 @@ fn a_second_host_joins_with_the_printed_token() {
     assert!(out.starts_with("This host is node 2 of cluster lab, node-2."), "{out}");
     let (code, err) = fails(&cluster.folder.path().join("three"), &format!("join {token} --addr 127.0.0.3"));
     assert_eq!(code, 1);
-    assert!(err.contains("used already, by node 2; make another one with `holdfast token create`"), "{err}");
+    assert!(err.contains("already used by node 2; create a new token with `holdfast token create`"), "{err}");
     let (code, err) = fails(&two, &format!("join {token} --addr 127.0.0.2"));
-    assert!(code == 1 && err.contains("is the data folder of a node already"), "{err}");
+    assert!(code == 1 && err.contains("is already the data directory of a node"), "{err}");
     let checked = run(&two, "config check");
     assert_eq!(
         String::from_utf8(checked.stdout).unwrap().lines().skip(1).collect::<Vec<_>>(),

@@ -2,7 +2,7 @@
 //! superseded process is not notified: it keeps reading and writing, and exits later or never. Anonymous
 //! clients (bystanders) also read the disk, and may write to it while the VM is not running.
 //!
-//! Two instances of a guest must never both write (docs/replication.md, V1 to V4). Once a segment has served
+//! Two instances of a guest must never both write (docs/replication.md, W1 to W5). Once a segment has served
 //! a newer process, pending requests of older processes there have taken effect or never will.
 //! [`crate::history`] checks this. Requests that older processes send afterwards must not be served.
 //!

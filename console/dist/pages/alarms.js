@@ -14,15 +14,15 @@ export function Alarms() {
     const mutes = useAnswer("/mutes", again).is?.items ?? [];
     const past = (useAnswer("/alarms", again).is?.items ?? []).filter((alarm) => alarm.ended_ms);
     const unmute = (mute) => void callApi("DELETE", `/mutes/${mute.id}`).catch(showError);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: "Alarms" }), _jsx("span", { class: "tools", children: _jsx("a", { href: "/settings?tab=alarms", children: "Who is told" }) })] }), alarms.value.length ? _jsx(AlarmList, { of: alarms.value }) : _jsx("p", { class: "empty", children: "Nothing is wrong." }), mutes.length > 0 && (_jsx(Section, { title: "Muted", children: _jsx(Table, { rows: mutes, id: (mute) => mute.id, empty: "", texts: true, act: (mute) => may("operator") && _jsx("button", { disabled: !!readOnlyReason.value, onClick: () => unmute(mute), children: "End" }), columns: [
-                        { title: "What", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.noun} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
-                        { title: "Why", by: (mute) => mute.reason },
-                        { title: "Who", by: (mute) => mute.who, wide: true },
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: "Alarms" }), _jsx("span", { class: "tools", children: _jsx("a", { href: "/settings?tab=alarms", children: "Notification targets" }) })] }), alarms.value.length ? _jsx(AlarmList, { of: alarms.value }) : _jsx("p", { class: "empty", children: "No open alarms." }), mutes.length > 0 && (_jsx(Section, { title: "Muted", children: _jsx(Table, { rows: mutes, id: (mute) => mute.id, empty: "", texts: true, act: (mute) => may("operator") && _jsx("button", { disabled: !!readOnlyReason.value, onClick: () => unmute(mute), children: "Unmute" }), columns: [
+                        { title: "Matches", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.type} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
+                        { title: "Reason", by: (mute) => mute.reason },
+                        { title: "Actor", by: (mute) => mute.actor, wide: true },
                         { title: "Until", by: (mute) => mute.until_ms, show: (mute) => time(mute.until_ms) },
-                    ] }) })), past.length > 0 && (_jsx(Section, { title: "Over", children: _jsx(Table, { rows: past, id: (alarm) => alarm.id, empty: "", sort: "-ended", texts: true, columns: [
+                    ] }) })), past.length > 0 && (_jsx(Section, { title: "Resolved", children: _jsx(Table, { rows: past, id: (alarm) => alarm.id, empty: "", sort: "-ended", texts: true, columns: [
                         { title: "Severity", by: (alarm) => alarm.severity, show: (alarm) => _jsx(SeverityMark, { of: alarm.severity }) },
-                        { title: "What", by: (alarm) => alarm.summary, show: (alarm) => _jsx(Text, { of: alarm.summary }) },
-                        { title: "Took", by: (alarm) => alarm.ended_ms - alarm.since_ms, show: (alarm) => span(alarm.ended_ms - alarm.since_ms), right: true, wide: true },
+                        { title: "Summary", by: (alarm) => alarm.summary, show: (alarm) => _jsx(Text, { of: alarm.summary }) },
+                        { title: "Duration", by: (alarm) => alarm.ended_ms - alarm.since_ms, show: (alarm) => span(alarm.ended_ms - alarm.since_ms), right: true, wide: true },
                         { title: "Ended", by: (alarm) => alarm.ended_ms, show: (alarm) => time(alarm.ended_ms) },
                     ] }) }))] }));
 }

@@ -19,7 +19,7 @@ export function Events() {
             try {
                 const told = await callApi("GET", `/events?last=${MAX_EVENTS}`);
                 setEvents(told.items.slice(-MAX_EVENTS));
-                setSilent(told.silent);
+                setSilent(told.unreachable_nodes);
                 stream = new EventSource(`/v1/events/follow?after=${told.next}`);
                 stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - MAX_EVENTS), JSON.parse(data)]);
                 stream.onerror = again;
@@ -39,11 +39,11 @@ export function Events() {
             clearTimeout(timer);
         };
     }, []);
-    return (_jsx(Table, { title: "Events", rows: events ?? [], id: (event) => `${event.node}.${event.seq}`, sort: "-time", texts: true, empty: events ? "Nothing has happened yet." : "Asking every host…", tools: silent.length > 0 && _jsxs(State, { of: "warning", children: [silent.map((node) => nodeName(node)).join(", "), " did not answer"] }), columns: [
+    return (_jsx(Table, { title: "Events", rows: events ?? [], id: (event) => `${event.node}.${event.seq}`, sort: "-time", texts: true, empty: events ? "No events yet." : "Loading…", tools: silent.length > 0 && _jsxs(State, { of: "warning", children: [silent.map((node) => nodeName(node)).join(", "), " did not answer"] }), columns: [
             { title: "Time", by: (event) => event.time_ms, show: (event) => _jsx("time", { children: time(event.time_ms) }) },
             { title: "Level", by: (event) => event.level, show: (event) => _jsx(State, { of: event.level }), pick: true },
-            { title: "What", by: (event) => `${event.what} ${event.why ?? ""} ${event.kind}`, show: (event) => _jsxs(_Fragment, { children: [_jsx(Text, { of: event.what }), event.why && _jsxs("small", { children: [" \u2013 ", _jsx(Text, { of: event.why })] })] }) },
-            { title: "Who", by: (event) => event.who, wide: true },
+            { title: "Message", by: (event) => `${event.message} ${event.reason ?? ""} ${event.kind}`, show: (event) => _jsxs(_Fragment, { children: [_jsx(Text, { of: event.message }), event.reason && _jsxs("small", { children: [" \u2013 ", _jsx(Text, { of: event.reason })] })] }) },
+            { title: "Actor", by: (event) => event.actor, wide: true },
             { title: "Host", by: (event) => nodeName(event.node), wide: true },
         ] }));
 }

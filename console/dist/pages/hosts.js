@@ -9,20 +9,20 @@ import { Facts, NotFound, Section, State, UsageBar } from "../parts.js";
 import { all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import { machineColumns } from "./vms.js";
-export const hostState = (node) => (_jsxs(_Fragment, { children: [_jsx(State, { of: node.state }), node.maintenance && _jsx(State, { of: "maintenance" }), node.leader && _jsx("small", { class: "tag", title: "It leads the control plane", children: "leader" })] }));
+export const hostState = (node) => (_jsxs(_Fragment, { children: [_jsx(State, { of: node.state }), node.maintenance && _jsx(State, { of: "maintenance" }), node.leader && _jsx("small", { class: "tag", title: "Control plane leader", children: "leader" })] }));
 const file = (path) => path.split("/").at(-1) ?? path;
 /** Returns a disk's last reported state, or "unknown" while its host is down. */
 const diskState = (disk) => (one("node", disk.node)?.state === "down" ? "unknown" : disk.state);
 /** Shows a disk's usage and state in its host's row. */
 export const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [diskState(disk) !== "ok" && _jsx(State, { of: diskState(disk) }), file(disk.path), " ", _jsx(UsageBar, { free: disk.free, size: disk.size })] }));
 const memory = (node) => all("vm").filter((vm) => vm.node === node.id).reduce((sum, vm) => sum + vm.memory, 0);
-export const Hosts = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id: (node) => node.id, sort: "host", empty: "There is no host.", tools: _jsx(Creations, { of: "node" }), many: (nodes) => _jsx(BulkActions, { of: "node", them: nodes, name: (node) => node.name }), act: (node) => _jsx(ActionMenu, { of: "node", it: node, name: node.name }), columns: [
+export const Hosts = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id: (node) => node.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "node" }), many: (nodes) => _jsx(BulkActions, { of: "node", them: nodes, name: (node) => node.name }), act: (node) => _jsx(ActionMenu, { of: "node", it: node, name: node.name }), columns: [
         { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
         { title: "State", by: (node) => node.state, show: hostState, pick: true },
-        { title: "Machines", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
-        { title: "Their memory", by: memory, show: (node) => bytes(memory(node)), right: true, wide: true },
+        { title: "VMs", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
+        { title: "VM memory", by: memory, show: (node) => bytes(memory(node)), right: true, wide: true },
         { title: "Disks", by: (node) => node.disks, show: (node) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.node === node.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-        { title: "Owns", by: (node) => node.owned_segments, right: true, wide: true },
+        { title: "Owned segments", by: (node) => node.owned_segments, right: true, wide: true },
         { title: "Copies", by: (node) => node.copies, right: true, wide: true },
         { title: "Address", by: (node) => node.address, wide: true },
     ] }));
@@ -33,9 +33,9 @@ export function Host({ id }) {
         return _jsx(NotFound, { what: "host", name: id, list: "/hosts" });
     const disks = all("disk").filter((disk) => disk.node === node.id);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: node.name }), hostState(node), _jsx(Buttons, { of: "node", it: node })] }), _jsx(Facts, { of: [
-                    ["Number", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
+                    ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
                     ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
-                ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === node.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "It has no disk.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
+                ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === node.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
                         { title: "Path", by: (disk) => disk.path },
                         { title: "State", by: diskState, show: (disk) => _jsx(State, { of: diskState(disk) }) },
                         { title: "Used", by: (disk) => disk.free, show: (disk) => _jsx(UsageBar, { free: disk.free, size: disk.size }) },
@@ -43,6 +43,6 @@ export function Host({ id }) {
                         { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
                         { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
-                        { title: "Id", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
-                    ] }) }), _jsx(Section, { title: "Machines", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No machine runs there.", sort: "machine", columns: machineColumns.filter((column) => column.title !== "Host"), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { noun: "node", id: String(node.id), named: node.name, again: node.state })] }));
+                        { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
+                    ] }) }), _jsx(Section, { title: "VMs", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: machineColumns.filter((column) => column.title !== "Host"), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { type: "node", id: String(node.id), named: node.name, again: node.state })] }));
 }

@@ -14,15 +14,15 @@ import { DiskMark, hostState } from "./hosts.js";
 function verdict() {
     const { health = "healthy" } = cluster.value ?? {};
     if (link.value !== "live")
-        return ["unknown", "Not known", `Nothing was heard for ${span(now.value - lastMessageAt.value)}`];
-    const served = { healthy: "Nothing is missing", degraded: "Everything is served, something is missing", stalled: "Some reads and writes wait" }[health];
+        return ["unknown", "Status unknown", `No updates for ${span(now.value - lastMessageAt.value)}`];
+    const served = { healthy: "All data is available", degraded: "All data is available, but the cluster is degraded", stalled: "Some reads and writes are blocked" }[health];
     const critical = urgentAlarms.value.filter((alarm) => alarm.severity === "critical").length;
     if (critical)
-        return ["critical", `${count(critical, "thing needs", "things need")} you now`, served];
+        return ["critical", `${count(critical, "alarm needs", "alarms need")} attention now`, served];
     if (urgentAlarms.value.length)
-        return ["warning", `${count(urgentAlarms.value.length, "thing needs", "things need")} you within days`, served];
+        return ["warning", `${count(urgentAlarms.value.length, "alarm needs", "alarms need")} attention within days`, served];
     const muted = alarms.value.filter(isMuted).length;
-    return ["ok", health === "healthy" ? "All is well" : "It mends itself", muted ? `${served}; ${muted} muted` : served];
+    return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", muted ? `${served}; ${muted} muted` : served];
 }
 export function Overview() {
     const [shape, headline, served] = verdict();
@@ -31,20 +31,20 @@ export function Overview() {
     const running = vms.filter((vm) => vm.state === "running").length;
     const wanted = vms.filter((vm) => vm.state !== "stopped").length;
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(nodes.filter((node) => node.state === "up").length, nodes.length), " hosts up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted), " machines running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length), " volumes healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: nodes, id: (node) => node.id, empty: "", sort: "host", columns: [
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(nodes.filter((node) => node.state === "up").length, nodes.length), " hosts up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted), " VMs running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length), " volumes healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: nodes, id: (node) => node.id, empty: "", sort: "host", columns: [
                         { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
                         { title: "State", by: (node) => node.state, show: hostState },
-                        { title: "Machines", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
+                        { title: "VMs", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
                         { title: "Disks", by: () => "", show: (node) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.node === node.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-                    ] }) }), _jsx(Charts, {}), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Room", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "There is no pool.", sort: "pool", columns: [
+                    ] }) }), _jsx(Charts, {}), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Space", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", columns: [
                                 { title: "Pool", by: (pool) => pool.name },
                                 { title: "Used", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
                                 { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
                                 { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true },
-                                { title: "Promised", by: (pool) => pool.promised, show: (pool) => bytes(pool.promised), right: true, wide: true },
-                            ] }) }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "Nothing was to do yet.", sort: "-begun", texts: true, columns: [
-                                { title: "What", by: (task) => task.what, show: (task) => _jsx(Text, { of: task.what }) },
+                                { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
+                            ] }) }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
+                                { title: "Description", by: (task) => task.description, show: (task) => _jsx(Text, { of: task.description }) },
                                 { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? _jsx(Progress, { of: task }) : _jsx(State, { of: task.state })) },
-                                { title: "Begun", by: (task) => task.began_ms, show: (task) => _jsx(Age, { at: task.began_ms }), right: true },
+                                { title: "Started", by: (task) => task.started_ms, show: (task) => _jsx(Age, { at: task.started_ms }), right: true },
                             ] }) })] })] }));
 }

@@ -14,44 +14,44 @@ const diskSize = (vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
 const networks = (vm) => vm.interfaces.map((one) => one.network).join(" ");
 export const machineColumns = [
-    { title: "Machine", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, children: vm.name }) },
-    { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migrates_to ? `moves to ${nodeName(vm.migrates_to)}` : undefined }), pick: true },
+    { title: "VM", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, children: vm.name }) },
+    { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${nodeName(vm.migration_target)}` : undefined }), pick: true },
     { title: "Host", by: (vm) => nodeName(vm.node), show: (vm) => vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) }) },
     { title: "CPUs", by: (vm) => vm.cpus, right: true, wide: true },
     { title: "Memory", by: (vm) => vm.memory, show: (vm) => bytes(vm.memory), right: true, wide: true },
     { title: "Disks", by: diskSize, show: (vm) => bytes(diskSize(vm)), right: true, wide: true },
     { title: "Networks", by: networks, wide: true, rare: true },
     { title: "Addresses", by: addresses, wide: true, rare: true },
-    { title: "Why", by: (vm) => vm.reason ?? "", show: (vm) => _jsx(Text, { of: vm.reason ?? "" }), wide: true, rare: true },
+    { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => _jsx(Text, { of: vm.reason ?? "" }), wide: true, rare: true },
 ];
-export const Machines = () => (_jsx(Table, { title: "Machines", rows: all("vm"), id: (vm) => vm.name, sort: "machine", columns: machineColumns, tools: _jsx(Creations, { of: "vm" }), many: (vms) => _jsx(BulkActions, { of: "vm", them: vms, name: (vm) => vm.name }), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }), empty: all("image").length ? "There is no machine yet." : _jsxs(_Fragment, { children: ["There is no machine yet, and no image to make one of: ", _jsx("a", { href: "/settings?tab=images", children: "add one" }), "."] }) }));
+export const Machines = () => (_jsx(Table, { title: "VMs", rows: all("vm"), id: (vm) => vm.name, sort: "vm", columns: machineColumns, tools: _jsx(Creations, { of: "vm" }), many: (vms) => _jsx(BulkActions, { of: "vm", them: vms, name: (vm) => vm.name }), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }), empty: all("image").length ? "No VMs yet." : _jsxs(_Fragment, { children: ["No VMs yet. To create one, first ", _jsx("a", { href: "/settings?tab=images", children: "add an image" }), "."] }) }));
 /** Button that detaches a disk or an interface once the guest releases it. */
-const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Take away ${what}`, onClick: () => openDialog({
-        title: `Take ${what} away from ${vm.name}?`, about: "It goes once the guest lets it. A volume stays, with what it holds.",
-        verb: "Take away", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
+const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Detach ${what}`, onClick: () => openDialog({
+        title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. Volumes and their data are kept.",
+        verb: "Detach", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
     }), children: _jsx(Icon, { of: "close" }) }));
 export function Machine({ name }) {
     const vm = one("vm", name);
     if (!vm)
-        return _jsx(NotFound, { what: "machine", name: name, list: "/vms" });
-    const { next, ended } = vm;
-    const changes = next && [next.cpus !== vm.cpus && `${next.cpus} processors`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
+        return _jsx(NotFound, { what: "VM", name: name, list: "/vms" });
+    const { pending_config: next, ended } = vm;
+    const changes = next && [next.cpus !== vm.cpus && `${next.cpus} CPUs`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
                     ["Host", vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) })],
-                    ["Moves to", vm.migrates_to && nodeName(vm.migrates_to)],
-                    ["Processors", vm.cpus], ["Memory", bytes(vm.memory)], ["From its next start on", changes || (next && "other devices")],
-                    ["If its host fails", vm.high_availability ? "it starts on another one" : "it waits for it"],
-                    ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Made from", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
-                    ["Made", _jsx(Age, { at: vm.created_ms })],
-                    ["Ended last", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.how.replaceAll("-", " ")}${ended.why && ended.why !== ended.how ? ` (${ended.why})` : ""}`],
-                ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "It has no disk.", act: (disk) => _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` }), columns: [
+                    ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
+                    ["CPUs", vm.cpus], ["Memory", bytes(vm.memory)], ["At next start", changes || (next && "device changes")],
+                    ["If its host fails", vm.high_availability ? "restarts on another host" : "waits for the host"],
+                    ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Image", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
+                    ["Created", _jsx(Age, { at: vm.created_ms })],
+                    ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
+                ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "No disks.", act: (disk) => _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` }), columns: [
                                 { title: "Volume", by: (disk) => disk.volume, show: (disk) => _jsx("a", { href: `/volumes/${disk.volume}`, children: disk.volume }) },
-                                { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => _jsx(State, { of: disk.leaves ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown"), children: disk.leaves ? "goes" : undefined }) },
+                                { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => _jsx(State, { of: disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown"), children: disk.detaching ? "detaching" : undefined }) },
                                 { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true },
                                 { title: "Bus", by: (disk) => disk.bus, wide: true },
-                            ] }) }), _jsx(Section, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "It is on no network.", act: (one) => _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` }), columns: [
+                            ] }) }), _jsx(Section, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "No network interfaces.", act: (one) => _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` }), columns: [
                                 { title: "Network", by: (one) => one.network },
-                                { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: "no agent says them" }) },
-                                { title: "Hardware", by: (one) => one.mac, show: (one) => _jsx("code", { children: one.mac }), wide: true },
-                            ] }) })] }), _jsx(Charts, { of: `vm:${vm.name}` }), _jsx(History, { noun: "vm", id: vm.name, again: `${vm.state} ${vm.node}` })] }));
+                                { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: "not reported by a guest agent" }) },
+                                { title: "MAC address", by: (one) => one.mac, show: (one) => _jsx("code", { children: one.mac }), wide: true },
+                            ] }) })] }), _jsx(Charts, { of: `vm:${vm.name}` }), _jsx(History, { type: "vm", id: vm.name, again: `${vm.state} ${vm.node}` })] }));
 }

@@ -18,14 +18,14 @@ function owners() {
 }
 export function Volumes() {
     const of = owners();
-    return (_jsx(Table, { title: "Volumes", rows: all("volume"), id: (volume) => volume.name, sort: "volume", empty: "There is no volume yet.", tools: _jsx(Creations, { of: "volume" }), many: (volumes) => _jsx(BulkActions, { of: "volume", them: volumes, name: (volume) => volume.name }), act: (volume) => _jsx(ActionMenu, { of: "volume", it: volume, name: volume.name }), columns: [
+    return (_jsx(Table, { title: "Volumes", rows: all("volume"), id: (volume) => volume.name, sort: "volume", empty: "No volumes yet.", tools: _jsx(Creations, { of: "volume" }), many: (volumes) => _jsx(BulkActions, { of: "volume", them: volumes, name: (volume) => volume.name }), act: (volume) => _jsx(ActionMenu, { of: "volume", it: volume, name: volume.name }), columns: [
             { title: "Volume", by: (volume) => volume.name, show: (volume) => _jsx("a", { href: `/volumes/${volume.name}`, children: volume.name }) },
             { title: "State", by: (volume) => volume.health, show: (volume) => _jsx(State, { of: volume.health }), pick: true },
             { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
             { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
-            { title: "For", by: (volume) => of.get(volume.name) ?? "", wide: true },
+            { title: "Used by", by: (volume) => of.get(volume.name) ?? "", wide: true },
             { title: "Pool", by: (volume) => volume.pool, wide: true },
-            { title: "Made", by: (volume) => volume.created_ms, show: (volume) => _jsx(Age, { at: volume.created_ms }), right: true, wide: true },
+            { title: "Created", by: (volume) => volume.created_ms, show: (volume) => _jsx(Age, { at: volume.created_ms }), right: true, wide: true },
         ] }));
 }
 const Copy = ({ of: { node, state, resync } }) => (_jsxs(State, { of: state, children: [nodeName(node), state !== "in-sync" && ` ${state}`, resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`] }));
@@ -40,20 +40,20 @@ export function Volume({ name }) {
     const { segments = [], sessions = [], urls = [] } = detail.is ?? {};
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: volume.name }), _jsx(State, { of: volume.health }), _jsx(Buttons, { of: "volume", it: volume })] }), _jsx(Facts, { of: [
                     ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
-                    ["For", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
-                    ["Made", _jsx(Age, { at: volume.created_ms })],
-                ] }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Asking\u2026", columns: [
+                    ["Used by", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
+                    ["Created", _jsx(Age, { at: volume.created_ms })],
+                ] }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
                         { title: "Segment", by: (segment) => segment.index },
                         { title: "Owner", by: (segment) => nodeName(segment.owner) },
                         { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },
                         { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
-                    ] }) }), _jsx(Section, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.node} ${session.initiator}`, empty: "Nobody is connected.", columns: [
-                        { title: "Over", by: (session) => session.protocol },
+                    ] }) }), _jsx(Section, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.node} ${session.initiator}`, empty: "No initiators are connected.", columns: [
+                        { title: "Protocol", by: (session) => session.protocol },
                         { title: "Host", by: (session) => nodeName(session.node) },
-                        { title: "Who", by: (session) => session.initiator || "a client" },
-                    ] }) }), _jsx(Section, { title: "Addresses for initiators", children: _jsx(Table, { rows: urls, id: (url) => url.node, empty: "Asking\u2026", columns: [
+                        { title: "Initiator", by: (session) => session.initiator || "a client" },
+                    ] }) }), _jsx(Section, { title: "Addresses for initiators", children: _jsx(Table, { rows: urls, id: (url) => url.node, empty: "Loading\u2026", columns: [
                         { title: "Host", by: (url) => nodeName(url.node) },
                         { title: "NBD", by: (url) => url.nbd, show: (url) => _jsx("code", { children: url.nbd }) },
                         { title: "iSCSI", by: (url) => url.iscsi, show: (url) => _jsx("code", { children: url.iscsi }), wide: true },
-                    ] }) }), _jsx(Charts, { of: `volume:${volume.name}` }), _jsx(History, { noun: "volume", id: volume.name, again: volume.health })] }));
+                    ] }) }), _jsx(Charts, { of: `volume:${volume.name}` }), _jsx(History, { type: "volume", id: volume.name, again: volume.health })] }));
 }

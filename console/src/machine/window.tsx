@@ -76,7 +76,7 @@ function Window({ name, which }: { name: string; which: string }) {
       </header>
       {isTyping && (
         <form onSubmit={type}>
-          <textarea name="text" rows={3} aria-label="Text to type" placeholder="Paste it here; it is typed into the machine" autofocus />
+          <textarea name="text" rows={3} aria-label="Text to type" placeholder="Paste the text to type into the VM" autofocus />
           <button class="main">Type it</button>
         </form>
       )}

@@ -19,28 +19,28 @@ export function Alarms() {
     <>
       <header class="page">
         <h1>Alarms</h1>
-        <span class="tools"><a href="/settings?tab=alarms">Who is told</a></span>
+        <span class="tools"><a href="/settings?tab=alarms">Notification targets</a></span>
       </header>
-      {alarms.value.length ? <AlarmList of={alarms.value} /> : <p class="empty">Nothing is wrong.</p>}
+      {alarms.value.length ? <AlarmList of={alarms.value} /> : <p class="empty">No open alarms.</p>}
       {mutes.length > 0 && (
         <Section title="Muted">
           <Table rows={mutes} id={(mute) => mute.id} empty="" texts
-            act={(mute) => may("operator") && <button disabled={!!readOnlyReason.value} onClick={() => unmute(mute)}>End</button>}
+            act={(mute) => may("operator") && <button disabled={!!readOnlyReason.value} onClick={() => unmute(mute)}>Unmute</button>}
             columns={[
-              { title: "What", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.noun} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
-              { title: "Why", by: (mute) => mute.reason },
-              { title: "Who", by: (mute) => mute.who, wide: true },
+              { title: "Matches", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.type} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
+              { title: "Reason", by: (mute) => mute.reason },
+              { title: "Actor", by: (mute) => mute.actor, wide: true },
               { title: "Until", by: (mute) => mute.until_ms, show: (mute) => time(mute.until_ms) },
             ]} />
         </Section>
       )}
       {past.length > 0 && (
-        <Section title="Over">
+        <Section title="Resolved">
           <Table rows={past} id={(alarm) => alarm.id} empty="" sort="-ended" texts
             columns={[
               { title: "Severity", by: (alarm) => alarm.severity, show: (alarm) => <SeverityMark of={alarm.severity} /> },
-              { title: "What", by: (alarm) => alarm.summary, show: (alarm) => <Text of={alarm.summary} /> },
-              { title: "Took", by: (alarm) => alarm.ended_ms! - alarm.since_ms, show: (alarm) => span(alarm.ended_ms! - alarm.since_ms), right: true, wide: true },
+              { title: "Summary", by: (alarm) => alarm.summary, show: (alarm) => <Text of={alarm.summary} /> },
+              { title: "Duration", by: (alarm) => alarm.ended_ms! - alarm.since_ms, show: (alarm) => span(alarm.ended_ms! - alarm.since_ms), right: true, wide: true },
               { title: "Ended", by: (alarm) => alarm.ended_ms!, show: (alarm) => time(alarm.ended_ms!) },
             ]} />
         </Section>

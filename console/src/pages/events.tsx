@@ -21,7 +21,7 @@ export function Events() {
       try {
         const told = await callApi<Told>("GET", `/events?last=${MAX_EVENTS}`);
         setEvents(told.items.slice(-MAX_EVENTS));
-        setSilent(told.silent);
+        setSilent(told.unreachable_nodes);
         stream = new EventSource(`/v1/events/follow?after=${told.next}`);
         stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - MAX_EVENTS), JSON.parse(data)]);
         stream.onerror = again;
@@ -41,13 +41,13 @@ export function Events() {
   }, []);
   return (
     <Table title="Events" rows={events ?? []} id={(event) => `${event.node}.${event.seq}`} sort="-time" texts
-      empty={events ? "Nothing has happened yet." : "Asking every host…"}
+      empty={events ? "No events yet." : "Loading…"}
       tools={silent.length > 0 && <State of="warning">{silent.map((node) => nodeName(node)).join(", ")} did not answer</State>}
       columns={[
         { title: "Time", by: (event) => event.time_ms, show: (event) => <time>{time(event.time_ms)}</time> },
         { title: "Level", by: (event) => event.level, show: (event) => <State of={event.level} />, pick: true },
-        { title: "What", by: (event) => `${event.what} ${event.why ?? ""} ${event.kind}`, show: (event) => <><Text of={event.what} />{event.why && <small> – <Text of={event.why} /></small>}</> },
-        { title: "Who", by: (event) => event.who, wide: true },
+        { title: "Message", by: (event) => `${event.message} ${event.reason ?? ""} ${event.kind}`, show: (event) => <><Text of={event.message} />{event.reason && <small> – <Text of={event.reason} /></small>}</> },
+        { title: "Actor", by: (event) => event.actor, wide: true },
         { title: "Host", by: (event) => nodeName(event.node), wide: true },
       ]} />
   );

@@ -5,7 +5,7 @@ import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
 import { Facts, NotFound, Section, State, UsageBar } from "../parts.js";
-import { type Nouns, all, cluster, one } from "../store.js";
+import { type Objects, all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Disk, Node, NodeDetail } from "../types.js";
 import { machineColumns } from "./vms.js";
@@ -14,7 +14,7 @@ export const hostState = (node: Node) => (
   <>
     <State of={node.state} />
     {node.maintenance && <State of="maintenance" />}
-    {node.leader && <small class="tag" title="It leads the control plane">leader</small>}
+    {node.leader && <small class="tag" title="Control plane leader">leader</small>}
   </>
 );
 
@@ -34,17 +34,17 @@ export const DiskMark = ({ of: disk }: { of: Disk }) => (
 const memory = (node: Node) => all("vm").filter((vm) => vm.node === node.id).reduce((sum, vm) => sum + vm.memory, 0);
 
 export const Hosts = () => (
-  <Table title="Hosts" rows={all("node")} id={(node) => node.id} sort="host" empty="There is no host."
+  <Table title="Hosts" rows={all("node")} id={(node) => node.id} sort="host" empty="No hosts."
     tools={<Creations of="node" />}
     many={(nodes) => <BulkActions of="node" them={nodes} name={(node) => node.name} />}
     act={(node) => <ActionMenu of="node" it={node} name={node.name} />}
     columns={[
       { title: "Host", by: (node) => node.name, show: (node) => <a href={`/hosts/${node.id}`}>{node.name}</a> },
       { title: "State", by: (node) => node.state, show: hostState, pick: true },
-      { title: "Machines", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
-      { title: "Their memory", by: memory, show: (node) => bytes(memory(node)), right: true, wide: true },
+      { title: "VMs", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
+      { title: "VM memory", by: memory, show: (node) => bytes(memory(node)), right: true, wide: true },
       { title: "Disks", by: (node) => node.disks, show: (node) => <span class="disks">{all("disk").filter((disk) => disk.node === node.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
-      { title: "Owns", by: (node) => node.owned_segments, right: true, wide: true },
+      { title: "Owned segments", by: (node) => node.owned_segments, right: true, wide: true },
       { title: "Copies", by: (node) => node.copies, right: true, wide: true },
       { title: "Address", by: (node) => node.address, wide: true },
     ]} />
@@ -63,12 +63,12 @@ export function Host({ id }: { id: string }) {
         <Buttons of="node" it={node} />
       </header>
       <Facts of={[
-        ["Number", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
+        ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
         ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
       ]} />
       <Section title="Disks" tools={cluster.value?.answered_by === node.id && <Creations of="disk" />}>
-        <Table rows={disks} id={(disk) => disk.id} empty="It has no disk." sort="path"
-          act={(disk: Nouns["disk"]) => <ActionMenu of="disk" it={disk} name={file(disk.path)} />}
+        <Table rows={disks} id={(disk) => disk.id} empty="No disks." sort="path"
+          act={(disk: Objects["disk"]) => <ActionMenu of="disk" it={disk} name={file(disk.path)} />}
           columns={[
             { title: "Path", by: (disk) => disk.path },
             { title: "State", by: diskState, show: (disk) => <State of={diskState(disk)} /> },
@@ -77,15 +77,15 @@ export function Host({ id }: { id: string }) {
             { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
             { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
             { title: "Pool", by: (disk) => disk.pool, wide: true },
-            { title: "Id", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
+            { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
           ]} />
       </Section>
-      <Section title="Machines">
-        <Table rows={all("vm").filter((vm) => vm.node === node.id)} id={(vm) => vm.name} empty="No machine runs there." sort="machine"
+      <Section title="VMs">
+        <Table rows={all("vm").filter((vm) => vm.node === node.id)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
           columns={machineColumns.filter((column) => column.title !== "Host")} act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />} />
       </Section>
       <Charts of={`node:${node.id}`} />
-      <History noun="node" id={String(node.id)} named={node.name} again={node.state} />
+      <History type="node" id={String(node.id)} named={node.name} again={node.state} />
     </>
   );
 }

@@ -18,7 +18,7 @@ export function Settings() {
       <nav class="tabs" aria-label="Settings">
         {tabs.map((name) => (
           <a key={name} href={`/settings?tab=${name}`} aria-current={name === tab ? "page" : undefined}>
-            {{ tokens: "API tokens", alarms: "Who is told of alarms" }[name] ?? name}
+            {{ tokens: "API tokens", alarms: "Notification targets" }[name] ?? name}
           </a>
         ))}
       </nav>
@@ -29,25 +29,25 @@ export function Settings() {
 
 const Images = () => (
   <Table title="Images" rows={all("image")} id={(image) => image.name} sort="image" tools={<Creations of="image" />}
-    empty="There is no image yet. Machines are made from them."
+    empty="No images yet. Add one to create VMs from it."
     act={(image) => <ActionMenu of="image" it={image} name={image.name} />}
     columns={[
       { title: "Image", by: (image) => image.name, show: (image) => <>{image.name} {image.task && <State of="creating" />}</> },
       { title: "Size", by: (image) => image.size, show: (image) => bytes(image.size), right: true },
-      { title: "Made of", by: (image) => image.source, wide: true },
-      { title: "Checked", by: (image) => (image.checksum ? "yes" : "no"), wide: true },
-      { title: "Made", by: (image) => image.created_ms, show: (image) => <Age at={image.created_ms} />, right: true },
+      { title: "Source", by: (image) => image.source, wide: true },
+      { title: "Verified", by: (image) => (image.checksum ? "yes" : "no"), wide: true },
+      { title: "Created", by: (image) => image.created_ms, show: (image) => <Age at={image.created_ms} />, right: true },
     ]} />
 );
 
 const Networks = () => (
   <Table title="Networks" rows={all("network")} id={(network) => network.name} sort="network" tools={<Creations of="network" />} texts
-    empty="There is no network yet. Machines without one reach others, and nobody reaches them."
+    empty="No networks yet. VMs use NAT, with outgoing connections only."
     act={(network) => <ActionMenu of="network" it={network} name={network.name} />}
     columns={[
       { title: "Network", by: (network) => network.name },
-      { title: "On", by: (network) => (network.uplink ? `${network.uplink}${network.vlan ? ` VLAN ${network.vlan}` : ""}` : network.bridge) },
-      { title: "Machines", by: (network) => network.vms.length, right: true },
+      { title: "Device", by: (network) => (network.uplink ? `${network.uplink}${network.vlan ? ` VLAN ${network.vlan}` : ""}` : network.bridge) },
+      { title: "VMs", by: (network) => network.vms.length, right: true },
       { title: "Hosts", by: (network) => network.nodes.map(nodeName).join(", "), wide: true },
       {
         title: "Missing", by: (network) => network.missing.length,
@@ -59,10 +59,10 @@ const Networks = () => (
 function Targets() {
   const targets = useAnswer<{ items: AlarmTarget[] }>("/alarm-targets").is?.items ?? [];
   const path = ({ name }: AlarmTarget) => `/alarm-targets/${encodeURIComponent(name)}`;
-  const test = (target: AlarmTarget) => void callApi("POST", `${path(target)}/test`).then(() => note(`${target.name} was sent a test`), showError);
+  const test = (target: AlarmTarget) => void callApi("POST", `${path(target)}/test`).then(() => note(`Sent a test notification to ${target.name}`), showError);
   return (
-    <Table title="Who is told of alarms" rows={targets} id={(target) => target.name} sort="name" tools={<Creations of="target" />}
-      empty="Nobody is told yet: alarms are seen by whoever looks here."
+    <Table title="Notification targets" rows={targets} id={(target) => target.name} sort="name" tools={<Creations of="target" />}
+      empty="No targets yet, so no notifications are sent."
       act={(target) => (
         <span class="buttons">
           {may("operator") && <button onClick={() => test(target)}>Test</button>}
@@ -71,9 +71,9 @@ function Targets() {
       )}
       columns={[
         { title: "Name", by: (target) => target.name },
-        { title: "By", by: (target) => target.kind },
+        { title: "Kind", by: (target) => target.kind },
         { title: "To", by: (target) => target.to, wide: true },
-        { title: "From", by: (target) => target.least, show: (target) => <SeverityMark of={target.least} /> },
+        { title: "Min severity", by: (target) => target.min_severity, show: (target) => <SeverityMark of={target.min_severity} /> },
       ]} />
   );
 }
@@ -82,19 +82,19 @@ function Tokens() {
   const tokens = useAnswer<{ items: ApiToken[] }>("/api-tokens");
   const remove = ({ name }: ApiToken) =>
     openDialog({
-      title: `Take the token ${name} no more?`, about: "Whoever asks with it is refused from then on.", verb: "Delete", isDangerous: true,
+      title: `Delete token ${name}?`, about: "Requests with this token will be refused.", verb: "Delete", isDangerous: true,
       act: async () => void (await callApi("DELETE", `/api-tokens/${encodeURIComponent(name)}`)),
     });
   return (
     <Table title="API tokens" rows={tokens.is?.items ?? []} id={(token) => token.name} sort="token" tools={<Creations of="token" />}
-      empty={tokens.wrong?.message ?? "There is none but the admin's, which each host has in its data folder."}
+      empty={tokens.wrong?.message ?? "No named tokens. The admin token is in each node's data directory."}
       act={(token) => <button class="risky" onClick={() => remove(token)}>Delete…</button>}
       columns={[
         { title: "Token", by: (token) => token.name },
         { title: "Role", by: (token) => token.role, pick: true },
-        { title: "Made", by: (token) => token.created_ms, show: (token) => <Age at={token.created_ms} />, right: true, wide: true },
-        { title: "Used", by: (token) => token.used_ms ?? 0, show: (token) => <Age at={token.used_ms} />, right: true },
-        { title: "Ends", by: (token) => token.expires_ms ?? Infinity, show: (token) => (token.expires_ms ? new Date(token.expires_ms).toISOString().slice(0, 10) : "never"), right: true },
+        { title: "Created", by: (token) => token.created_ms, show: (token) => <Age at={token.created_ms} />, right: true, wide: true },
+        { title: "Last used", by: (token) => token.last_used_ms ?? 0, show: (token) => <Age at={token.last_used_ms} />, right: true },
+        { title: "Expires", by: (token) => token.expires_ms ?? Infinity, show: (token) => (token.expires_ms ? new Date(token.expires_ms).toISOString().slice(0, 10) : "never"), right: true },
       ]} />
   );
 }

@@ -19,7 +19,7 @@ function owners(): Map<string, string> {
 export function Volumes() {
   const of = owners();
   return (
-    <Table title="Volumes" rows={all("volume")} id={(volume) => volume.name} sort="volume" empty="There is no volume yet." tools={<Creations of="volume" />}
+    <Table title="Volumes" rows={all("volume")} id={(volume) => volume.name} sort="volume" empty="No volumes yet." tools={<Creations of="volume" />}
       many={(volumes) => <BulkActions of="volume" them={volumes} name={(volume) => volume.name} />}
       act={(volume) => <ActionMenu of="volume" it={volume} name={volume.name} />}
       columns={[
@@ -27,9 +27,9 @@ export function Volumes() {
         { title: "State", by: (volume) => volume.health, show: (volume) => <State of={volume.health} />, pick: true },
         { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
         { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
-        { title: "For", by: (volume) => of.get(volume.name) ?? "", wide: true },
+        { title: "Used by", by: (volume) => of.get(volume.name) ?? "", wide: true },
         { title: "Pool", by: (volume) => volume.pool, wide: true },
-        { title: "Made", by: (volume) => volume.created_ms, show: (volume) => <Age at={volume.created_ms} />, right: true, wide: true },
+        { title: "Created", by: (volume) => volume.created_ms, show: (volume) => <Age at={volume.created_ms} />, right: true, wide: true },
       ]} />
   );
 }
@@ -59,11 +59,11 @@ export function Volume({ name }: { name: string }) {
       </header>
       <Facts of={[
         ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
-        ["For", owner && (one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`)],
-        ["Made", <Age at={volume.created_ms} />],
+        ["Used by", owner && (one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`)],
+        ["Created", <Age at={volume.created_ms} />],
       ]} />
       <Section title="Segments">
-        <Table rows={segments} id={(segment) => segment.index} empty="Asking…"
+        <Table rows={segments} id={(segment) => segment.index} empty="Loading…"
           columns={[
             { title: "Segment", by: (segment) => segment.index },
             { title: "Owner", by: (segment) => nodeName(segment.owner) },
@@ -72,15 +72,15 @@ export function Volume({ name }: { name: string }) {
           ]} />
       </Section>
       <Section title="Initiators">
-        <Table rows={sessions} id={(session) => `${session.node} ${session.initiator}`} empty="Nobody is connected."
+        <Table rows={sessions} id={(session) => `${session.node} ${session.initiator}`} empty="No initiators are connected."
           columns={[
-            { title: "Over", by: (session) => session.protocol },
+            { title: "Protocol", by: (session) => session.protocol },
             { title: "Host", by: (session) => nodeName(session.node) },
-            { title: "Who", by: (session) => session.initiator || "a client" },
+            { title: "Initiator", by: (session) => session.initiator || "a client" },
           ]} />
       </Section>
       <Section title="Addresses for initiators">
-        <Table rows={urls} id={(url) => url.node} empty="Asking…"
+        <Table rows={urls} id={(url) => url.node} empty="Loading…"
           columns={[
             { title: "Host", by: (url) => nodeName(url.node) },
             { title: "NBD", by: (url) => url.nbd, show: (url) => <code>{url.nbd}</code> },
@@ -88,7 +88,7 @@ export function Volume({ name }: { name: string }) {
           ]} />
       </Section>
       <Charts of={`volume:${volume.name}`} />
-      <History noun="volume" id={volume.name} again={volume.health} />
+      <History type="volume" id={volume.name} again={volume.health} />
     </>
   );
 }

@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 /// report of `holdfast diagnose`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Account {
+pub struct Explanation {
     /// Whether the cause is known.
     pub verdict: Verdict,
     /// A short summary of what happened and why.
@@ -24,7 +24,7 @@ pub struct Account {
     /// Findings that contradict the other evidence.
     pub contradictions: Vec<Claim>,
     /// Unavailable evidence that would answer the open questions.
-    pub missing_evidence: Vec<Missing>,
+    pub missing_evidence: Vec<MissingEvidence>,
 }
 
 /// Whether a cause is known.
@@ -84,11 +84,13 @@ pub enum Source {
 /// Evidence that is not available.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Missing {
+pub struct MissingEvidence {
     /// A description of the missing evidence.
-    pub what: String,
+    #[serde(alias = "what")]
+    pub description: String,
     /// The question that the evidence would answer.
-    pub decides: String,
+    #[serde(alias = "decides")]
+    pub would_show: String,
 }
 
 /// Formats Unix milliseconds as `YYYY-MM-DD HH:MM:SS UTC`.
@@ -100,11 +102,11 @@ pub fn format_utc(ms: u64) -> String {
     format!("{year}-{:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC", u8::from(month))
 }
 
-impl Missing {
+impl MissingEvidence {
     /// Describes the missing records of an unreachable host.
     pub(crate) fn host(node: u16, decides: &str) -> Self {
         let what = format!("the event log and the flight recorder of node {node}, which does not answer");
-        Self { what, decides: decides.into() }
+        Self { description: what, would_show: decides.into() }
     }
 }
 
@@ -116,14 +118,14 @@ impl Claim {
 
     /// Creates a claim from an event's text, with the event as evidence.
     pub(crate) fn from_event(event: &Event) -> Self {
-        Self::new(event.what.clone(), vec![event.evidence()])
+        Self::new(event.message.clone(), vec![event.evidence()])
     }
 }
 
-impl Account {
+impl Explanation {
     /// Returns the account for an object with no recorded incident.
     pub(crate) fn nothing(what: &str) -> Self {
-        let headline = format!("Nothing is on record that happened to {what}.");
+        let headline = format!("No incident is recorded for {what}.");
         Self { headline, ..Self::default() }
     }
 
@@ -132,10 +134,10 @@ impl Account {
         self.timeline.sort_by(|a, b| (a.at_ms, &a.text).cmp(&(b.at_ms, &b.text)));
         self.timeline.dedup();
         for host in facts.hosts.iter().filter(|host| host.events.is_none()) {
-            let missing = Missing::host(host.node, "what it saw itself");
+            let missing = MissingEvidence::host(host.node, "what that node observed");
             // Skip a host that is already listed, because the existing entry says more precisely what its
             // records would show.
-            if self.missing_evidence.iter().all(|known| known.what != missing.what) {
+            if self.missing_evidence.iter().all(|known| known.description != missing.description) {
                 self.missing_evidence.push(missing);
             }
         }

@@ -34,7 +34,7 @@ pub enum Object {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VmNow {
     pub name: String,
-    /// The state as text, such as `running` or `waiting`.
+    /// The state as text, such as `running` or `pending`.
     pub state: String,
     /// Human-readable reason for the state.
     pub reason: Option<String>,
@@ -71,6 +71,8 @@ pub struct HostRecords {
 }
 
 /// An entry from a host's event log.
+///
+/// Nodes of different versions exchange this type as JSON, so the serialised names must not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// Time of the event, in Unix milliseconds.
@@ -80,11 +82,14 @@ pub struct Event {
     /// Event type, such as `vm-started`.
     pub kind: String,
     /// Human-readable description.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub message: String,
     /// Human-readable reason.
-    pub why: String,
+    #[serde(rename = "why")]
+    pub reason: String,
     /// Machine-readable attributes.
-    pub about: BTreeMap<String, String>,
+    #[serde(rename = "about")]
+    pub subjects: BTreeMap<String, String>,
 }
 
 /// A summary of flight recorder data around a point in time.
@@ -108,7 +113,9 @@ pub struct RecordedPeriod {
     /// Identifier of the host's boot.
     pub boot: u32,
     /// Start time of the daemon, which identifies the daemon incarnation within the boot.
-    pub began_ms: u64,
+    // Nodes of different versions exchange this field as JSON, so its serialised name must not change.
+    #[serde(rename = "began_ms")]
+    pub started_ms: u64,
     /// Time of the first sample.
     pub from_ms: u64,
     /// Time of the last sample.
@@ -163,7 +170,7 @@ pub struct StuckDisk {
 impl Event {
     /// Returns the value of the attribute named `what`.
     pub fn about(&self, what: &str) -> Option<&str> {
-        self.about.get(what).map(String::as_str)
+        self.subjects.get(what).map(String::as_str)
     }
 
     pub(crate) fn is(&self, kind: &str, what: &str, value: &str) -> bool {
@@ -171,8 +178,8 @@ impl Event {
     }
 
     pub(crate) fn evidence(&self) -> Evidence {
-        let why = if self.why.is_empty() { String::new() } else { format!(" ({})", self.why) };
-        let text = format!("{}{why}", self.what);
+        let why = if self.reason.is_empty() { String::new() } else { format!(" ({})", self.reason) };
+        let text = format!("{}{why}", self.message);
         Evidence { node: self.node, at_ms: self.at_ms, source: Source::Event, text }
     }
 }

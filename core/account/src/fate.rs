@@ -1,7 +1,7 @@
 //! Determines what happened to a host whose heartbeats stopped or whose daemon restarted. The host's own
 //! records show the cause, and the other hosts' records show the time.
 
-use crate::answer::{Claim, Evidence, Missing, format_utc};
+use crate::answer::{Claim, Evidence, MissingEvidence, format_utc};
 use crate::facts::{
     AccountFacts, Event, HostRecords, KernelMessage, RecordedPeriod, RecorderHistory, Silence,
 };
@@ -27,7 +27,7 @@ pub(crate) struct Fate {
     /// Claims about the failure and related observations.
     pub(crate) claims: Vec<Claim>,
     pub(crate) contradictions: Vec<Claim>,
-    pub(crate) missing: Vec<Missing>,
+    pub(crate) missing: Vec<MissingEvidence>,
 }
 
 /// Determines what happened to `node` at or shortly before `around_ms`.
@@ -66,11 +66,13 @@ fn silence_claim(node: u16, silences: &[(&HostRecords, Silence)]) -> Option<Clai
     let of = |(host, silence): &(&HostRecords, Silence)| {
         let until =
             silence.until_ms.map_or("since then".into(), |until| format!("until {}", format_utc(until)));
-        host.recorder_evidence(silence.since_ms, format!("no heartbeat of node {node} {until}"))
+        host.recorder_evidence(silence.since_ms, format!("no heartbeat from node {node} {until}"))
     };
     let mut evidence: Vec<Evidence> = silences.iter().map(of).collect();
     evidence.sort_by_key(|evidence| evidence.at_ms);
-    (!evidence.is_empty()).then(|| Claim::new(format!("The others stopped hearing node {node}."), evidence))
+    (!evidence.is_empty()).then(|| {
+        Claim::new(format!("The other nodes stopped receiving heartbeats from node {node}."), evidence)
+    })
 }
 
 /// Returns the periods before and after a gap in a host's recording. Searches around the last heartbeat if it
@@ -117,21 +119,22 @@ impl Fate {
         let dead = facts.before(around_ms + SKEW_TOLERANCE_MS, LOST_WITHIN_MS, is_dead);
         self.claims.extend(dead.map(Claim::from_event));
         self.text = match heard.or(dead.map(|event| event.at_ms)) {
-            Some(since) => format!("was not heard any more from {} on", format_utc(since)),
+            Some(since) => format!("became unreachable at {}", format_utc(since)),
             None => "did not answer".into(),
         };
-        let decides = "whether its host lost its power, stood still or was cut off; it tells once its daemon runs again";
-        self.missing.push(Missing::host(node, decides));
+        let decides =
+            "whether its host lost power, froze or was cut off; ask again when its daemon is running";
+        self.missing.push(MissingEvidence::host(node, decides));
     }
 
     /// Handles a reachable host whose flight recorder does not show what happened at `lost_ms`. For example,
     /// the host has just come back and has not recorded anything since.
     fn explain_unrecorded(&mut self, node: u16, lost_ms: u64) {
-        self.text = format!("was not heard any more from {} on", format_utc(lost_ms));
-        let what = format!("a record of node {node} of that time");
-        self.missing.push(Missing {
-            what,
-            decides: "whether its host lost its power, stood still or was cut off".into(),
+        self.text = format!("became unreachable at {}", format_utc(lost_ms));
+        let what = format!("the records of node {node} for that time");
+        self.missing.push(MissingEvidence {
+            description: what,
+            would_show: "whether its host lost power, froze or was cut off".into(),
         });
     }
 
@@ -152,10 +155,10 @@ impl Fate {
                 format!("the last second on record; {} MiB of memory were free", before.memory_free_mib),
             ),
             host.recorder_evidence(after.from_ms, {
-                let of = match (after.boot != before.boot, after.began_ms != before.began_ms) {
-                    (true, _) => "the first second of another boot of the host",
-                    (false, true) => "the first second of another daemon, in the same boot of the host",
-                    (false, false) => "the next second on record, of the same daemon",
+                let of = match (after.boot != before.boot, after.started_ms != before.started_ms) {
+                    (true, _) => "the first record after the host rebooted",
+                    (false, true) => "the first record after the daemon restarted; the host did not reboot",
+                    (false, false) => "the next record, from the same daemon process",
                 };
                 of.into()
             }),
@@ -172,34 +175,37 @@ impl Fate {
             (_, Some(stop), _, _) => {
                 evidence.push(stop.evidence());
                 let what = if has_booted {
-                    "was shut down or rebooted in good order"
+                    "was shut down or rebooted cleanly"
                 } else {
-                    "had its daemon stopped in good order"
+                    "had its daemon stopped cleanly"
                 };
                 format!("{what} at {}", format_utc(stop.at_ms))
             }
             (true, None, Some(words), _) => {
                 evidence.push(host.kernel_evidence(words));
-                format!("went down at {at}, as its kernel gave up")
+                format!("went down at {at} because its kernel crashed")
             }
             (true, None, None, _) => {
                 let what = format!("the log of node {node}'s hardware (`ipmitool sel list`)");
-                self.missing
-                    .push(Missing { what, decides: "whether it was a reset or a loss of power".into() });
-                format!("was reset or lost its power at {at}")
+                self.missing.push(MissingEvidence {
+                    description: what,
+                    would_show: "whether it was a reset or a loss of power".into(),
+                });
+                format!("was reset or lost power at {at}")
             }
-            (false, None, _, _) if after.began_ms == before.began_ms => {
+            (false, None, _, _) if after.started_ms == before.started_ms => {
                 let seconds = after.from_ms.saturating_sub(end) / 1000;
-                format!("stood still for {seconds} s from {at} on")
+                format!("froze for {seconds} s at {at}")
             }
             (false, None, _, Some(message)) => {
                 evidence.push(host.kernel_evidence(message));
-                format!("lost its daemon at {at}: the kernel killed it, as the host had no memory left")
+                format!("lost its daemon at {at}: the kernel killed it because the host ran out of memory")
             }
             (false, None, _, None) => {
                 let what = format!("`journalctl -u holdfast` on node {node}");
-                self.missing.push(Missing { what, decides: "what ended the daemon".into() });
-                format!("lost its daemon at {at}, which was killed or crashed; the host itself ran on")
+                self.missing
+                    .push(MissingEvidence { description: what, would_show: "what ended the daemon".into() });
+                format!("lost its daemon at {at}: it was killed or crashed while the host kept running")
             }
         };
         self.claims.push(Claim::new(format!("Node {node} {}.", self.text), evidence));
@@ -215,22 +221,23 @@ impl Fate {
         });
         let silences = recorded.silences.iter().filter(|silence| near(silence.since_ms));
         let silences = silences.map(|s| {
-            host.recorder_evidence(s.since_ms, format!("no heartbeat of node {} since then", s.node))
+            host.recorder_evidence(s.since_ms, format!("no heartbeat from node {} since then", s.node))
         });
         let evidence: Vec<Evidence> = links.chain(silences).collect();
         self.is_known = !evidence.is_empty();
         if self.is_known {
-            self.text = format!("was cut off from the others at {}; it ran on", format_utc(lost_ms));
+            self.text = format!("was cut off from the others at {}, but kept running", format_utc(lost_ms));
             self.claims.push(Claim::new(format!("Node {node} {}.", self.text), evidence));
             return;
         }
-        self.text = format!("was not heard by the others at {}", format_utc(lost_ms));
-        let evidence =
-            vec![host.recorder_evidence(
-                lost_ms,
-                "every second of that time, with heartbeats of the others".into(),
-            )];
-        self.contradictions
-            .push(Claim::new(format!("Node {node} ran at that time, and heard the others."), evidence));
+        self.text = format!("was unreachable for the other nodes at {}", format_utc(lost_ms));
+        let evidence = vec![host.recorder_evidence(
+            lost_ms,
+            "continuous records for that time, with heartbeats from the other nodes".into(),
+        )];
+        self.contradictions.push(Claim::new(
+            format!("Node {node} was running at that time and received heartbeats."),
+            evidence,
+        ));
     }
 }

@@ -18,7 +18,7 @@ mod node;
 mod vm;
 mod volume;
 
-pub use answer::{Account, Claim, Evidence, Missing, Source, Verdict, format_utc};
+pub use answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 pub use facts::{
     AccountFacts, Event, HostRecords, KernelMessage, LinkChange, NodeNow, Object, RecordedPeriod,
     RecorderHistory, Silence, StuckDisk, VmNow, VolumeNow,
@@ -35,7 +35,7 @@ pub fn incident_time(facts: &AccountFacts) -> Option<u64> {
 }
 
 /// Builds the account of what happened to `facts.object`, and why.
-pub fn account(facts: &AccountFacts) -> Account {
+pub fn account(facts: &AccountFacts) -> Explanation {
     let mut account = match &facts.object {
         Object::Vm(vm) => vm::account(facts, vm),
         Object::Node(node) => node::account(facts, node),

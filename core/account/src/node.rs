@@ -1,6 +1,6 @@
 //! Explains why a node was down, and whether it is up again.
 
-use crate::answer::{Account, Claim, Verdict, format_utc};
+use crate::answer::{Claim, Explanation, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, NodeNow};
 use crate::fate::fate;
 use alloc::format;
@@ -22,9 +22,9 @@ pub(crate) fn incident_time(facts: &AccountFacts, node: &NodeNow) -> Option<u64>
     last(facts, node).map(|event| event.at_ms)
 }
 
-pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Account {
+pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Explanation {
     let number = node.node;
-    let Some(event) = last(facts, node) else { return Account::nothing(&format!("node {number}")) };
+    let Some(event) = last(facts, node) else { return Explanation::nothing(&format!("node {number}")) };
     let is_start = |event: &Event| event.kind == "node-started" && event.node == number;
     // Find the daemon start that ended the outage. A host can provide its records of a failure only once its
     // daemon runs again.
@@ -32,28 +32,28 @@ pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Account {
     let is_first =
         |start: &Event| facts.before(start.at_ms.saturating_sub(1), u64::MAX, |e| e.node == number).is_none();
     if start.is_some_and(|start| start.at_ms == event.at_ms && is_first(start)) {
-        return Account {
+        return Explanation {
             verdict: Verdict::CauseFound,
             headline: format!(
-                "Node {number} began at {}; nothing is on record from before.",
+                "Node {number} started at {}; there are no earlier records.",
                 format_utc(event.at_ms)
             ),
             at_ms: Some(event.at_ms),
             timeline: [Claim::from_event(event)].into(),
-            ..Account::default()
+            ..Explanation::default()
         };
     }
     let fate = fate(facts, number, event.at_ms);
     let now = match start {
-        Some(start) => format!("its daemon runs since {}", format_utc(start.at_ms)),
+        Some(start) => format!("its daemon has been running since {}", format_utc(start.at_ms)),
         None if node.is_up => "it is up now".into(),
-        None => "it is away since".into(),
+        None => "it is still down".into(),
     };
     let is_told = |other: &Event| other.is("liveness", "node", &format!("{number}"));
     let lost = facts.before(event.at_ms, LIVENESS_LOOKBACK_MS, is_told);
     let mut timeline = fate.claims.clone();
     timeline.extend(lost.into_iter().chain([event]).chain(start).map(Claim::from_event));
-    Account {
+    Explanation {
         verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("Node {number} {}; {now}.", fate.text),
         at_ms: Some(event.at_ms),

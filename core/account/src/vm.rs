@@ -1,6 +1,6 @@
 //! Explains why a VM was restarted, exited or migrated, and why it is pending.
 
-use crate::answer::{Account, Claim, Evidence, Missing, Source, Verdict, format_utc};
+use crate::answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, HostRecords, VmNow};
 use crate::fate::{Fate, fate, find_oom_kill};
 use alloc::{format, string::String, vec, vec::Vec};
@@ -24,10 +24,10 @@ pub(crate) fn incident_time(facts: &AccountFacts, vm: &VmNow) -> Option<u64> {
     last(facts, vm).map(|event| event.at_ms)
 }
 
-pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Account {
+pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     let name = &vm.name;
     let mut account = match last(facts, vm) {
-        None => Account::nothing(&format!("virtual machine {name}")),
+        None => Explanation::nothing(&format!("virtual machine {name}")),
         Some(event) => match (&*event.kind, event.about("gone").and_then(|node| node.parse().ok())) {
             ("vm-migrated", _) => migrated(facts, name, event),
             ("vm-ended", _) => ended(facts, name, event),
@@ -62,29 +62,29 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Account {
 }
 
 /// Builds an account from a single, self-explanatory event.
-fn from_single_event(event: &Event, what: String) -> Account {
-    Account {
+fn from_single_event(event: &Event, what: String) -> Explanation {
+    Explanation {
         verdict: Verdict::CauseFound,
         headline: format!("{what} at {}.", format_utc(event.at_ms)),
         at_ms: Some(event.at_ms),
         timeline: vec![Claim::from_event(event)],
         causes: vec![Claim::from_event(event)],
-        ..Account::default()
+        ..Explanation::default()
     }
 }
 
 /// Explains a restart on another host after node `gone` failed.
-fn taken_over(facts: &AccountFacts, name: &str, start: &Event, gone: u16) -> Account {
+fn taken_over(facts: &AccountFacts, name: &str, start: &Event, gone: u16) -> Explanation {
     let fate = fate(facts, gone, start.at_ms);
     let headline = format!(
-        "Virtual machine {name} was started anew on node {} at {}, because its host, node {gone}, {}.",
+        "Virtual machine {name} was restarted on node {} at {}, because its host, node {gone}, {}.",
         start.about("node").unwrap_or("?"),
         format_utc(start.at_ms),
         fate.text
     );
     let mut timeline = fate.claims.clone();
     timeline.push(Claim::from_event(start));
-    Account {
+    Explanation {
         verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline,
         at_ms: Some(start.at_ms),
@@ -96,7 +96,7 @@ fn taken_over(facts: &AccountFacts, name: &str, start: &Event, gone: u16) -> Acc
 }
 
 /// Explains a start without a host failure: a restart after an exit, or an operator's command.
-fn started(facts: &AccountFacts, name: &str, start: &Event) -> Account {
+fn started(facts: &AccountFacts, name: &str, start: &Event) -> Explanation {
     let of_it = |event: &Event, kind| event.is(kind, "vm", name);
     if let Some(end) = facts.before(start.at_ms, RESTART_WINDOW_MS, |event| of_it(event, "vm-ended")) {
         let is_wanted = |event: &Event| event.at_ms >= end.at_ms && of_it(event, "vm-wanted");
@@ -113,19 +113,19 @@ fn started(facts: &AccountFacts, name: &str, start: &Event) -> Account {
     }
     let is_command = |event: &Event| of_it(event, "vm-wanted") || of_it(event, "vm-created");
     let command = facts.before(start.at_ms, COMMAND_MS, is_command);
-    let by = if command.is_some() { ", as somebody wanted it to run" } else { "; why is not on record" };
-    Account {
+    let by = if command.is_some() { ", by command" } else { "; the reason is not recorded" };
+    Explanation {
         verdict: if command.is_some() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("Virtual machine {name} was started at {}{by}.", format_utc(start.at_ms)),
         at_ms: Some(start.at_ms),
         timeline: command.into_iter().chain([start]).map(Claim::from_event).collect(),
         causes: command.into_iter().map(Claim::from_event).collect(),
-        ..Account::default()
+        ..Explanation::default()
     }
 }
 
 /// Explains the exit of a VM's process when no other host took over.
-fn ended(facts: &AccountFacts, name: &str, end: &Event) -> Account {
+fn ended(facts: &AccountFacts, name: &str, end: &Event) -> Explanation {
     let mut evidence = vec![end.evidence()];
     let (why, fate) = match end.about("how").unwrap_or_default() {
         "gone" => {
@@ -140,7 +140,7 @@ fn ended(facts: &AccountFacts, name: &str, end: &Event) -> Account {
     let mut timeline = fate.claims.clone();
     timeline.extend(evidence.iter().map(|e| Claim::new(e.text.clone(), vec![e.clone()])));
     let cause = Claim::new(format!("Virtual machine {name} ended: {why}."), evidence);
-    Account {
+    Explanation {
         verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("Virtual machine {name} ended at {}: {why}.", format_utc(end.at_ms)),
         at_ms: Some(end.at_ms),
@@ -159,7 +159,7 @@ fn why_ended(
     how: &str,
     end: &Event,
     evidence: &mut Vec<Evidence>,
-    missing: &mut Vec<Missing>,
+    missing: &mut Vec<MissingEvidence>,
 ) -> String {
     let node = end.node;
     let mut is_command = |wanted: &str| {
@@ -170,24 +170,25 @@ fn why_ended(
         command.is_some()
     };
     match how {
-        "panicked" => "its guest's kernel gave up".into(),
-        "refused" => format!("node {node} could not start it ({})", end.why),
-        "shut-down" if is_command("shutdown") => "somebody had its guest shut down by command".into(),
+        "panicked" => "its guest kernel panicked".into(),
+        "refused" => format!("node {node} could not start it ({})", end.reason),
+        "shut-down" if is_command("shutdown") => "its guest was shut down by command".into(),
         "shut-down" => "its guest shut down by itself".into(),
         "crashed" => match oom_evidence(facts.host(node), end) {
             Some(said) => {
                 evidence.push(said);
-                format!("the kernel of node {node} killed its QEMU, as the host had no memory left")
+                format!("the kernel of node {node} killed its QEMU because the host ran out of memory")
             }
             None => {
                 let what = format!("`coredumpctl` and the audit log of node {node}");
-                missing.push(Missing { what, decides: "who or what ended QEMU".into() });
-                let how = end.why.strip_prefix("crashed: ").unwrap_or(&end.why);
+                missing
+                    .push(MissingEvidence { description: what, would_show: "who or what ended QEMU".into() });
+                let how = end.reason.strip_prefix("crashed: ").unwrap_or(&end.reason);
                 format!("its QEMU on node {node} was killed or crashed ({how})")
             }
         },
-        _ if is_command("stop") => "somebody stopped it by command".into(),
-        _ => format!("node {node} ended it ({})", end.why),
+        _ if is_command("stop") => "it was stopped by command".into(),
+        _ => format!("node {node} ended it ({})", end.reason),
     }
 }
 
@@ -201,7 +202,7 @@ fn oom_evidence(host: Option<&HostRecords>, end: &Event) -> Option<Evidence> {
 }
 
 /// Explains a live migration.
-fn migrated(facts: &AccountFacts, name: &str, moved: &Event) -> Account {
+fn migrated(facts: &AccountFacts, name: &str, moved: &Event) -> Explanation {
     let (from, to) = (moved.node, moved.about("node").unwrap_or("?"));
     let ordered = facts.before(moved.at_ms, COMMAND_MS, |event| event.is("vm-migrates", "vm", name));
     // Check whether the source host was in maintenance. Search back without a time limit, because evacuating
@@ -212,10 +213,10 @@ fn migrated(facts: &AccountFacts, name: &str, moved: &Event) -> Account {
     let command = ordered.or(emptied);
     let by = match (ordered, emptied) {
         (Some(_), _) => ", by command",
-        (None, Some(_)) => ", as its host was put into maintenance",
-        (None, None) => "; who wanted that is not on record",
+        (None, Some(_)) => ", because its host was put into maintenance",
+        (None, None) => "; the reason is not recorded",
     };
-    Account {
+    Explanation {
         verdict: if command.is_some() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!(
             "Virtual machine {name} moved from node {from} to node {to} at {}{by}.",
@@ -224,6 +225,6 @@ fn migrated(facts: &AccountFacts, name: &str, moved: &Event) -> Account {
         at_ms: Some(moved.at_ms),
         timeline: command.into_iter().chain([moved]).map(Claim::from_event).collect(),
         causes: command.into_iter().map(Claim::from_event).collect(),
-        ..Account::default()
+        ..Explanation::default()
     }
 }

@@ -1,6 +1,6 @@
 //! Explains when a volume's I/O stalled, and which host or disk caused the stall.
 
-use crate::answer::{Account, Claim, Missing, Verdict, format_utc};
+use crate::answer::{Claim, Explanation, MissingEvidence, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, StuckDisk, VolumeNow};
 use crate::fate::fate;
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
@@ -33,12 +33,12 @@ pub(crate) fn incident_time(facts: &AccountFacts, volume: &VolumeNow) -> Option<
     last(facts, volume).map(|event| event.at_ms)
 }
 
-pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Account {
+pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     let name = &volume.name;
     let Some(last) = last(facts, volume) else {
-        return Account::nothing(&format!("volume {name}: no request of it is known to have waited"));
+        return Explanation::nothing(&format!("volume {name}: no request is known to have waited"));
     };
-    let mut account = Account { at_ms: Some(last.at_ms), ..Account::default() };
+    let mut account = Explanation { at_ms: Some(last.at_ms), ..Explanation::default() };
     let mut reasons = disks(facts, volume, last, &mut account);
     reasons.extend(hosts(facts, volume, last, &mut account));
     account.timeline = account.causes.clone();
@@ -61,13 +61,15 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Account {
     account.timeline.extend([began].into_iter().chain(resumed).map(Claim::from_event));
     let time = match resumed {
         Some(event) => format!("waited from {since} until {}", format_utc(event.at_ms)),
-        None if volume.is_stalled => format!("wait since {since}"),
-        None => format!("waited from {since} on"),
+        None if volume.is_stalled => format!("have been waiting since {since}"),
+        None => format!("started waiting at {since}"),
     };
     if reasons.is_empty() {
-        let what = "an event of a lost host or of a disk that did not answer".into();
-        account.missing_evidence.push(Missing { what, decides: "what the requests waited for".into() });
-        reasons.push("what for is not on record".into());
+        let what = "an event about an unreachable host or a silent disk".into();
+        account
+            .missing_evidence
+            .push(MissingEvidence { description: what, would_show: "what the requests waited for".into() });
+        reasons.push("the cause is not recorded".into());
     }
     account.headline = format!("Requests to volume {name} {time}: {}.", reasons.join("; "));
     account
@@ -75,7 +77,7 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Account {
 
 /// Adds a cause to `account` for each of the volume's disks that was unresponsive. Returns a phrase about
 /// each disk for the account's headline.
-fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
+fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Explanation) -> Vec<String> {
     let mut reasons = Vec::new();
     for (node, disk) in &volume.copies {
         let is_silent = |event: &Event| event.is("disk-silent", "disk", disk);
@@ -85,11 +87,12 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut A
             let stuck = host.recorded.iter().flat_map(|recorded| &recorded.disks);
             evidence.extend(stuck.map(|stuck| {
                 let StuckDisk { name, since_ms, seconds, queue } = stuck;
-                let text = format!("{name} owed up to {queue} answers and gave none for {seconds} s");
+                let text =
+                    format!("{name} had up to {queue} pending requests and completed none for {seconds} s");
                 host.recorder_evidence(*since_ms, text)
             }));
         }
-        let what = format!("disk {disk} of node {node} did not answer from {} on", format_utc(event.at_ms));
+        let what = format!("disk {disk} of node {node} stopped answering at {}", format_utc(event.at_ms));
         account.causes.push(Claim::new(format!("Volume {}: {what}.", volume.name), evidence));
         reasons.push(what);
     }
@@ -98,7 +101,7 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut A
 
 /// Adds a cause to `account` for each host that holds a copy of the volume and was down. Returns a phrase
 /// about each host for the account's headline.
-fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Account) -> Vec<String> {
+fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Explanation) -> Vec<String> {
     let nodes: BTreeSet<u16> = volume.copies.iter().map(|(node, _)| *node).collect();
     let mut reasons = Vec::new();
     for node in nodes {

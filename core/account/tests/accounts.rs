@@ -12,11 +12,18 @@ fn at(seconds: u64) -> u64 {
 /// Builds an event that `node` logged `seconds` after `NIGHT`.
 fn event(node: u16, seconds: u64, kind: &str, why: &str, about: &[(&str, &str)]) -> Event {
     let about = about.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-    Event { at_ms: at(seconds), node, kind: kind.into(), what: kind.into(), why: why.into(), about }
+    Event {
+        at_ms: at(seconds),
+        node,
+        kind: kind.into(),
+        message: kind.into(),
+        reason: why.into(),
+        subjects: about,
+    }
 }
 
-fn stretch(boot: u32, began_ms: u64, from: u64, to: u64) -> RecordedPeriod {
-    RecordedPeriod { boot, began_ms, from_ms: at(from), to_ms: at(to), memory_free_mib: 64 }
+fn stretch(boot: u32, started_ms: u64, from: u64, to: u64) -> RecordedPeriod {
+    RecordedPeriod { boot, started_ms, from_ms: at(from), to_ms: at(to), memory_free_mib: 64 }
 }
 
 /// Builds the records of three reachable hosts, with `of_1` as node 1's flight recorder data. If `of_1` has
@@ -55,7 +62,7 @@ fn ended(how: &str, why: &str) -> Event {
 }
 
 /// Builds an account, and asserts that every claim has evidence and that the timeline is sorted.
-fn checked_account(object: Object, hosts: Vec<HostRecords>) -> Account {
+fn checked_account(object: Object, hosts: Vec<HostRecords>) -> Explanation {
     let account = account(&AccountFacts { object, at_ms: None, asked: (1, at(600)), hosts });
     for claim in account.timeline.iter().chain(&account.causes).chain(&account.contradictions) {
         assert!(!claim.evidence.is_empty(), "{claim:?}");
@@ -64,7 +71,7 @@ fn checked_account(object: Object, hosts: Vec<HostRecords>) -> Account {
     account
 }
 
-fn check(object: Object, hosts: Vec<HostRecords>, verdict: Verdict, headline: &str) -> Account {
+fn check(object: Object, hosts: Vec<HostRecords>, verdict: Verdict, headline: &str) -> Explanation {
     let account = checked_account(object, hosts);
     assert_eq!((account.headline.as_str(), account.verdict), (headline, verdict), "{account:#?}");
     account
@@ -83,26 +90,26 @@ fn a_machine_whose_host_was_lost() {
     let heard_none = Silence { node: 2, since_ms: at(7), until_ms: None };
     let (before, boot) = (stretch(1, 0, 0, 7), stretch(2, 0, 80, 600));
     let cases: Vec<(RecorderHistory, Verdict, &str)> = vec![
-        (recorded(&[before, boot]), Verdict::CauseFound, "was reset or lost its power at"),
+        (recorded(&[before, boot]), Verdict::CauseFound, "was reset or lost power at"),
         (
             RecorderHistory { kernel: vec![panic], ..recorded(&[before, boot]) },
             Verdict::CauseFound,
-            "went down at 2027-01-15 03:12:07 UTC, as its kernel gave up",
+            "went down at 2027-01-15 03:12:07 UTC because its kernel crashed",
         ),
         (
             recorded(&[before, stretch(1, 9, 40, 600)]),
             Verdict::CauseFound,
-            "lost its daemon at 2027-01-15 03:12:07 UTC, which was killed or crashed",
+            "lost its daemon at 2027-01-15 03:12:07 UTC: it was killed or crashed",
         ),
         (
             RecorderHistory { kernel: vec![killed], ..recorded(&[before, stretch(1, 9, 40, 600)]) },
             Verdict::CauseFound,
-            "the kernel killed it, as the host had no memory left",
+            "the kernel killed it because the host ran out of memory",
         ),
         (
             recorded(&[before, stretch(1, 0, 40, 600)]),
             Verdict::CauseFound,
-            "stood still for 33 s from 2027-01-15 03:12:07 UTC on",
+            "froze for 33 s at 2027-01-15 03:12:07 UTC",
         ),
         (
             RecorderHistory {
@@ -111,17 +118,17 @@ fn a_machine_whose_host_was_lost() {
                 ..recorded(&[stretch(1, 0, 0, 600)])
             },
             Verdict::CauseFound,
-            "was cut off from the others at 2027-01-15 03:12:07 UTC; it ran on",
+            "was cut off from the others at 2027-01-15 03:12:07 UTC, but kept running",
         ),
         (
             recorded(&[stretch(1, 0, 0, 600)]),
             Verdict::NothingConclusive,
-            "was not heard by the others at 2027-01-15 03:12:07 UTC",
+            "was unreachable for the other nodes at 2027-01-15 03:12:07 UTC",
         ),
     ];
     for (of_1, verdict, fate) in cases {
         let account = checked_account(web("running", None), hosts(takeover(), of_1));
-        let start = "Virtual machine web was started anew on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, ";
+        let start = "Virtual machine web was restarted on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, ";
         assert!(
             account.headline.starts_with(start) && account.headline.contains(fate),
             "{fate}: {}",
@@ -137,11 +144,11 @@ fn a_host_that_is_back_and_has_not_recorded_anything_yet_is_not_guessed_about() 
     let of_1 = RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() };
     let account = checked_account(web("running", None), hosts(takeover(), of_1));
     assert!(
-        account.headline.ends_with("node 1, was not heard any more from 2027-01-15 03:12:07 UTC on."),
+        account.headline.ends_with("node 1, became unreachable at 2027-01-15 03:12:07 UTC."),
         "{account:#?}"
     );
     assert_eq!((account.verdict, account.contradictions), (Verdict::NothingConclusive, Vec::new()));
-    assert_eq!(account.missing_evidence[0].what, "a record of node 1 of that time");
+    assert_eq!(account.missing_evidence[0].description, "the records of node 1 for that time");
 }
 
 #[test]
@@ -151,7 +158,7 @@ fn a_vm_that_died_with_its_only_host() {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
     };
-    let headline = "Virtual machine web ended at 2027-01-15 03:13:25 UTC: its host, node 1, was reset or lost its power at 2027-01-15 03:12:07 UTC.";
+    let headline = "Virtual machine web ended at 2027-01-15 03:13:25 UTC: its host, node 1, was reset or lost power at 2027-01-15 03:12:07 UTC.";
     check(web("stopped", None), hosts(vec![end], reset), Verdict::CauseFound, headline);
 }
 
@@ -162,10 +169,10 @@ fn a_host_that_does_not_answer_is_not_guessed_about() {
         RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() },
     );
     hosts[0] = HostRecords { node: 1, ..HostRecords::default() };
-    let headline = "Virtual machine web was started anew on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, was not heard any \
-                    more from 2027-01-15 03:12:07 UTC on.";
+    let headline = "Virtual machine web was restarted on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, became unreachable at 2027-01-15 03:12:07 UTC.";
     let account = check(web("running", None), hosts, Verdict::NothingConclusive, headline);
-    let missing: Vec<&str> = account.missing_evidence.iter().map(|missing| missing.what.as_str()).collect();
+    let missing: Vec<&str> =
+        account.missing_evidence.iter().map(|missing| missing.description.as_str()).collect();
     assert_eq!(missing, ["the event log and the flight recorder of node 1, which does not answer"]);
 }
 
@@ -180,21 +187,17 @@ fn a_machine_that_ended_on_a_host_that_lives() {
         (
             vec![ended("crashed", "crashed: signal 9")],
             Some(no_memory),
-            "the kernel of node 1 killed its QEMU, as the host had no memory left",
+            "the kernel of node 1 killed its QEMU because the host ran out of memory",
         ),
         (
             vec![ended("crashed", "crashed: signal 9")],
             Some(other),
             "its QEMU on node 1 was killed or crashed (signal 9)",
         ),
-        (vec![ended("panicked", "")], None, "its guest's kernel gave up"),
+        (vec![ended("panicked", "")], None, "its guest kernel panicked"),
         (vec![ended("shut-down", "")], None, "its guest shut down by itself"),
-        (
-            vec![ended("shut-down", ""), command("shutdown")],
-            None,
-            "somebody had its guest shut down by command",
-        ),
-        (vec![ended("stopped", "stopped"), command("stop")], None, "somebody stopped it by command"),
+        (vec![ended("shut-down", ""), command("shutdown")], None, "its guest was shut down by command"),
+        (vec![ended("stopped", "stopped"), command("stop")], None, "it was stopped by command"),
         (
             vec![ended("stopped", "its host goes down"), command("start")],
             None,
@@ -234,8 +237,8 @@ fn a_machine_that_moved_waits_or_was_never_heard_of() {
     let emptied = event(3, 40, "maintenance", "", &[("node", "1"), ("on", "true")]);
     let cases = [
         (Some(ordered), Verdict::CauseFound, ", by command."),
-        (Some(emptied), Verdict::CauseFound, ", as its host was put into maintenance."),
-        (None, Verdict::NothingConclusive, "; who wanted that is not on record."),
+        (Some(emptied), Verdict::CauseFound, ", because its host was put into maintenance."),
+        (None, Verdict::NothingConclusive, "; the reason is not recorded."),
     ];
     for (why, verdict, by) in cases {
         let events = [Some(moved.clone()), why].into_iter().flatten().collect();
@@ -246,16 +249,15 @@ fn a_machine_that_moved_waits_or_was_never_heard_of() {
             &format!("{said}{by}"),
         );
     }
-    let headline = "Virtual machine web is waiting now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest's \
-                    kernel gave up.";
+    let headline = "Virtual machine web is pending now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest kernel panicked.";
     let events = vec![ended("panicked", "")];
     check(
-        web("waiting", Some("no host has room")),
+        web("pending", Some("no host has room")),
         hosts(events, RecorderHistory::default()),
         Verdict::CauseFound,
         headline,
     );
-    let nothing = "Nothing is on record that happened to virtual machine web.";
+    let nothing = "No incident is recorded for virtual machine web.";
     check(
         web("running", None),
         hosts(Vec::new(), RecorderHistory::default()),
@@ -275,19 +277,18 @@ fn a_node_that_was_away() {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
     };
-    let since = "its daemon runs since 2027-01-15 03:13:22 UTC.";
+    let since = "its daemon has been running since 2027-01-15 03:13:22 UTC.";
     let events = vec![first.clone(), dead.clone(), back.clone()];
-    let headline = format!("Node 1 was reset or lost its power at 2027-01-15 03:12:07 UTC; {since}");
+    let headline = format!("Node 1 was reset or lost power at 2027-01-15 03:12:07 UTC; {since}");
     check(node(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
     let events = vec![first.clone(), stopped, back];
-    let headline =
-        format!("Node 1 was shut down or rebooted in good order at 2027-01-15 03:12:07 UTC; {since}");
+    let headline = format!("Node 1 was shut down or rebooted cleanly at 2027-01-15 03:12:07 UTC; {since}");
     check(node(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
     let mut away = hosts(vec![dead], reset);
     away[0] = HostRecords { node: 1, ..HostRecords::default() };
-    let headline = "Node 1 was not heard any more from 2027-01-15 03:12:07 UTC on; it is away since.";
+    let headline = "Node 1 became unreachable at 2027-01-15 03:12:07 UTC; it is still down.";
     check(node(false), away, Verdict::NothingConclusive, headline);
-    let headline = "Node 1 began at 2027-01-15 03:12:00 UTC; nothing is on record from before.";
+    let headline = "Node 1 started at 2027-01-15 03:12:00 UTC; there are no earlier records.";
     check(node(true), hosts(vec![first], RecorderHistory::default()), Verdict::CauseFound, headline);
 }
 
@@ -303,7 +304,7 @@ fn a_volume_whose_requests_waited() {
     let silent = event(1, 12, "disk-silent", "", &[("disk", "aa")]);
     let dead = event(2, 12, "liveness", "heartbeats", &[("node", "1"), ("liveness", "dead")]);
     let other = event(2, 99, "replication", "", &[("volume", "33"), ("state", "stalled")]);
-    let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: what for is not on record.";
+    let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: the cause is not recorded.";
     let events = vec![stalled.clone(), resumed.clone(), other];
     check(
         volume(false),
@@ -311,7 +312,7 @@ fn a_volume_whose_requests_waited() {
         Verdict::NothingConclusive,
         headline,
     );
-    let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: disk aa of node 1 did not answer from 2027-01-15 03:12:12 UTC on.";
+    let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: disk aa of node 1 stopped answering at 2027-01-15 03:12:12 UTC.";
     let with = |event| [events.clone(), vec![event]].concat();
     check(
         volume(false),
@@ -319,16 +320,15 @@ fn a_volume_whose_requests_waited() {
         Verdict::CauseFound,
         headline,
     );
-    let headline = "No request to volume demo is known to have waited, but disk aa of node 1 did not answer from 2027-01-15 03:12:12 UTC on.";
+    let headline = "No request to volume demo is known to have waited, but disk aa of node 1 stopped answering at 2027-01-15 03:12:12 UTC.";
     check(volume(false), hosts(vec![silent], RecorderHistory::default()), Verdict::CauseFound, headline);
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
     };
-    let headline = "Requests to volume demo wait since 2027-01-15 03:12:10 UTC: node 1 was reset or lost its power at 2027-01-15 03:12:07 UTC.";
+    let headline = "Requests to volume demo have been waiting since 2027-01-15 03:12:10 UTC: node 1 was reset or lost power at 2027-01-15 03:12:07 UTC.";
     check(volume(true), hosts(vec![stalled, dead], reset), Verdict::CauseFound, headline);
-    let nothing =
-        "Nothing is on record that happened to volume demo: no request of it is known to have waited.";
+    let nothing = "No incident is recorded for volume demo: no request is known to have waited.";
     check(volume(false), hosts(Vec::new(), RecorderHistory::default()), Verdict::NothingConclusive, nothing);
 }
 

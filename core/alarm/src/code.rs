@@ -11,9 +11,12 @@ use serde::{Deserialize, Serialize};
 pub enum Code {
     NoQuorum,
     ControlSlow,
-    NodeCastOut,
-    ControlForgotten,
-    WritesWait,
+    #[serde(alias = "node-cast-out")]
+    NodeRejected,
+    #[serde(alias = "control-forgotten")]
+    ControlStateLost,
+    #[serde(alias = "writes-wait")]
+    WritesBlocked,
     WritesInDoubt,
     DataLost,
     NodeDown,
@@ -27,20 +30,29 @@ pub enum Code {
     DiskSilent,
     DiskSlow,
     DiskPreparing,
-    CopiesHomeless,
+    #[serde(alias = "copies-homeless")]
+    CopiesUnplaceable,
     CopiesMissing,
     PacketsLost,
     PathBroken,
-    ControlUnwritten,
+    #[serde(alias = "control-unwritten")]
+    ControlWriteFailed,
     ControlWritesSlow,
-    VmCrashes,
-    VmWaits,
-    HaNoRoom,
+    #[serde(alias = "vm-crashes")]
+    VmCrashing,
+    #[serde(alias = "vm-waits")]
+    VmPending,
+    #[serde(alias = "ha-no-room")]
+    HaNoCapacity,
     HaDisarmed,
-    ClockOff,
-    CertificateEnds,
-    DiskFillsUp,
-    AlarmsUntold,
+    #[serde(alias = "clock-off")]
+    ClockSkew,
+    #[serde(alias = "certificate-ends")]
+    CertificateExpiring,
+    #[serde(alias = "disk-fills-up")]
+    DiskFilling,
+    #[serde(alias = "alarms-untold")]
+    NotificationsFailing,
 }
 
 /// The description and defaults of a problem code.
@@ -65,9 +77,9 @@ impl Code {
     pub const ALL: [Code; 32] = [
         Code::NoQuorum,
         Code::ControlSlow,
-        Code::NodeCastOut,
-        Code::ControlForgotten,
-        Code::WritesWait,
+        Code::NodeRejected,
+        Code::ControlStateLost,
+        Code::WritesBlocked,
         Code::WritesInDoubt,
         Code::DataLost,
         Code::NodeDown,
@@ -81,20 +93,20 @@ impl Code {
         Code::DiskSilent,
         Code::DiskSlow,
         Code::DiskPreparing,
-        Code::CopiesHomeless,
+        Code::CopiesUnplaceable,
         Code::CopiesMissing,
         Code::PacketsLost,
         Code::PathBroken,
-        Code::ControlUnwritten,
+        Code::ControlWriteFailed,
         Code::ControlWritesSlow,
-        Code::VmCrashes,
-        Code::VmWaits,
-        Code::HaNoRoom,
+        Code::VmCrashing,
+        Code::VmPending,
+        Code::HaNoCapacity,
         Code::HaDisarmed,
-        Code::ClockOff,
-        Code::CertificateEnds,
-        Code::DiskFillsUp,
-        Code::AlarmsUntold,
+        Code::ClockSkew,
+        Code::CertificateExpiring,
+        Code::DiskFilling,
+        Code::NotificationsFailing,
     ];
 
     /// Looks up a code by its text form.
@@ -110,37 +122,39 @@ impl Code {
                 "no-quorum",
                 Critical,
                 "The control plane has no majority",
-                "Reads and writes go on where enough copies answer. Nothing can be changed, no lost owner is replaced, and no virtual \
-                 machine is started on another host.",
-                "I/O goes on where enough copies answer, changes wait: bring back hosts or the network between them; if a majority \
-                 of them is gone for good, see `holdfast recover`",
+                "Reads and writes continue where enough copies are reachable. The configuration cannot be \
+                 changed, and neither segment owners nor VMs fail over.",
+                "I/O continues where enough copies are reachable, but changes are blocked; bring back the \
+                 hosts or repair the network; if a majority is permanently lost, see `holdfast recover`",
             ),
             Code::ControlSlow => (
                 "control-slow",
                 Warning,
                 "The control plane did not answer in time",
-                "What is shown may be some seconds old. Changes take long or fail.",
-                "what is said here is as this node knows it; look at the disks of the data folders and at the network",
+                "The status may be several seconds old. Changes are slow or fail.",
+                "this status may be out of date; check the network and the disks that hold the data \
+                 directories",
             ),
-            Code::NodeCastOut => (
-                "node-cast-out",
+            Code::NodeRejected => (
+                "node-rejected",
                 Critical,
-                "This node is no part of the cluster any more",
-                "It serves nothing. Initiators that are connected to it wait.",
+                "This node is no longer a member of the cluster",
+                "The node serves no I/O. Clients that are connected to it are blocked.",
                 "",
             ),
-            Code::ControlForgotten => (
-                "control-forgotten",
+            Code::ControlStateLost => (
+                "control-state-lost",
                 Critical,
-                "This node has lost its record of the control plane",
-                "It takes no part in control until the others have let it in again. Its disks and their copies are untouched.",
+                "This node has lost its control plane state",
+                "The node cannot vote until the other nodes readmit it. Its disks and their copies are not \
+                 affected.",
                 "",
             ),
-            Code::WritesWait => (
-                "writes-wait",
+            Code::WritesBlocked => (
+                "writes-blocked",
                 Critical,
-                "Some I/O waits",
-                "Requests to parts of volumes get no answer, and no error: virtual machines that use them stand still, and go on as soon \
+                "Some I/O is blocked",
+                "Requests to some segments wait without an error. VMs that use them hang, and resume as soon \
                  as enough copies are back.",
                 "bring back the hosts and disks that hold their copies",
             ),
@@ -148,193 +162,206 @@ impl Code {
                 "writes-in-doubt",
                 Critical,
                 "Acknowledged writes may be lost",
-                "Part of a volume waits: too few of its copies are left, and the last writes may have been on the others only.",
-                "bring back a disk that has them, if at all possible",
+                "Part of a volume is blocked: too few copies are left, and the latest writes may exist only \
+                 on the lost copies.",
+                "if possible, bring back a disk that holds these writes",
             ),
             Code::DataLost => (
                 "data-lost",
                 Critical,
                 "Part of a volume is lost",
-                "No copy is left that was in sync. Requests to that part wait for ever.",
-                "restore it",
+                "No in-sync copy is left. Requests to that part are blocked indefinitely.",
+                "restore the volume from a backup",
             ),
             Code::NodeDown => (
                 "node-down",
                 Critical,
                 "A node does not answer",
-                "Others own what it owned, and its virtual machines are started elsewhere. Its copies are missing: another fault may \
-                 make writes wait.",
-                "look at its host; if it is gone for good, `holdfast node lost` has its copies placed anew at once",
+                "Its segments and VMs fail over to other nodes. Its copies are unavailable, so another fault \
+                 may block writes.",
+                "check its host; if it is permanently lost, `holdfast node lost NODE` starts rebuilding its \
+                 copies immediately",
             ),
             Code::NodeStopping => (
                 "node-stopping",
                 Info,
                 "A node is stopping",
-                "It hands over what it owns. Nobody waits for it.",
+                "The node is handing its segments over to other owners.",
                 "",
             ),
             Code::NodeStopped => (
                 "node-stopped",
                 Info,
                 "A node is stopped",
-                "It was asked to. Its copies are missing until its daemon runs again.",
+                "The node was stopped on request. Its copies are unavailable until its daemon runs again.",
                 "start its daemon when its host is ready",
             ),
             Code::NodeRemoved => (
                 "node-removed",
                 Info,
-                "A removed node has a vote still",
-                "None: the leader takes the vote away as soon as it can.",
+                "A removed node is still a voter",
+                "None. The leader removes the vote as soon as it can.",
                 "",
             ),
             Code::DiskFull => (
                 "disk-full",
                 Critical,
                 "A disk is full",
-                "Writes of new data to volumes with copies there fail with \"no space\". Overwrites and reads go on.",
-                "writes of new data fail with \"no space\" and go on by themselves once data on it is discarded (fstrim in the guest, \
-                 blkdiscard) or a volume with copies there is deleted",
+                "Writes of new data to volumes with copies on this disk fail with \"no space\". Overwrites \
+                 and reads continue.",
+                "writes of new data fail with \"no space\" until you free space; discard data (fstrim in the \
+                 guest, blkdiscard) or delete a volume with copies on this disk",
             ),
             Code::DiskNearlyFull => (
                 "disk-nearly-full",
                 Warning,
                 "A disk is nearly full",
-                "It takes no new volumes. Once it is full, writes of new data fail.",
-                "discard data before its writes fail",
+                "No new volumes are placed on the disk. Once it is full, writes of new data fail.",
+                "discard unused data (fstrim in the guest) or add a disk before writes fail",
             ),
             Code::DiskFailed => (
                 "disk-failed",
                 Warning,
                 "A disk has failed",
-                "Its copies are placed anew on other disks, if there is room. Nothing stands still.",
-                "replace it, and add the new one with `holdfast disk add`",
+                "Its copies are rebuilt on other disks if there is space. I/O continues where enough copies \
+                 are left.",
+                "add a replacement with `holdfast disk add`, then remove the failed disk with `holdfast disk \
+                 rm`",
             ),
             Code::DiskMissing => (
                 "disk-missing",
                 Warning,
-                "A disk is not found",
-                "Its copies are placed anew on other disks, if there is room. Nothing stands still.",
-                "the events of its node say why it is not used; once it is there, restart that daemon",
+                "A disk is missing",
+                "Its copies are rebuilt on other disks if there is space. I/O continues where enough copies \
+                 are left.",
+                "a disk that reappears is reopened automatically; if it is present but refused, \
+                 `holdfast events` shows the reason",
             ),
             Code::DiskSilent => (
                 "disk-silent",
                 Warning,
                 "A disk does not answer",
-                "Nobody waits for it: other copies serve what it holds.",
-                "its host's kernel log may say why; if it is not coming back, `holdfast disk lost` has its copies placed anew at once",
+                "I/O continues where enough other copies are available.",
+                "check its host's kernel log; if the disk is permanently lost, `holdfast disk lost DISK` \
+                 starts rebuilding its copies immediately",
             ),
             Code::DiskSlow => (
                 "disk-slow",
                 Warning,
                 "A disk is slow",
-                "Others own what it holds where they can. Writes that need it take longer.",
-                "its SMART data and its host's kernel log may say why; `holdfast disk lost` has its copies placed anew at once",
+                "Its segments move to other owners where possible. Writes that need this disk take longer.",
+                "check its SMART data and its host's kernel log; to stop using the disk and rebuild its \
+                 copies elsewhere, run `holdfast disk lost DISK`",
             ),
             Code::DiskPreparing => (
                 "disk-preparing",
                 Info,
                 "A disk is being prepared",
-                "Nothing counts on it before it was written once.",
+                "The disk is not used until it has been written once in full.",
                 "",
             ),
-            Code::CopiesHomeless => (
-                "copies-homeless",
+            Code::CopiesUnplaceable => (
+                "copies-unplaceable",
                 Warning,
-                "Lost copies have no other place",
-                "Parts of volumes have fewer copies than they should, and that stays so.",
+                "Lost copies cannot be rebuilt",
+                "Some segments have too few copies until a suitable disk is available.",
                 "add a disk",
             ),
             Code::CopiesMissing => (
                 "copies-missing",
                 Warning,
                 "Some data has fewer copies than it should",
-                "Everything is served. Another fault may make writes wait.",
-                "it mends itself as soon as the missing hosts and disks are back, or their copies have another place",
+                "The data is available, but another fault may block writes.",
+                "repair is automatic once the missing hosts and disks are back, or other disks can take \
+                 their copies",
             ),
             Code::PacketsLost => (
                 "packets-lost",
                 Warning,
-                "Packets get lost between two nodes",
-                "Each lost packet costs whoever waits for it 200 ms or more. Where another way is better, it is taken.",
-                "look at the cables, transceivers and ports on the way",
+                "Packet loss between two nodes",
+                "Each lost packet can delay a request by 200 ms or more. Traffic takes a better path if \
+                 there is one.",
+                "check the cables, transceivers and switch ports on this path",
             ),
             Code::PathBroken => (
                 "path-broken",
                 Warning,
-                "Two nodes do not reach one another",
-                "What they say goes through another node. If that one stops, one of the two is cut off.",
-                "look at the network between these two",
+                "Two nodes cannot reach each other",
+                "Their traffic is relayed through another node. If that node stops, one of the two is cut off.",
+                "check the network between these two nodes",
             ),
-            Code::ControlUnwritten => (
-                "control-unwritten",
+            Code::ControlWriteFailed => (
+                "control-write-failed",
                 Warning,
-                "A node cannot write what control decides",
-                "It goes on by what the leader tells it, and counts for no majority of control until it can.",
-                "its data folder is full, read-only or does not answer: it goes on by what the leader tells it, and counts for no \
-                 majority of control until it can",
+                "A node cannot write its control plane state",
+                "The node still follows the leader, but does not count towards the control plane majority.",
+                "check whether its data directory is full, read-only or unresponsive; until it can write, \
+                 the node does not count towards the majority",
             ),
             Code::ControlWritesSlow => (
                 "control-writes-slow",
                 Warning,
-                "A node takes long to write what control decides",
-                "Another node leads if it can. Changes may take longer.",
-                "the disk of its data folder is slow",
+                "A node is slow to write its control plane state",
+                "Another node becomes the leader if possible. Changes may take longer.",
+                "check the disk that holds its data directory",
             ),
-            Code::VmCrashes => (
-                "vm-crashes",
+            Code::VmCrashing => (
+                "vm-crashing",
                 Critical,
-                "A virtual machine crashes again and again",
-                "It is started anew, after longer and longer pauses.",
-                "`holdfast why` and its serial console say more; `holdfast vm stop` ends the attempts",
+                "A virtual machine crashes repeatedly",
+                "The VM is restarted with increasing delays.",
+                "check `holdfast why VM` and its serial console; `holdfast vm stop VM` ends the retries",
             ),
-            Code::VmWaits => (
-                "vm-waits",
+            Code::VmPending => (
+                "vm-pending",
                 Critical,
                 "A virtual machine cannot be started",
-                "It is to run, and does not.",
-                "`holdfast vm show` says what it waits for",
+                "The VM should be running, but is pending.",
+                "`holdfast vm show VM` shows the reason",
             ),
-            Code::HaNoRoom => (
-                "ha-no-room",
+            Code::HaNoCapacity => (
+                "ha-no-capacity",
                 Warning,
-                "Not every virtual machine would find a place if a host died",
-                "Those with the lowest priority would wait for room.",
-                "add a host or memory, or stop what is not needed; `holdfast ha status` names them",
+                "Failover capacity is reduced",
+                "After a host failure, the VMs with the lowest priority may stay pending.",
+                "add a host or memory, or stop unneeded VMs; `holdfast ha status` lists the affected VMs",
             ),
             Code::HaDisarmed => (
                 "ha-disarmed",
                 Info,
                 "High availability is disarmed",
-                "The virtual machines of a host that dies are started nowhere else.",
-                "`holdfast ha arm` arms it before its time",
+                "If a host fails, its VMs are not restarted on other hosts.",
+                "run `holdfast ha arm` to arm it now",
             ),
-            Code::ClockOff => (
-                "clock-off",
+            Code::ClockSkew => (
+                "clock-skew",
                 Warning,
-                "A host's clock is off",
-                "Events of several hosts are in the wrong order, certificates and tokens may be taken for old, and guests get a wrong time.",
-                "let chrony or systemd-timesyncd set it on each host",
+                "A host's clock is out of sync",
+                "Events from different hosts appear in the wrong order, certificates and tokens may be \
+                 treated as expired, and guests get the wrong time.",
+                "run chrony or systemd-timesyncd on every host",
             ),
-            Code::CertificateEnds => (
-                "certificate-ends",
+            Code::CertificateExpiring => (
+                "certificate-expiring",
                 Critical,
-                "A node's certificate ends soon",
-                "Once it has ended, the others let the node in no more, and its copies are missing.",
-                "a node renews it by itself while it runs and can write its data folder: its log says why it did not",
+                "A node's certificate expires soon",
+                "After it expires, the other nodes reject this node and its copies are unavailable.",
+                "a running node renews it automatically if its data directory is writable; check the node's \
+                 log for the error",
             ),
-            Code::DiskFillsUp => (
-                "disk-fills-up",
+            Code::DiskFilling => (
+                "disk-filling",
                 Warning,
-                "A disk is full within a week if it goes on like this",
+                "A disk will be full within a week at the current rate",
                 "Once it is full, writes of new data fail.",
-                "add a disk, or discard what is not needed (fstrim in the guest)",
+                "add a disk, or discard unused data (fstrim in the guest)",
             ),
-            Code::AlarmsUntold => (
-                "alarms-untold",
+            Code::NotificationsFailing => (
+                "notifications-failing",
                 Warning,
-                "Alarms reach nobody",
-                "A target of alarms does not take them. They are tried again.",
-                "`holdfast alarm target test` says what is wrong",
+                "Alarm notifications are failing",
+                "Notifications cannot be delivered to an alarm target. Delivery is retried.",
+                "run `holdfast alarm test` to see the error",
             ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
@@ -342,31 +369,31 @@ impl Code {
 
     const fn hold_seconds(self) -> u64 {
         match self {
-            Code::NodeCastOut
+            Code::NodeRejected
             | Code::NodeStopping
             | Code::NodeStopped
             | Code::DiskPreparing
-            | Code::VmCrashes
+            | Code::VmCrashing
             | Code::HaDisarmed
-            | Code::CertificateEnds
-            | Code::DiskFillsUp
-            | Code::AlarmsUntold => 0,
+            | Code::CertificateExpiring
+            | Code::DiskFilling
+            | Code::NotificationsFailing => 0,
             Code::WritesInDoubt | Code::DataLost | Code::DiskFull | Code::DiskFailed => 5,
-            Code::ControlForgotten | Code::DiskSilent => 10,
-            Code::NoQuorum | Code::WritesWait => 15,
+            Code::ControlStateLost | Code::DiskSilent => 10,
+            Code::NoQuorum | Code::WritesBlocked => 15,
             // Wait longer than a daemon restart takes, so that a restart raises no alarm.
             Code::NodeDown => 20,
-            Code::DiskMissing | Code::ControlUnwritten => 30,
+            Code::DiskMissing | Code::ControlWriteFailed => 30,
             Code::ControlSlow
             | Code::DiskNearlyFull
             | Code::DiskSlow
-            | Code::CopiesHomeless
+            | Code::CopiesUnplaceable
             | Code::PacketsLost
             | Code::PathBroken
-            | Code::VmWaits
-            | Code::ClockOff => 60,
+            | Code::VmPending
+            | Code::ClockSkew => 60,
             // Allow time for the resync that follows every restart.
-            Code::CopiesMissing | Code::ControlWritesSlow | Code::HaNoRoom => 120,
+            Code::CopiesMissing | Code::ControlWritesSlow | Code::HaNoCapacity => 120,
             Code::NodeRemoved => 300,
         }
     }
@@ -378,22 +405,22 @@ impl Code {
             Code::NodeDown | Code::NodeStopping | Code::NodeStopped => matches!(
                 effect,
                 Code::CopiesMissing
-                    | Code::CopiesHomeless
-                    | Code::WritesWait
-                    | Code::HaNoRoom
-                    | Code::VmWaits
+                    | Code::CopiesUnplaceable
+                    | Code::WritesBlocked
+                    | Code::HaNoCapacity
+                    | Code::VmPending
                     | Code::PathBroken
                     | Code::PacketsLost
                     | Code::ControlSlow
             ),
             Code::DiskFailed | Code::DiskMissing | Code::DiskSilent | Code::DiskFull => {
-                matches!(effect, Code::CopiesMissing | Code::CopiesHomeless | Code::WritesWait)
+                matches!(effect, Code::CopiesMissing | Code::CopiesUnplaceable | Code::WritesBlocked)
             }
             Code::NoQuorum => {
                 matches!(effect, Code::NodeDown | Code::ControlSlow) || Code::NodeDown.explains(effect)
             }
             Code::DiskSlow => matches!(effect, Code::ControlWritesSlow),
-            Code::DiskNearlyFull => matches!(effect, Code::DiskFillsUp),
+            Code::DiskNearlyFull => matches!(effect, Code::DiskFilling),
             _ => false,
         }
     }

@@ -83,11 +83,11 @@ impl Debouncer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Noun;
+    use crate::ObjectType;
     use std::string::{String, ToString};
 
     fn down(node: u16) -> Problem {
-        Problem::new(Code::NodeDown, Subject::new(Noun::Node, node), "node does not answer".to_string())
+        Problem::new(Code::NodeDown, Subject::new(ObjectType::Node, node), "node does not answer".to_string())
     }
 
     /// Evaluates the problems once per second and applies the changes. Returns the times when alarms were

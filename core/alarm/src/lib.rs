@@ -23,7 +23,7 @@ mod registry;
 pub use code::{Code, CodeInfo};
 pub use debouncer::Debouncer;
 pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};
-pub use problem::{Noun, Problem, Severity, Subject};
+pub use problem::{ObjectType, Problem, Severity, Subject};
 pub use registry::{
     Alarm, AlarmChange, AlarmRegistry, DeliveryMethod, EntryNotFound, Mute, NotificationTarget,
 };

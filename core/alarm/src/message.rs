@@ -88,11 +88,11 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AlarmChange, Code, Mute, Noun, Problem, Subject};
+    use crate::{AlarmChange, Code, Mute, ObjectType, Problem, Subject};
     use std::string::ToString;
 
     fn problem(code: Code, id: &str) -> Problem {
-        Problem::new(code, Subject::new(Noun::Node, id), code.entry().title.to_string())
+        Problem::new(code, Subject::new(ObjectType::Node, id), code.entry().title.to_string())
     }
 
     fn raise(book: &mut AlarmRegistry, now: u64, problems: &[Problem]) {
@@ -131,7 +131,7 @@ mod tests {
     fn an_incident_is_one_message_and_one_more_when_it_is_over() {
         let mut book = AlarmRegistry::default();
         raise(&mut book, 100, &[problem(Code::NodeDown, "2")]);
-        raise(&mut book, 105, &[problem(Code::CopiesMissing, ""), problem(Code::WritesWait, "")]);
+        raise(&mut book, 105, &[problem(Code::CopiesMissing, ""), problem(Code::WritesBlocked, "")]);
         assert_eq!(deliver(&mut book, 100..400), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 2)]);
         end(&mut book, 500);
         assert_eq!(deliver(&mut book, 500..2000), [(MessageKind::Ended, Vec::from([Code::NodeDown]), 0)]);
@@ -175,7 +175,7 @@ mod tests {
             subject: None,
             until: UnixSeconds(1000),
             reason: "a new power supply".into(),
-            who: "ops".into(),
+            actor: "ops".into(),
         };
         assert_eq!(book.apply(AlarmChange::Mute(mute.clone())), Ok(true));
         assert_eq!(book.apply(AlarmChange::Mute(mute)), Ok(false), "a repeat");

@@ -33,7 +33,7 @@ impl fmt::Display for Severity {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-pub enum Noun {
+pub enum ObjectType {
     /// The cluster itself.
     #[default]
     Cluster,
@@ -64,7 +64,8 @@ pub enum Noun {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Subject {
     /// The type of the object.
-    pub noun: Noun,
+    #[serde(rename = "type", alias = "noun")]
+    pub object_type: ObjectType,
     /// The name or ID of the object. Empty for the cluster itself.
     pub id: String,
 }
@@ -73,29 +74,29 @@ impl Subject {
     pub fn cluster() -> Self {
         Self::default()
     }
-    pub fn new(noun: Noun, id: impl ToString) -> Self {
-        Self { noun, id: id.to_string() }
+    pub fn new(object_type: ObjectType, id: impl ToString) -> Self {
+        Self { object_type, id: id.to_string() }
     }
 }
 
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let noun = match self.noun {
-            Noun::Cluster => "cluster",
-            Noun::Node => "node",
-            Noun::Disk => "disk",
-            Noun::Pool => "pool",
-            Noun::Volume => "volume",
-            Noun::Vm => "vm",
-            Noun::Image => "image",
-            Noun::Network => "network",
-            Noun::Task => "task",
-            Noun::Path => "path",
-            Noun::Alarm => "alarm",
+        let object_type = match self.object_type {
+            ObjectType::Cluster => "cluster",
+            ObjectType::Node => "node",
+            ObjectType::Disk => "disk",
+            ObjectType::Pool => "pool",
+            ObjectType::Volume => "volume",
+            ObjectType::Vm => "vm",
+            ObjectType::Image => "image",
+            ObjectType::Network => "network",
+            ObjectType::Task => "task",
+            ObjectType::Path => "path",
+            ObjectType::Alarm => "alarm",
         };
         match self.id.as_str() {
-            "" => f.write_str(noun),
-            id => write!(f, "{noun} {id}"),
+            "" => f.write_str(object_type),
+            id => write!(f, "{object_type} {id}"),
         }
     }
 }

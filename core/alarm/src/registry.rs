@@ -66,7 +66,7 @@ pub struct Mute {
     /// The reason that the operator gave.
     pub reason: String,
     /// The user who created the mute.
-    pub who: String,
+    pub actor: String,
 }
 
 /// A recipient of alarm notifications.
@@ -260,7 +260,7 @@ impl AlarmRegistry {
             }
             AlarmChange::DeleteTarget { name } => match self.targets.remove(&name) {
                 Some(_) => Ok(true),
-                None => missing("target of alarms", name),
+                None => missing("alarm target", name),
             },
         }
     }

@@ -10,7 +10,7 @@ use thiserror::Error;
 /// The reason why a command was rejected. The map is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum CommandError {
-    #[error("this is cluster {have}, it was set up already")]
+    #[error("cluster {have} is already set up")]
     AlreadyBootstrapped { have: ClusterId },
     #[error("the cluster is not set up yet")]
     NotBootstrapped,
@@ -28,45 +28,47 @@ pub enum CommandError {
     NoSuchVolume(VolumeId),
     #[error("segment {}, incarnation {}, is not being deleted", .0.segment, .0.incarnation.0)]
     NoSuchTombstone(SegmentKey),
-    #[error("node {node} is in run {current} of its daemon, not in run {given}")]
+    #[error("the daemon of node {node} is in incarnation {current}, not {given}")]
     StaleNode { node: NodeId, given: u64, current: u64 },
     #[error("disk {disk} is in incarnation {current}, not {given}")]
     StaleDisk { disk: DiskId, given: u32, current: u32 },
-    #[error("disk {disk} belongs to node {node} already")]
+    #[error("disk {disk} already belongs to node {node}")]
     DiskTaken { disk: DiskId, node: NodeId },
-    #[error("node {node} still carries {copies} copies of segments on its disks")]
+    #[error("node {node} still holds {copies} copies of segments on its disks")]
     NodeInUse { node: NodeId, copies: usize },
-    #[error("node {node} answers")]
+    #[error("node {node} is still running")]
     NodeAnswers { node: NodeId },
-    #[error("disk {disk} still carries {copies} copies of segments")]
+    #[error("disk {disk} still holds {copies} copies of segments")]
     DiskInUse { disk: DiskId, copies: usize },
-    #[error("disk {disk} serves")]
+    #[error("disk {disk} is still in service")]
     DiskServes { disk: DiskId },
     #[error("a volume of {}", size_fault(*.size, *.block, *.max))]
     BadSize { size: u64, block: u64, max: u64 },
     #[error("a volume has 1 to {max} copies, not {copies}")]
     BadCopies { copies: u8, max: u8 },
     #[error(
-        "too few nodes have a disk with room in pool '{pool}': {have} ({up} up), for {} it takes {need} ({need_up} up)",
+        "too few nodes have a disk with free space in pool '{pool}': found {have} ({up} up), but a volume \
+         with {} needs {need} ({need_up} up)",
         copies_text(*.copies)
     )]
     NotEnoughDisks { pool: String, copies: u8, need: usize, have: usize, up: usize, need_up: usize },
     #[error(
-        "a volume of {} is too large for pool '{pool}': with {} it may promise {}, {} are taken ({overcommit} times the {} of its disks, divided by the copies)",
+        "a volume of {} is too large for pool '{pool}': with {} the limit is {}, and {} is already \
+         provisioned (the limit is {overcommit} times the {} of its disks, divided by the copies)",
         Size(*.asked), copies_text(*.copies), Size(*.limit), Size(*.used), Size(*.raw)
     )]
     PoolTooSmall { pool: String, asked: u64, used: u64, limit: u64, raw: u64, copies: u8, overcommit: u64 },
-    #[error("volume '{name}' has {}; it cannot shrink to {}, only grow", Size(*.current), Size(*.asked))]
+    #[error("volume '{name}' is {} and cannot shrink to {}; volumes can only grow", Size(*.current), Size(*.asked))]
     CannotShrink { name: String, current: u64, asked: u64 },
     #[error("this join token is not known to the cluster")]
     NoSuchToken,
-    #[error("this join token was used already, by node {by}")]
+    #[error("this join token was already used by node {by}")]
     TokenUsed { by: NodeId },
     #[error("this join token has expired")]
     TokenExpired,
     #[error("the session {session} on node {node} is not the one registered")]
     NoSuchSession { node: NodeId, session: u64 },
-    #[error("{bytes} bytes are not a CHAP secret: {min} to {max} are allowed")]
+    #[error("the CHAP secret has {bytes} bytes; {min} to {max} are allowed")]
     BadChapSecret { bytes: usize, min: usize, max: usize },
     #[error("the {what} is {bytes} bytes long, at most {max} are allowed")]
     TooLong { what: String, bytes: usize, max: usize },
@@ -74,17 +76,18 @@ pub enum CommandError {
     LimitReached { what: String, limit: usize },
     #[error("a batch may not hold another batch")]
     NestedBatch,
-    #[error("acknowledged writes in {segments} segments may be nowhere else")]
+    #[error("acknowledged writes in {segments} segments may have no other copy")]
     WouldLose { segments: usize },
     #[error(
-        "nothing of volume '{name}' is to be salvaged: {gone} of its segments have no copy left that was in sync, the others have enough"
+        "volume '{name}' has nothing to salvage: {gone} of its segments have no in-sync copy left, and the \
+         others have enough copies"
     )]
     NothingToSalvage { name: String, gone: usize },
     #[error("there is no virtual machine {0}")]
     NoSuchVm(VmId),
-    #[error("virtual machine {name} runs")]
+    #[error("virtual machine {name} is running")]
     VmRuns { name: String },
-    #[error("virtual machine {name} has gone on since: it has another process, or none")]
+    #[error("virtual machine {name} was stopped, restarted or migrated in the meantime")]
     StaleVm { name: String },
     #[error("volume '{name}' is {used_by}")]
     VolumeUsed { name: String, used_by: String },
@@ -92,27 +95,25 @@ pub enum CommandError {
     BadVm { what: String, given: u64, min: u64, max: u64 },
     #[error("there is no task {}", .0.0)]
     NoSuchTask(TaskId),
-    #[error("image {name} is still being made")]
+    #[error("image {name} is still being created")]
     ImageUnfinished { name: String },
-    #[error("virtual machine {name} is on its way to another host already")]
+    #[error("virtual machine {name} is already migrating")]
     VmMigrates { name: String },
-    #[error(
-        "'{0}' cannot be the name of a network device: it has 1 to 15 characters, none of them '/', ':' or a space"
-    )]
+    #[error("'{0}' is not a valid network device name: use 1 to 15 characters, without '/', ':' or spaces")]
     BadDevice(String),
     #[error("there is no VLAN {0}: they are numbered from 1 to 4094")]
     BadVlan(u16),
-    #[error("{uplink} belongs to network {network} already")]
+    #[error("{uplink} already belongs to network {network}")]
     UplinkTaken { uplink: String, network: String },
     #[error("network {name} is used by virtual machine {vm}")]
     NetworkUsed { name: String, vm: String },
-    #[error("virtual machine {name} is still being made")]
+    #[error("virtual machine {name} is still being created")]
     VmUnfinished { name: String },
     #[error("virtual machine {vm} has no {what}")]
     NoSuchDevice { vm: String, what: String },
     #[error("image {name} is a CD-ROM of virtual machine {vm}")]
     ImageUsed { name: String, vm: String },
-    #[error("this request was made before, under the same key")]
+    #[error("a request with the same idempotency key was already made")]
     RequestKnown,
     #[error("the cluster has changed meanwhile")]
     MapChanged,
@@ -124,9 +125,9 @@ fn copies_text(copies: u8) -> String {
 
 fn size_fault(size: u64, block: u64, max: u64) -> String {
     match size > max {
-        true => format!("{} is too large: the largest has {}", Size(size), Size(max)),
+        true => format!("{} is too large: the maximum is {}", Size(size), Size(max)),
         // Print the exact size, because a rounded size would look valid.
-        false => format!("{size} bytes is not possible: sizes are multiples of {}, above 0", Size(block)),
+        false => format!("{size} bytes is not possible: sizes are positive multiples of {}", Size(block)),
     }
 }
 
@@ -140,7 +141,7 @@ pub enum NameFault {
         /// Length of the name, in characters.
         chars: usize,
     },
-    #[error("'{bad}' is in it; a to z, 0 to 9 and '-' are allowed")]
+    #[error("it contains '{bad}'; a to z, 0 to 9 and '-' are allowed")]
     BadCharacter {
         /// The first invalid character.
         bad: char,

@@ -1,4 +1,4 @@
-//! Limits of the cluster map. The user-visible limits are also listed in docs/operations.md.
+//! Limits of the cluster map. The user-visible limits are also listed in docs/manual/reference.md.
 
 /// Maximum length of a cluster, node, pool or volume name, in characters.
 pub const MAX_NAME_CHARS: usize = 63;

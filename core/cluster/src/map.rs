@@ -301,6 +301,28 @@ impl ClusterMap {
         let last = SegmentId { volume, index: u32::MAX };
         self.segments.range(first..=last).map(|(_, info)| info)
     }
+    /// Returns true if the node is not running and all its disks have failed, as after `holdfast node lost`.
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|n| !n.state.is_responsive())
+            && self.disks_of(node).next().is_some()
+            && self.disks_of(node).all(|disk| disk.state == DiskState::Failed)
+    }
+    /// Returns a volume whose copies cannot leave `node`, because too few other nodes have disks in its pool.
+    pub fn volume_needing_node(&self, node: NodeId) -> Option<&Volume> {
+        let needs = |volume: &&Volume| {
+            let is_usable = |disk: &Disk| disk.pool == volume.pool && disk.state != DiskState::Failed;
+            let others = self.nodes.keys().filter(|n| **n != node && self.disks_of(**n).any(is_usable));
+            others.count() < usize::from(volume.copies)
+                && self.segments_of(volume.id).any(|s| s.members.iter().any(|copy| copy.node == node))
+        };
+        self.volumes.values().find(needs)
+    }
+    /// Returns the reason why a running node receives no VMs after repeated resets of its host.
+    pub fn quarantine_reason(&self, node: NodeId) -> Option<&str> {
+        self.nodes.get(&node).filter(|n| n.state.is_responsive())?;
+        let reason = self.hosts.get(&node)?.lacks.as_str();
+        reason.starts_with(HostCapabilities::QUARANTINE_PREFIX).then_some(reason)
+    }
     /// Returns true if this ID belonged to a removed node. The ID never becomes valid again.
     pub fn was_removed(&self, node: NodeId) -> bool {
         (1..self.next_node).contains(&node.0) && !self.nodes.contains_key(&node)

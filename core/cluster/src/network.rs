@@ -47,6 +47,9 @@ impl fmt::Display for Uplink {
 }
 
 impl HostCapabilities {
+    /// Start of `lacks` for a host that is quarantined after repeated resets. Stored maps contain this text.
+    pub const QUARANTINE_PREFIX: &str = "it was reset";
+
     /// Returns a message that explains why the host lacks this bridge, or `None` if the bridge exists.
     pub fn lacks_bridge(&self, bridge: &str) -> Option<String> {
         if self.bridges.iter().any(|has| has == bridge) {

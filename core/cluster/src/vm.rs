@@ -57,13 +57,13 @@ pub struct Vm {
     pub priority: u8,
     /// Changed hardware settings that take effect at the next start.
     #[serde(with = "holdfast_types::growing::optional")]
-    pub next: Option<Board>,
+    pub pending_config: Option<Board>,
 }
 
 impl Vm {
     /// Returns the memory size that the VM will have at its next start, in MiB.
     pub fn memory_at_start(&self) -> u32 {
-        self.next.as_ref().map_or(self.definition.memory_mib, |next| next.memory_mib)
+        self.pending_config.as_ref().map_or(self.definition.memory_mib, |next| next.memory_mib)
     }
     /// Returns true if the device is attached, even if it is marked for removal.
     pub fn has_device(&self, device: VmDevice) -> bool {
@@ -255,7 +255,7 @@ pub struct Migration {
 pub struct VmExit {
     pub ending: VmExitKind,
     /// Human-readable explanation of the exit.
-    pub why: String,
+    pub reason: String,
     pub node: NodeId,
     pub at: UnixSeconds,
     /// Number of crashes in quick succession.
@@ -375,18 +375,18 @@ pub struct TaskId(pub u64);
 pub struct Task {
     pub id: TaskId,
     /// Human-readable description, such as "copy image tiny to the disk of virtual machine web".
-    pub what: String,
+    pub description: String,
     /// The node that executes the task.
     pub node: NodeId,
     /// The daemon incarnation that executes the task. The task ends when this incarnation does.
     pub run: ProcessIncarnation,
-    pub began: UnixSeconds,
+    pub started: UnixSeconds,
     /// The time when the task ended. `None` while it is in progress.
     pub ended: Option<UnixSeconds>,
     /// The error message. Empty unless the task failed.
     pub error: String,
     /// Name of the requester. Empty if the cluster started the task itself.
-    pub who: String,
+    pub actor: String,
     /// The operation that the node must execute.
     pub work: TaskWork,
     /// The result as JSON. Empty if there is none.
@@ -408,13 +408,13 @@ pub enum TaskWork {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {
     /// Human-readable description of the task.
-    pub what: String,
+    pub description: String,
     /// The node that executes the task.
     pub node: NodeId,
     /// The daemon incarnation that executes the task.
     pub run: ProcessIncarnation,
     /// See [`Task::who`].
-    pub who: String,
+    pub actor: String,
     /// See [`Task::work`].
     pub work: TaskWork,
 }

@@ -161,3 +161,12 @@ fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
     apply(&mut only, Command::DeleteVolume { volume: VolumeId(1) }).expect("nobody wants it");
     assert_eq!(segments_needing_disk(&only, disk_of(1, 0)), 0);
 }
+
+#[test]
+fn a_node_is_needed_until_another_node_can_take_its_copies() {
+    let map = cluster(3, 3, 1);
+    assert_eq!(map.volume_needing_node(NodeId(1)).map(|v| v.name.as_str()), Some("demo"));
+    for map in [cluster(4, 3, 1), cluster(3, 2, 1)] {
+        assert!(map.nodes.keys().all(|node| map.volume_needing_node(*node).is_none()));
+    }
+}

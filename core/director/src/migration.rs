@@ -60,19 +60,21 @@ pub enum Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Obstacle::SameHost => f.write_str("the machine runs there"),
+            Obstacle::SameHost => f.write_str("the VM already runs there"),
             Obstacle::HostDown => f.write_str("it does not answer"),
             Obstacle::Maintenance => f.write_str("it is in maintenance"),
             Obstacle::Unsupported(why) | Obstacle::Network(why) => f.write_str(why),
-            Obstacle::Memory { free, needs } => write!(f, "it has {free} MiB of memory free, not {needs}"),
-            Obstacle::Qemu { needs, .. } if needs.is_empty() => f.write_str(
-                "the machine was started by an earlier version of Holdfast: stop and start it once",
-            ),
+            Obstacle::Memory { free, needs } => {
+                write!(f, "it has {free} MiB of memory free, but the VM needs {needs}")
+            }
+            Obstacle::Qemu { needs, .. } if needs.is_empty() => {
+                f.write_str("the VM was started by an earlier version of Holdfast: stop and start it once")
+            }
             Obstacle::Qemu { has, needs } => {
-                write!(f, "it has QEMU {has}, the machine was started with {needs}")
+                write!(f, "it has QEMU {has}, but the VM was started with {needs}")
             }
             Obstacle::Processor { has, needs } => {
-                write!(f, "the machine runs on {needs}, the host has {has}")
+                write!(f, "the VM runs on {needs}, but the host has {has}")
             }
         }
     }
@@ -127,7 +129,7 @@ fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
 fn processor(host: &HostCapabilities) -> String {
     match host.kvm {
         true => host.processor.clone(),
-        false => format!("a processor that QEMU {} emulates", host.qemu),
+        false => format!("a CPU emulated by QEMU {}", host.qemu),
     }
 }
 
@@ -150,7 +152,7 @@ pub fn command<B>(map: &ClusterMap, vm: &Vm, to: NodeId, now: UnixSeconds) -> Op
     let from = vm.run?;
     let run = map.nodes.get(&from.node)?.incarnation;
     let what = format!("move virtual machine {} from node {} to node {to}", vm.name, from.node);
-    let task = NewTask { what, node: from.node, run, ..NewTask::default() }.into();
+    let task = NewTask { description: what, node: from.node, run, ..NewTask::default() }.into();
     Some(CommandOf::MigrateVm { vm: vm.id, expect: from.process, node: to, task, now })
 }
 
@@ -193,12 +195,12 @@ pub fn evacuation(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Plann
     }
     let mut next = map.clone();
     next.maintenance.insert(node, now);
-    let place = |next: &ClusterMap, vm: &Vm| match vm.pinned {
-        true => {
-            Err("it was made with --no-ha, and stays on its host: stop it, or move it yourself".to_string())
-        }
-        false => target(next, vm),
-    };
+    let place =
+        |next: &ClusterMap, vm: &Vm| match vm.pinned {
+            true => Err("it was created with --no-ha and stays on its host: stop it or migrate it manually"
+                .to_string()),
+            false => target(next, vm),
+        };
     place_in_order(next, here, place, |next, vm, to| command(next, vm, to, now))
 }
 
@@ -235,7 +237,7 @@ impl VmScheduler {
             let is_lost = moving.process != ProcessId::NOBODY && self.is_lost(now, map, moving.node);
             let (process, node) = target.or(is_lost.then_some(other))?;
             let why = format!("node {node} does not answer");
-            let ended = VmExit { ending: VmExitKind::Stopped, why, node, at: clock, crashes: 0 };
+            let ended = VmExit { ending: VmExitKind::Stopped, reason: why, node, at: clock, crashes: 0 };
             Some(SingleCommand::VmEnded { vm: vm.id, process, ended: ended.into() })
         });
         lost.collect()

@@ -82,11 +82,11 @@ pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovm
 impl fmt::Display for PendingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PendingReason::Task(task) => write!(f, "its disks are being made by task {}", task.0),
+            PendingReason::Task(task) => write!(f, "its disks are being created by task {}", task.0),
             PendingReason::Backoff { crashes, .. } => {
                 write!(
                     f,
-                    "it ended {crashes} times, one soon after the other: the next start waits longer each time"
+                    "it exited {crashes} times in quick succession: the restart delay increases each time"
                 )
             }
             PendingReason::HostDown(node) => write!(f, "it stays on node {node}, which does not answer"),
@@ -107,7 +107,9 @@ impl fmt::Display for PendingReason {
                 write!(f, "no host has network {name}: on node {node} {why}")
             }
             PendingReason::Uefi { pinned: true, node } => write!(f, "it stays on node {node}: {NO_UEFI}"),
-            PendingReason::Uefi { node, .. } => write!(f, "no host can boot it; as node {node}: {NO_UEFI}"),
+            PendingReason::Uefi { node, .. } => {
+                write!(f, "no host can boot it; for example node {node}: {NO_UEFI}")
+            }
         }
     }
 }
@@ -191,7 +193,8 @@ impl VmScheduler {
             not_wanted.filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_lost(now, map, run.node))?)));
         let end = |(vm, run): (VmId, VmRun)| {
             let why = format!("node {}, where it ran, does not answer", run.node);
-            let ended = VmExit { ending: VmExitKind::Stopped, why, node: run.node, at: clock, crashes: 0 };
+            let ended =
+                VmExit { ending: VmExitKind::Stopped, reason: why, node: run.node, at: clock, crashes: 0 };
             SingleCommand::VmEnded { vm, process: run.process, ended: ended.into() }
         };
         lost.map(end).collect()
@@ -204,7 +207,7 @@ impl VmScheduler {
         let goes_on = map.tasks.values().filter(|task| task.ended.is_none());
         let lost = goes_on.filter(|task| has_ended(task.node, task.run) || self.is_lost(now, map, task.node));
         let end = |task: &Growing<Task>| {
-            let error = format!("node {}, which did it, ended meanwhile: begin it again", task.node);
+            let error = format!("node {} stopped while running this task: retry the operation", task.node);
             SingleCommand::EndTask { task: task.id, error, now: clock }
         };
         lost.map(end).collect()

@@ -33,7 +33,7 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
     let mut map = on_node_1(&["a"], 400);
     assert_eq!((obstacle(&map, 1), obstacle(&map, 2)), (Some(Obstacle::SameHost), None));
     facts(&mut map, 2, |host| host.qemu = "7.1.0".into());
-    assert_eq!(obstacle(&map, 2).unwrap().to_string(), "it has QEMU 7.1.0, the machine was started with 7.2");
+    assert_eq!(obstacle(&map, 2).unwrap().to_string(), "it has QEMU 7.1.0, but the VM was started with 7.2");
     [1, 2, 3].into_iter().for_each(|node| {
         facts(&mut map, node, |host| {
             (host.kvm, host.qemu, host.processor) = (true, "10.0.2".into(), "EPYC 9354".into());
@@ -43,13 +43,13 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
     facts(&mut map, 2, |host| host.processor = "EPYC 7302".into());
     assert_eq!(
         obstacle(&map, 2).unwrap().to_string(),
-        "the machine runs on EPYC 9354, the host has EPYC 7302"
+        "the VM runs on EPYC 9354, but the host has EPYC 7302"
     );
     assert_eq!(target(&map, &map.vms[&VmId(1)]), Ok(NodeId(3)));
     facts(&mut map, 3, |host| host.memory_mib = 400);
     assert_eq!(
         target(&map, &map.vms[&VmId(1)]).unwrap_err(),
-        "node 2: the machine runs on EPYC 9354, the host has EPYC 7302; node 3: it has 360 MiB of memory free, not 400"
+        "node 2: the VM runs on EPYC 9354, but the host has EPYC 7302; node 3: it has 360 MiB of memory free, but the VM needs 400"
     );
 }
 

@@ -64,7 +64,7 @@ fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
     }
     assert_eq!(pauses, [0, 0, 5, 10, 20, 40, 80, 160, 300]);
     let said = place(&map, &map.vms[&VmId(1)], UnixSeconds(clock)).expect_err("it waits").to_string();
-    assert!(said.starts_with("it ended 9 times"), "{said}");
+    assert!(said.starts_with("it exited 9 times"), "{said}");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_task_ends_with_the_run_of_its_daemon() {
         ..NewDisk::default()
     };
     let task = NewTask {
-        what: "make image i".into(),
+        description: "make image i".into(),
         node: NodeId(2),
         run: map.nodes[&NodeId(2)].incarnation,
         ..NewTask::default()

@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_alarm::{Code, Noun, Problem, Subject};
+use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
     ClusterMap, Disk, DiskState, ExpiredOutages, NodeState, ReplacementReason, Unplaced, plan_replacements,
 };
@@ -18,17 +18,25 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
                 (Code::DiskNearlyFull, format!("is nearly full ({} MiB left)", disk.free >> 20))
             }
             DiskState::Failed => (Code::DiskFailed, "has failed".into()),
-            DiskState::Missing => (Code::DiskMissing, "is not found or was refused".into()),
+            DiskState::Missing => (Code::DiskMissing, "is missing or cannot be used".into()),
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
         };
-        Some(problem(code, disk, what))
+        let found = problem(code, disk, what);
+        Some(match map.is_lost(disk.node) {
+            true => found.advice("see the advice for its node; removing a node also removes its disks"),
+            false => found,
+        })
     });
     let slow = map.disks.values().filter(|d| d.serves() && d.slow).map(|disk| match map.is_slow(disk.id) {
-        true => problem(Code::DiskSlow, disk, "is slow, and others own what it holds where they can".into()),
+        true => problem(
+            Code::DiskSlow,
+            disk,
+            "is slow, so its segments move to other owners where possible".into(),
+        ),
         false => {
-            let what = format!("is slow, as are most of pool '{}'", disk.pool);
+            let what = format!("is slow, like most disks in pool '{}'", disk.pool);
             problem(Code::DiskSlow, disk, what)
-                .advice("too much is asked of them, or they lie on one device that is")
+                .advice("check whether the disks are overloaded or share an overloaded device")
         }
     });
     state.chain(slow)
@@ -37,7 +45,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
 /// Builds a problem whose summary is the disk's name followed by `what`.
 pub(crate) fn problem(code: Code, disk: &Disk, what: String) -> Problem {
     let what = format!("disk {} of node {} {what}", disk.path, disk.node);
-    Problem::new(code, Subject::new(Noun::Disk, disk.id), what)
+    Problem::new(code, Subject::new(ObjectType::Disk, disk.id), what)
 }
 
 /// Returns the problems for copies that need a new disk when none is available. This covers copies on lost
@@ -55,25 +63,27 @@ pub fn unplaced_problems(unplaced: &[Unplaced]) -> Vec<Problem> {
     let pools = |of: &[&Unplaced]| {
         let pools: BTreeSet<&str> = of.iter().map(|u| u.pool.as_str()).collect();
         let add = |pool: &&str| {
-            format!("add a disk to pool '{pool}' on their own node, or on one that has no other copy of them")
+            format!(
+                "add a disk to pool '{pool}', on the same node or on a node that has no copy of these segments"
+            )
         };
         pools.iter().map(add).collect::<Vec<_>>().join("; ")
     };
     let mut found = Vec::new();
     let mut add = |what, advice: String| {
-        found.push(Problem::new(Code::CopiesHomeless, Subject::cluster(), what).advice(advice));
+        found.push(Problem::new(Code::CopiesUnplaceable, Subject::cluster(), what).advice(advice));
     };
     match gone.len() {
         0 => {}
-        1 => add("1 copy that is gone has no other place".into(), pools(&gone)),
-        n => add(format!("{n} copies that are gone have no other place"), pools(&gone)),
+        1 => add("1 lost copy has no disk to be rebuilt on".into(), pools(&gone)),
+        n => add(format!("{n} lost copies have no disk to be rebuilt on"), pools(&gone)),
     }
     let advice = || format!("discard data (fstrim) or {}", pools(&short));
     match short.len() {
         0 => {}
-        1 => add("1 copy is not in sync, its disk is full, and no other has room for it".into(), advice()),
+        1 => add("1 copy is not in sync, its disk is full, and no other disk has space".into(), advice()),
         n => add(
-            format!("{n} copies are not in sync, their disks are full, and no others have room for them"),
+            format!("{n} copies are not in sync, their disks are full, and no other disk has space"),
             advice(),
         ),
     }
@@ -99,10 +109,10 @@ mod tests {
         ]);
         let lines: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(lines.len(), 2, "{lines:?}");
-        let gone = "1 copy that is gone has no other place: add a disk to pool 'b'";
+        let gone = "1 lost copy has no disk to be rebuilt on: add a disk to pool 'b'";
         assert!(lines[0].starts_with(gone), "{lines:?}");
         let short =
-            "2 copies are not in sync, their disks are full, and no others have room for them: discard data";
+            "2 copies are not in sync, their disks are full, and no other disk has space: discard data";
         assert!(lines[1].starts_with(short) && lines[1].contains("pool 'a'"), "{lines:?}");
         assert_eq!(lines[1].matches("pool 'a'").count(), 1, "each pool once: {lines:?}");
     }

@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_alarm::{Code, Noun, Problem, Severity, Subject};
+use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
 use holdfast_cluster::{ClusterMap, Loss, NodeState, UnixSeconds, losses};
 use holdfast_types::{NodeId, Packets, SegmentInfo, write_quorum};
 use serde::{Deserialize, Serialize};
@@ -32,11 +32,11 @@ pub enum Health {
 /// Returns the overall storage health that follows from `problems`.
 pub fn health(problems: &[Problem]) -> Health {
     let by = |problem: &Problem| match problem.code {
-        Code::WritesWait | Code::WritesInDoubt | Code::DataLost => Health::Stalled,
+        Code::WritesBlocked | Code::WritesInDoubt | Code::DataLost => Health::Stalled,
         Code::NoQuorum
         | Code::ControlSlow
-        | Code::NodeCastOut
-        | Code::ControlForgotten
+        | Code::NodeRejected
+        | Code::ControlStateLost
         | Code::NodeDown
         | Code::NodeStopping
         | Code::NodeStopped
@@ -46,7 +46,7 @@ pub fn health(problems: &[Problem]) -> Health {
         // relaying traffic around the faulty path.
         | Code::PacketsLost
         | Code::PathBroken
-        | Code::ControlUnwritten
+        | Code::ControlWriteFailed
         | Code::ControlWritesSlow => Health::Degraded,
         _ => Health::Healthy,
     };
@@ -150,24 +150,24 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let map = facts.map;
     let mut found: Vec<Problem> = facts.isolation.iter().map(|alone| control(facts.me, alone)).collect();
     found.extend(facts.voters.iter().filter(|n| map.was_removed(**n)).map(|node| {
-        let what = format!("node {node} was removed and has a vote in the control plane still");
-        Problem::new(Code::NodeRemoved, Subject::new(Noun::Node, node), what)
-            .advice("the leader takes it away")
+        let what = format!("node {node} was removed but is still a control plane voter");
+        Problem::new(Code::NodeRemoved, Subject::new(ObjectType::Node, node), what)
+            .advice("the leader removes the vote automatically")
     }));
     let by_health = by_health(map);
     found.extend(by_health.get(&Health::Stalled).map(|found| {
         let what = found.count_phrase(
-            "segment waits: too few of its copies are",
-            "segments wait: too few of their copies are",
+            "segment is blocked: too few of its copies are",
+            "segments are blocked: too few of their copies are",
         );
         Problem::new(
-            Code::WritesWait,
+            Code::WritesBlocked,
             Subject::cluster(),
-            format!("{what} in reach ({})", found.volume_list()),
+            format!("{what} reachable ({})", found.volume_list()),
         )
     }));
     found.extend(losses(map).iter().flat_map(lost));
-    found.extend(map.nodes.values().filter_map(|n| node(n, map.maintenance.contains_key(&n.id))));
+    found.extend(map.nodes.values().filter_map(|n| node(map, n)));
     found.extend(disks(map));
     found.extend(unplaceable_copies(map));
     found.extend(by_health.get(&Health::Degraded).map(|found| {
@@ -183,8 +183,8 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(facts.space_history.problems(facts.now, map));
     found.extend(paths(facts));
     found.extend(facts.preparing.iter().map(|(node, path)| {
-        let what = format!("disk {path} of node {node} is being prepared, and not counted on before");
-        Problem::new(Code::DiskPreparing, Subject::new(Noun::Disk, path), what)
+        let what = format!("disk {path} of node {node} is being prepared and is not in use yet");
+        Problem::new(Code::DiskPreparing, Subject::new(ObjectType::Disk, path), what)
     }));
     // The sort is stable, so problems of equal severity keep their order.
     found.sort_by_key(|problem| core::cmp::Reverse(problem.severity));
@@ -232,8 +232,10 @@ fn by_health(map: &ClusterMap) -> BTreeMap<Health, Segments> {
 fn control(me: NodeId, alone: &Isolation) -> Problem {
     match alone {
         Isolation::Unanswered { heard, of } => {
-            let what =
-                format!("the control plane did not answer in time, although {heard} of its {of} members do");
+            let what = format!(
+                "the control plane did not answer in time, although {heard} of its {of} members are \
+                     reachable"
+            );
             Problem::new(Code::ControlSlow, Subject::cluster(), what)
         }
         Isolation::NoQuorum { heard, of, seconds } => {
@@ -242,31 +244,34 @@ fn control(me: NodeId, alone: &Isolation) -> Problem {
                 None => "since this daemon started".into(),
             };
             let what = format!(
-                "the control plane has no majority: {heard} of its {of} members answer, too few {age}; what is said here is \
-                 as of then"
+                "the control plane has no majority: {heard} of its {of} members answer, and this status has \
+                 not been updated {age}"
             );
             Problem::new(Code::NoQuorum, Subject::cluster(), what)
         }
         Isolation::Excluded(why) => {
-            Problem::new(Code::NodeCastOut, Subject::new(Noun::Node, me), why.clone())
+            Problem::new(Code::NodeRejected, Subject::new(ObjectType::Node, me), why.clone())
         }
         Isolation::RaftStateLost(why) => {
-            Problem::new(Code::ControlForgotten, Subject::new(Noun::Node, me), why.clone())
+            Problem::new(Code::ControlStateLost, Subject::new(ObjectType::Node, me), why.clone())
         }
     }
 }
 
-fn node(node: &holdfast_cluster::Node, is_in_maintenance: bool) -> Option<Problem> {
+fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
     let (code, what) = match node.state {
         NodeState::Up => return None,
         NodeState::Down => (Code::NodeDown, "does not answer"),
         NodeState::Stopping => (Code::NodeStopping, "is stopping"),
-        NodeState::Stopped => (Code::NodeStopped, "is stopped, as it was asked to be"),
+        NodeState::Stopped => (Code::NodeStopped, "is stopped on request"),
     };
     let what = format!("node {} ({}) {what}", node.id, node.name);
-    let problem = Problem::new(code, Subject::new(Noun::Node, node.id), what);
+    let mut problem = Problem::new(code, Subject::new(ObjectType::Node, node.id), what);
+    if map.is_lost(node.id) {
+        problem.advice = lost_node_advice(map, node.id);
+    }
     // A node in maintenance is expected to be down, so lower the severity.
-    Some(match is_in_maintenance {
+    Some(match map.maintenance.contains_key(&node.id) {
         true => Problem {
             severity: Severity::Info,
             summary: format!("{}, in maintenance", problem.summary),
@@ -276,34 +281,46 @@ fn node(node: &holdfast_cluster::Node, is_in_maintenance: bool) -> Option<Proble
     })
 }
 
+/// Returns the advice for a lost node. It covers a host that returns too, because the map does not record
+/// whether the disks failed or were declared lost.
+fn lost_node_advice(map: &ClusterMap, node: NodeId) -> String {
+    let first = if map.volume_needing_node(node).is_some() { "add a replacement host, then " } else { "" };
+    format!(
+        "all its disks are lost; {first}run `holdfast node rm {node}` once its copies are rebuilt; to keep \
+         the node instead, start it with a working disk"
+    )
+}
+
 /// Returns the problems for volume data that is or may be lost with failed disks. They need operator action.
 fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
-    let subject = || Subject::new(Noun::Volume, volume);
+    let subject = || Subject::new(ObjectType::Volume, volume);
     let mut found = Vec::new();
     if *in_doubt > 0 {
         let what = format!(
             "volume {volume}: acknowledged writes in {in_doubt} of its {segments} segments may be on failed disks only"
         );
-        let next = format!("`holdfast volume salvage {volume}` goes on without");
+        let next = format!(
+            "if the disks cannot be brought back, `holdfast volume salvage {volume}` resumes I/O without \
+             those writes"
+        );
         found.push(Problem::new(Code::WritesInDoubt, subject(), what).advice(next));
     }
     if *gone > 0 {
-        let what =
-            format!("volume {volume}: of {gone} of its {segments} segments no copy is left that was in sync");
+        let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
         found.push(Problem::new(Code::DataLost, subject(), what));
     }
     found
 }
 
 fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
-    let of = |node: &NodeId| Subject::new(Noun::Node, node);
+    let of = |node: &NodeId| Subject::new(ObjectType::Node, node);
     let cannot = facts.write_failures.iter().map(|(node, why)| {
         let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        let what = format!("node {node} cannot write what control decides{why}");
-        Problem::new(Code::ControlUnwritten, of(node), what)
+        let what = format!("node {node} cannot write its control plane state{why}");
+        Problem::new(Code::ControlWriteFailed, of(node), what)
     });
     let slow = facts.slow_to_write.iter().map(|node| {
-        let what = format!("node {node} takes long to write what control decides");
+        let what = format!("node {node} is slow to write its control plane state");
         Problem::new(Code::ControlWritesSlow, of(node), what)
     });
     cannot.chain(slow).collect()
@@ -317,22 +334,21 @@ fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
 fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let loss = |(from, to, packets): &(NodeId, NodeId, Packets)| {
         let goes = match facts.broken.contains(&pair(*from, *to)) {
-            true => "what the two say goes through another node",
+            true => "their traffic is relayed through another node",
             false => "no other node reaches both without loss",
         };
-        let what = format!(
-            "packets from node {from} to node {to} get lost, {}; {goes}",
-            format_packet_loss(*packets)
-        );
-        Problem::new(Code::PacketsLost, Subject::new(Noun::Path, format!("{from}-{to}")), what)
+        let what =
+            format!("packet loss from node {from} to node {to} is {}; {goes}", format_packet_loss(*packets));
+        Problem::new(Code::PacketsLost, Subject::new(ObjectType::Path, format!("{from}-{to}")), what)
     };
     let is_lossy =
         |pair_of: &&(NodeId, NodeId)| facts.lossy.iter().any(|(from, to, _)| pair(*from, *to) == **pair_of);
     let silent = facts.broken.iter().filter(|pair| !is_lossy(pair)).map(|(a, b)| {
         let what = format!(
-            "nodes {a} and {b} do not reach one another directly, or not on every port: what they say goes through another node"
+            "nodes {a} and {b} cannot reach each other directly on some or all ports; their traffic is \
+             relayed through another node"
         );
-        Problem::new(Code::PathBroken, Subject::new(Noun::Path, format!("{a}-{b}")), what)
+        Problem::new(Code::PathBroken, Subject::new(ObjectType::Path, format!("{a}-{b}")), what)
     });
     facts.lossy.iter().map(loss).chain(silent).collect()
 }
@@ -345,8 +361,8 @@ pub fn format_packet_loss(Packets { sent, lost }: Packets) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_cluster::Node;
-    use holdfast_types::{KeyHash, ProcessIncarnation};
+    use holdfast_cluster::{Command, Disk, DiskState, HostCapabilities, Node, apply};
+    use holdfast_types::{DiskId, DiskIncarnation, KeyHash, ProcessIncarnation};
     use std::string::ToString;
 
     fn map(states: &[NodeState]) -> ClusterMap {
@@ -394,7 +410,7 @@ mod tests {
             ]
         );
         assert!(
-            found[1].summary.contains("10.0 % (20 of 200); what the two say goes through"),
+            found[1].summary.contains("10.0 % (20 of 200); their traffic is relayed through"),
             "{}",
             found[1]
         );
@@ -408,7 +424,10 @@ mod tests {
             problems(&HealthFacts { isolation: alone(Some(12)), ..HealthFacts::from_map(&map, NodeId(1)) })
                 [0]
             .to_string();
-        assert!(said.contains("1 of its 3 members answer, too few for 12 s"), "{said}");
+        assert!(
+            said.contains("1 of its 3 members answer, and this status has not been updated for 12 s"),
+            "{said}"
+        );
         let said =
             problems(&HealthFacts { isolation: alone(None), ..HealthFacts::from_map(&map, NodeId(1)) })[0]
                 .to_string();
@@ -421,5 +440,44 @@ mod tests {
         assert_eq!(Segments { count: 9, volumes }.volume_list(), "volumes v0, v1, v2, v3, v4 and 2 more");
         let volumes = BTreeSet::from(["web".to_string()]);
         assert_eq!(Segments { count: 9, volumes }.volume_list(), "volume web");
+    }
+
+    #[test]
+    fn the_advice_after_node_lost_is_to_remove_the_node() {
+        let mut map = map(&[NodeState::Up, NodeState::Down]);
+        let disk = Disk {
+            id: DiskId(1),
+            node: NodeId(2),
+            incarnation: DiskIncarnation(1),
+            state: DiskState::Ok,
+            size: 1 << 40,
+            free: 1 << 40,
+            path: "/dev/sdb".into(),
+            boot_nonce: 0,
+            pool: "default".into(),
+            slow: false,
+        };
+        map.cluster = holdfast_types::ClusterId(1);
+        map.disks.insert(disk.id, disk);
+        let advised = |map: &ClusterMap| {
+            let found = problems(&HealthFacts::from_map(map, NodeId(1)));
+            ["node lost", "disk add", "node rm 2"].map(|text| found.iter().any(|p| p.advice.contains(text)))
+        };
+        assert_eq!(advised(&map), [true, false, false]);
+        apply(&mut map, Command::NodeLost { node: NodeId(2), accept_loss: false }).expect("it is down");
+        assert_eq!(advised(&map), [false, false, true]);
+    }
+
+    #[test]
+    fn a_quarantined_node_is_reported_and_a_node_without_qemu_is_not() {
+        let mut map = map(&[NodeState::Up, NodeState::Up]);
+        for (node, reason) in [(1, "QEMU is not installed"), (2, "it was reset 3 times")] {
+            let host = HostCapabilities { lacks: reason.into(), ..HostCapabilities::default() };
+            map.hosts.insert(NodeId(node), host.into());
+        }
+        let found = problems(&HealthFacts::from_map(&map, NodeId(1)));
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert_eq!(found[0].summary, "node 2 (n2) is quarantined: it was reset 3 times");
+        assert!(found[0].advice.contains("holdfast why node:2"), "{found:?}");
     }
 }

@@ -6,7 +6,7 @@ use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_alarm::{Code, Noun, Problem, Subject};
+use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_types::{DiskId, NodeId, UnixSeconds};
 
@@ -32,21 +32,21 @@ pub struct HostFacts {
 }
 
 pub(crate) fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
-    let of = |node| Subject::new(Noun::Node, node);
+    let of = |node| Subject::new(ObjectType::Node, node);
     let right = median_clock(hosts);
     let clocks = hosts.iter().filter(|host| host.clock_ms.abs_diff(right) > MAX_CLOCK_SKEW_MS).map(|host| {
         let where_to = if host.clock_ms > right { "ahead of" } else { "behind" };
         let seconds = host.clock_ms.abs_diff(right) / 1000;
         let what = format!("the clock of node {} is {seconds} s {where_to} that of the others", host.node);
-        Problem::new(Code::ClockOff, of(host.node), what)
+        Problem::new(Code::ClockSkew, of(host.node), what)
     });
     let ends = hosts.iter().filter(|host| host.certificate_ends.0 < now.0 + CERTIFICATE_WARNING_SECONDS).map(
         |host| {
             let what = match host.certificate_ends.0.checked_sub(now.0) {
-                Some(left) => format!("the certificate of node {} ends {}", host.node, in_days(left)),
-                None => format!("the certificate of node {} has ended", host.node),
+                Some(left) => format!("the certificate of node {} expires {}", host.node, in_days(left)),
+                None => format!("the certificate of node {} has expired", host.node),
             };
-            Problem::new(Code::CertificateEnds, of(host.node), what)
+            Problem::new(Code::CertificateExpiring, of(host.node), what)
         },
     );
     clocks.chain(ends).collect()
@@ -104,8 +104,8 @@ impl SpaceHistory {
             let taken = before.checked_sub(disk.free).filter(|taken| *taken > 0)?;
             let left = u128::from(disk.free) * u128::from(now.0 - first.0) / u128::from(taken);
             let left = u64::try_from(left).ok().filter(|left| *left < FULL_WITHIN_SECONDS)?;
-            let what = format!("is full {} if it goes on like this", in_days(left));
-            Some(disk_problems::problem(Code::DiskFillsUp, disk, what))
+            let what = format!("will be full {} at the current rate", in_days(left));
+            Some(disk_problems::problem(Code::DiskFilling, disk, what))
         };
         then.iter().filter_map(fills_up).collect()
     }
@@ -131,7 +131,7 @@ mod tests {
             said(&[host(1, 900, 300), host(2, -3100, 300), host(3, 0, 9)]),
             [
                 "the clock of node 2 is 3 s behind that of the others",
-                "the certificate of node 3 ends in 9 days"
+                "the certificate of node 3 expires in 9 days"
             ]
         );
         // Node 1 measures the offsets, and its own clock is wrong. With three hosts, node 1 must be reported.
@@ -140,7 +140,8 @@ mod tests {
         assert_eq!(said(&asked), ["the clock of node 1 is 60 s ahead of that of the others"]);
         assert_eq!(said(&asked[..2]), ["the clock of node 2 is 60 s behind that of the others"]);
         assert_eq!(said(&asked[..1]), Vec::<String>::new());
-        let ends = ["the certificate of node 1 ends within a day", "the certificate of node 2 ends in 1 day"];
+        let ends =
+            ["the certificate of node 1 expires within a day", "the certificate of node 2 expires in 1 day"];
         assert_eq!(said(&[host(1, 0, 0), host(2, 0, 1)]), ends);
     }
 
@@ -170,7 +171,7 @@ mod tests {
         }
         assert_eq!(days.iter().position(|found| *found > 0), Some(6), "{days:?}");
         let what = &room.problems(UnixSeconds(23 * 3600), &map)[0].summary;
-        assert!(what.contains("is full in 4 days"), "{what}");
+        assert!(what.contains("will be full in 4 days"), "{what}");
         // The clock jumps a year ahead and back, which discards the history. Sampling must resume at once, so
         // that the disk is reported again seven hours later.
         room.sample(UnixSeconds(365 * DAY_SECONDS), &map);

@@ -3,40 +3,50 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_alarm::{Code, Noun, Problem, Subject};
-use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, UnixSeconds, Vm};
+use holdfast_alarm::{Code, ObjectType, Problem, Subject};
+use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, Node, UnixSeconds, Vm};
 use holdfast_director::ha;
 use holdfast_director::vms::{PendingReason, place};
 
 pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(map, vm, now)).collect();
     if map.disarmed_until > now {
-        let what = format!("high availability is disarmed for {} s more", map.disarmed_until.0 - now.0);
+        let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);
         found.push(Problem::new(Code::HaDisarmed, Subject::cluster(), what));
     }
-    found.extend(failover_capacity_problem(map, now));
+    let quarantined: Vec<Problem> = map.nodes.values().filter_map(|node| quarantine(map, node)).collect();
+    let capacity = failover_capacity_problem(map, now).map(|problem| match quarantined.is_empty() {
+        true => problem,
+        false => problem.advice("a node is quarantined; check `holdfast ha status` when the quarantine ends"),
+    });
+    found.extend(quarantined.into_iter().chain(capacity));
     found
+}
+
+/// Returns a problem if the node receives no VMs because its host was reset repeatedly.
+fn quarantine(map: &ClusterMap, Node { id, name, .. }: &Node) -> Option<Problem> {
+    let summary = format!("node {id} ({name}) is quarantined: {}", map.quarantine_reason(*id)?);
+    let advice = format!("find the cause with `holdfast why node:{id}`; the quarantine ends automatically");
+    Some(Problem::new(Code::HaNoCapacity, Subject::new(ObjectType::Node, id), summary).advice(advice))
 }
 
 fn check_vm(map: &ClusterMap, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
     if vm.wanted != DesiredState::Running {
         return None;
     }
-    let problem = |code, what| Some(Problem::new(code, Subject::new(Noun::Vm, &vm.name), what));
+    let problem = |code, what| Some(Problem::new(code, Subject::new(ObjectType::Vm, &vm.name), what));
     // Report a crash loop even while the VM is running between two crashes.
     if let Some(ended) = vm.ended.as_ref().filter(|e| e.crashes > 1 && now.0 < e.at.0 + CRASH_RESET_SECONDS) {
-        let what = format!(
-            "virtual machine {} has ended {} times, one soon after the other",
-            vm.name, ended.crashes
-        );
-        let what = if ended.why.is_empty() { what } else { format!("{what}: {}", ended.why) };
-        return problem(Code::VmCrashes, what);
+        let what =
+            format!("virtual machine {} has exited {} times in quick succession", vm.name, ended.crashes);
+        let what = if ended.reason.is_empty() { what } else { format!("{what}: {}", ended.reason) };
+        return problem(Code::VmCrashing, what);
     }
     match place(map, vm, now) {
         _ if vm.run.is_some() => None,
         // Report no problem if the VM is about to start or its disks are still being created.
         Ok(_) | Err(PendingReason::Task(_) | PendingReason::Backoff { .. }) => None,
-        Err(waits) => problem(Code::VmWaits, format!("virtual machine {} waits: {waits}", vm.name)),
+        Err(waits) => problem(Code::VmPending, format!("virtual machine {} is pending: {waits}", vm.name)),
     }
 }
 
@@ -50,6 +60,6 @@ fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Probl
     let (node, first) = losses.first()?;
     let of_first = losses.iter().filter(|(of, _)| of == node).count();
     let more = if of_first > 1 { format!(" and {} more", of_first - 1) } else { String::new() };
-    let what = format!("if node {node} died, virtual machine {}{more} would find no place", first.name);
-    Some(Problem::new(Code::HaNoRoom, Subject::cluster(), what))
+    let what = format!("if node {node} failed, virtual machine {}{more} could not be restarted", first.name);
+    Some(Problem::new(Code::HaNoCapacity, Subject::cluster(), what))
 }

@@ -136,7 +136,7 @@ impl Negotiation {
                 return Step::Close(CloseReason::Logout);
             }
             option::LIST if self.lists == MAX_LISTS => {
-                return Step::Close(CloseReason::Protocol("the names were asked for too often"));
+                return Step::Close(CloseReason::Protocol("too many requests for the export list"));
             }
             option::LIST if data.is_empty() => {
                 self.lists += 1;

@@ -229,7 +229,7 @@ impl Session {
         let Some(header) = self.input.peek::<{ wire::OPTION_HEADER_LEN }>() else { return false };
         let mut header = header.as_slice();
         if header.get_u64() != wire::OPTION_MAGIC {
-            self.close(CloseReason::Protocol("no option where one is due"), out);
+            self.close(CloseReason::Protocol("expected an option"), out);
             return false;
         }
         let (number, len) = (header.get_u32(), header.get_u32() as usize);
@@ -273,7 +273,7 @@ impl Session {
         }
         let Some(header) = self.input.peek::<{ wire::REQUEST_LEN }>() else { return false };
         let Some(header) = Header::parse(&header) else {
-            self.close(CloseReason::Protocol("no command where one is due"), out);
+            self.close(CloseReason::Protocol("expected a command"), out);
             return false;
         };
         if header.payload() > wire::MAX_PAYLOAD_BYTES as usize {

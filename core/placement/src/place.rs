@@ -25,7 +25,7 @@ pub type Placement = Vec<ReplicaRef>;
 
 /// The error returned when too few nodes are available for a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("{need} nodes with room are needed and there are {have}; {up} are up and {need_up} must be")]
+#[error("{need} nodes with free space are needed and there are {have}; {up} are up and {need_up} must be")]
 pub struct PlaceError {
     /// Number of nodes required.
     pub need: usize,

@@ -129,11 +129,11 @@ impl fmt::Display for DropReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             DropReason::Unreachable => "its node is not reachable",
-            DropReason::Stuck => "it acknowledges nothing",
+            DropReason::Stuck => "it does not acknowledge writes",
             DropReason::Full => "its disk is full",
             DropReason::TooFarBehind => "it is too far behind",
-            DropReason::Regressed => "it lost what it had acknowledged",
-            DropReason::Incomplete => "it lost a part of what it held",
+            DropReason::Regressed => "it lost acknowledged writes",
+            DropReason::Incomplete => "it lost part of its data",
         })
     }
 }
@@ -147,10 +147,10 @@ impl fmt::Display for ReplicationEvent {
             E::Activated { epoch, tail, took } => {
                 write!(f, "epoch {epoch} active at {tail} after {} ms", took.as_millis())
             }
-            E::Superseded { epoch } => write!(f, "epoch {epoch} ended: another grant came"),
+            E::Superseded { epoch } => write!(f, "epoch {epoch} ended: replaced by a newer grant"),
             E::OwnCopyTooOld { last } => write!(f, "own copy ends at {last}, before the others' logs begin"),
             E::OwnCopyIncomplete => {
-                f.write_str("own copy lost a part: another node's has to serve and mend it")
+                f.write_str("the local copy lost data: another node must take over and repair it")
             }
             E::Dropping { replica, behind, why } => {
                 write!(f, "copy on node {} leaves the set ({why}), {behind} records behind", on(replica))
@@ -167,31 +167,35 @@ impl fmt::Display for ReplicationEvent {
                 took.as_secs_f64()
             ),
             E::ResyncDiffers { replica, blocks } => {
-                write!(f, "{blocks} blocks on node {} do not compare equal; copied again", on(replica))
+                write!(f, "{blocks} blocks on node {} differ; copied again", on(replica))
             }
             E::BadBlock { replica, block } => {
                 write!(f, "block {} on node {} is damaged", block.0, on(replica))
             }
             E::Healed { replica, block, from } => {
-                write!(f, "block {} on node {} healed from node {}", block.0, on(replica), on(from))
+                write!(f, "block {} on node {} repaired from node {}", block.0, on(replica), on(from))
             }
             E::Unreadable { block } => write!(f, "no copy of block {} is readable", block.0),
             E::Stalled { requests, since } => {
                 write!(f, "{requests} requests wait, nothing committed for {} ms", since.as_millis())
             }
-            E::Resumed => f.write_str("requests go on"),
+            E::Resumed => f.write_str("requests have resumed"),
             E::Regressed { replica, acknowledged, last } => {
                 write!(f, "copy on node {} acknowledged {acknowledged} and now ends at {last}", on(replica))
             }
             E::Diverged { replica, applied, at } => {
-                write!(f, "copy on node {} applied {applied}, the owner's log parts at {at}", on(replica))
+                write!(
+                    f,
+                    "copy on node {} applied {applied}, but the owner's log diverges at {at}",
+                    on(replica)
+                )
             }
             E::DiskFull { replica } => write!(
                 f,
                 "disk of node {} is full: new data is refused with \"no space\"; discard data (fstrim) or delete volumes",
                 on(replica)
             ),
-            E::SpaceAvailable { replica } => write!(f, "disk of node {} has room again", on(replica)),
+            E::SpaceAvailable { replica } => write!(f, "disk of node {} has free space again", on(replica)),
             E::StoreRefused { replica, reason } => write!(f, "store of node {}: {reason}", on(replica)),
         }
     }

@@ -122,14 +122,21 @@ pub struct DiskExpected {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum OpenError {
     /// The disk has no valid Holdfast superblock.
-    #[error("{}", if *.damaged { "both superblocks are damaged: replace the disk, or format it anew and let its copies be rebuilt" } else { "the disk is blank: format it with `holdfast disk add`" })]
+    #[error("{}", if *.damaged {
+        "both superblocks are damaged: replace the disk; to reuse it, run `holdfast disk lost ID`, then \
+         `holdfast disk add PATH --wipe-disk`"
+    } else {
+        "the disk is blank: check that the path names the right device; if its data is gone, run \
+         `holdfast disk lost ID`, then `holdfast disk add PATH`"
+    })]
     NotHoldfast {
         /// True if the superblocks contain anything other than zeros.
         damaged: bool,
     },
     /// The disk belongs to another cluster.
     #[error(
-        "the disk belongs to cluster {found}, not to {expected}: return it there, or wipe it before adding it here"
+        "the disk belongs to cluster {found}, not to {expected}: check the path, or return the disk to that \
+         cluster"
     )]
     OtherCluster {
         expected: ClusterId,
@@ -138,7 +145,8 @@ pub enum OpenError {
     },
     /// The disk belongs to another node.
     #[error(
-        "the disk belongs to node {found}, not to node {expected}: return it there, or wipe it before adding it here"
+        "the disk belongs to node {found}, not to node {expected}: return it there; to erase and reuse it, \
+         run `holdfast disk lost ID`, then `holdfast disk add PATH --wipe-disk`"
     )]
     OtherNode {
         expected: NodeId,
@@ -152,7 +160,9 @@ pub enum OpenError {
     OtherDisk { expected: DiskId, found: DiskId },
     /// The device has shrunk.
     #[error(
-        "the device has {found} bytes, its superblock says {expected}: restore its size, or wipe it and let its copies be rebuilt"
+        "the device has {found} bytes, its superblock says {expected}: restore its size and restart the \
+         daemon; to erase and reuse it, run \
+         `holdfast disk lost ID`, then `holdfast disk add PATH --wipe-disk`"
     )]
     Truncated {
         /// The size recorded in the superblock, in bytes.
@@ -170,7 +180,8 @@ pub enum OpenError {
     },
     /// A journal batch is invalid but later batches are valid, so the cause is not a torn write.
     #[error(
-        "journal batch {sequence} at byte {offset} is damaged and later ones exist: wipe the disk and let its copies be rebuilt"
+        "journal batch {sequence} at byte {offset} is damaged and later ones exist: replace the disk; to \
+         reuse it, run `holdfast disk lost ID`, then `holdfast disk add PATH --wipe-disk`"
     )]
     JournalCorrupt {
         /// The sequence number of the damaged batch.
@@ -259,7 +270,7 @@ impl fmt::Display for DiskActivity {
             DiskActivity::Data => "writing data in place",
             DiskActivity::Metadata => "writing metadata",
             DiskActivity::Flush => "flushing",
-            DiskActivity::ReadBack => "reading back what it cannot do without",
+            DiskActivity::ReadBack => "reading back essential data",
         })
     }
 }
@@ -267,25 +278,25 @@ impl fmt::Display for DiskActivity {
 impl fmt::Display for StoreEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            StoreEvent::DiskSilent { .. } => f.write_str("does not answer: others serve what it holds"),
+            StoreEvent::DiskSilent { .. } => f.write_str("does not answer: I/O uses the other copies"),
             StoreEvent::DiskAnswers { after } => {
                 write!(f, "answers again, after {} ms", after.0 / 1_000_000)
             }
             StoreEvent::DiskSlow { journal, reads } => {
                 let (journal, reads) = (journal.0 / 1_000_000, reads.0 / 1_000_000);
-                write!(f, "is slow: a write of the journal takes {journal} ms, a read {reads} ms; ")?;
-                f.write_str("others own what it holds")
+                write!(f, "is slow: a journal write takes {journal} ms, a read {reads} ms; ")?;
+                f.write_str("its segments move to other owners")
             }
             StoreEvent::DiskKeepsUp { after } => {
-                write!(f, "keeps up again, after {} s", after.0 / 1_000_000_000)
+                write!(f, "is no longer slow, after {} s", after.0 / 1_000_000_000)
             }
             StoreEvent::DiskFailed { activity, fault } => {
-                write!(f, "failed for good while {activity}: ")?;
+                write!(f, "failed permanently while {activity}: ")?;
                 match fault {
                     Some(fault) => write!(f, "{fault}")?,
-                    None => f.write_str("what it returned does not pass its checksum")?,
+                    None => f.write_str("the data read has a wrong checksum")?,
                 }
-                f.write_str("; its copies count no more: replace it")
+                f.write_str("; its copies are no longer used: replace it")
             }
             StoreEvent::DamagedRecord { segment, lsn } => {
                 write!(
@@ -296,7 +307,7 @@ impl fmt::Display for StoreEvent {
             }
             StoreEvent::DamagedContent { segment, block } => {
                 write!(f, "block {} of segment {} is damaged in the journal; ", block.0, segment.segment)?;
-                f.write_str("a read of it, or `holdfast volume check`, mends it from another copy")
+                f.write_str("reading it, or `holdfast volume check`, repairs it from another copy")
             }
             StoreEvent::PageDamaged { page, segment, extent } => {
                 write!(
@@ -304,7 +315,7 @@ impl fmt::Display for StoreEvent {
                     "metadata page {page} is damaged (extent {} of segment {}); ",
                     extent.0, segment.segment
                 )?;
-                f.write_str("the copy is incomplete until another one has mended it")
+                f.write_str("the copy is incomplete until it is repaired from another copy")
             }
         }
     }

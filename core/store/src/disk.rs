@@ -52,8 +52,8 @@ pub(crate) enum Purpose {
     },
 }
 
-/// The write limits that a superblock records. They apply only once both superblocks agree, because the disk
-/// must open with either superblock alone.
+/// The parts of the journal and of the pages that a superblock allows to be written. The store obeys the older
+/// of the two superblocks, because recovery relies on that one if the newer one is damaged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteLimits {
     /// Batches before this one may be overwritten.
@@ -119,7 +119,8 @@ pub(crate) struct Disk {
     pub throttle: Throttle,
     /// Disk extents to free once no log record points to them, as (segment, life, location).
     pub retired_locations: Vec<(SegmentKey, u64, u32)>,
-    /// True if a request was refused for lack of space, and freeing `retired_locations` may help.
+    /// True after a request was refused for lack of space. The store then copies record data out of the
+    /// extents in `retired_locations`, so that they become free sooner.
     pub space_wanted: bool,
     /// Copies that have not reached the current checkpoint, as (segment, life, LSN to write back to).
     pub checkpoint: Vec<(SegmentKey, u64, Lsn)>,

@@ -77,7 +77,7 @@ pub struct Layout {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FormatError {
     /// The device is too small for a journal and at least one extent.
-    #[error("{size} bytes are too few: at least {needed} are needed")]
+    #[error("{size} bytes is too small: at least {needed} are needed")]
     TooSmall {
         /// The device size in bytes.
         size: u64,
@@ -93,7 +93,7 @@ pub enum FormatError {
         needed: u64,
     },
     /// The device has more extents than an extent number can address.
-    #[error("{size} bytes are too many: at most {most} can be used")]
+    #[error("{size} bytes is too large: at most {most} can be used")]
     TooLarge {
         /// The device size in bytes.
         size: u64,

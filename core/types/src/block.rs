@@ -84,7 +84,7 @@ pub enum BlockError {
     Fenced,
     /// The client may not write to this volume. Either the volume is a read-only image, or it is the disk of
     /// a VM that has run at any time since the write was sent.
-    #[error("the volume is an image, or the disk of a virtual machine, to which only that one may write")]
+    #[error("the volume is read-only: it is an image, or a disk that only its VM may write to")]
     InUse,
     #[error("the request is not valid")]
     Invalid,

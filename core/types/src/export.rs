@@ -53,7 +53,8 @@ pub enum ExportQuery {
 }
 
 /// Error message for initiators that connect to a node that has never been admitted to its cluster.
-pub const NOT_JOINED: &str = "this node has not joined its cluster yet; `holdfast status` on a node of the cluster says whether it can";
+pub const NOT_JOINED: &str =
+    "this node has not joined its cluster yet; check `holdfast status` on another node";
 
 impl Exports {
     pub fn by_id(&self, volume: VolumeId) -> Option<&Export> {

@@ -180,10 +180,10 @@ pub enum StoreRefusal {
     Unknown,
     /// The caller should retry later. The journal holds too much uncommitted data, extents are about to be
     /// freed, or the input is damaged or does not follow the log.
-    #[error("the disk cannot take it yet")]
+    #[error("the disk is busy")]
     Later,
     /// The copy lost some of its data and must be repaired by an owner on another node.
-    #[error("the copy lost a part")]
+    #[error("the copy lost part of its data")]
     Incomplete,
 }
 

@@ -159,7 +159,7 @@ impl Lifecycle {
             RunState::Shutdown => Self::Stopping(ExitReason::ShutDownByGuest),
             RunState::Panicked => Self::Stopping(ExitReason::GuestPanicked),
             RunState::Broken => {
-                let how = "the host's processor could not run the guest any further";
+                let how = "the host's CPU could not continue running the guest";
                 Self::Stopping(ExitReason::Crashed { how: how.into() })
             }
         }
@@ -201,9 +201,9 @@ impl Lifecycle {
 impl fmt::Display for ExitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ShutDownByGuest => f.write_str("the guest switched itself off"),
+            Self::ShutDownByGuest => f.write_str("the guest powered off"),
             Self::Stopped => f.write_str("stopped"),
-            Self::GuestPanicked => f.write_str("the guest's kernel gave up"),
+            Self::GuestPanicked => f.write_str("the guest kernel panicked"),
             Self::Crashed { how } => write!(f, "crashed: {how}"),
         }
     }

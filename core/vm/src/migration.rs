@@ -65,7 +65,7 @@ impl MemoryTransfer {
             "pre-switchover" => Self::PreSwitchover,
             "completed" => Self::Done,
             "failed" | "cancelled" | "cancelling" => {
-                let why = answer["error-desc"].as_str().unwrap_or("QEMU gave it up");
+                let why = answer["error-desc"].as_str().unwrap_or("QEMU aborted the migration");
                 Self::Failed(why.to_owned())
             }
             _ => {

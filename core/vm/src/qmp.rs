@@ -51,10 +51,10 @@ pub enum QmpProtocolError {
     #[error("a line of the monitor is longer than {MAX_LINE_BYTES} bytes")]
     TooLong,
     /// A line is not JSON.
-    #[error("the monitor sent what is not JSON: {0}")]
+    #[error("the monitor sent invalid JSON: {0}")]
     NotJson(String),
     /// A line is valid JSON, but not a greeting, response or event that is allowed at this point.
-    #[error("the monitor sent what is no answer and no event: {0}")]
+    #[error("the monitor sent neither a reply nor an event: {0}")]
     Unexpected(String),
 }
 

@@ -64,16 +64,16 @@ pub enum SeedAddress {
 /// Invalid input in a [`Seed`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SeedError {
-    #[error("{0:?} cannot be the id of an instance: it has 1 to 64 letters, digits and hyphens")]
+    #[error("{0:?} is not a valid instance ID: use 1 to 64 letters, digits and hyphens")]
     InstanceId(String),
     #[error(
-        "{0:?} cannot be a host name: it has letters, digits and hyphens, at most 63 between two dots and 253 in all, and no \
-         hyphen at either end"
+        "{0:?} is not a valid host name: use letters, digits and hyphens, at most 63 between dots and 253 in \
+         total, with no hyphen at either end"
     )]
     Hostname(String),
     #[error(
-        "{0:?} cannot be a user name: it has 1 to 32 small letters, digits, hyphens and underscores, and begins with a letter \
-         or an underscore"
+        "{0:?} is not a valid user name: use 1 to 32 lower-case letters, digits, hyphens and underscores, \
+         starting with a letter or an underscore"
     )]
     UserName(String),
     /// An invalid password hash. The value is not shown, because it may be the plaintext password.
@@ -81,10 +81,10 @@ pub enum SeedError {
     PasswordHash,
     /// An invalid SSH key, given by its 1-based position. The value is not shown, because it may be a private
     /// key.
-    #[error("SSH key {0} is no public key: it is one line, such as \"ssh-ed25519 AAAAC3... name\"")]
+    #[error("SSH key {0} is not a public key: expected one line, such as \"ssh-ed25519 AAAAC3... name\"")]
     SshKey(usize),
     /// A prefix length that is too large for the address family.
-    #[error("{address}/{prefix} cannot be an address: the network has at most {max} bits", max = bits(address))]
+    #[error("{address}/{prefix} is not a valid address: the prefix has at most {max} bits", max = bits(address))]
     Prefix { address: IpAddr, prefix: u8 },
     /// A gateway outside the guest's subnet, which the guest cannot reach.
     #[error("the gateway {gateway} is not in the network of {address}/{prefix}")]

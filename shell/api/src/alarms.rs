@@ -37,14 +37,16 @@ pub struct Alarm {
     /// Time until which notifications for this alarm are muted; null if they are not muted.
     pub muted_until_ms: Option<u64>,
     /// Time of the last notification about this alarm; null if none has been sent.
-    pub told_ms: Option<u64>,
+    #[serde(alias = "told_ms")]
+    pub notified_ms: Option<u64>,
 }
 
 /// The acknowledgement of an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Acknowledged {
     /// The user who acknowledged the alarm.
-    pub who: String,
+    #[serde(alias = "who")]
+    pub actor: String,
     /// Time of the acknowledgement.
     pub at_ms: u64,
 }
@@ -63,7 +65,8 @@ pub struct Mute {
     /// The reason for the mute.
     pub reason: String,
     /// The user who created the mute.
-    pub who: String,
+    #[serde(alias = "who")]
+    pub actor: String,
 }
 
 /// A request to suppress notifications for matching alarms temporarily.
@@ -92,7 +95,8 @@ pub struct AlarmTarget {
     /// Destination address, with secrets removed.
     pub to: String,
     /// Minimum severity of the alarms sent to this target.
-    pub least: Severity,
+    #[serde(alias = "least")]
+    pub min_severity: Severity,
 }
 
 /// Delivery method for alarm notifications.
@@ -149,7 +153,7 @@ pub struct SetTarget {
     pub via: Via,
     /// Minimum severity of the alarms to send. Defaults to `warning`.
     #[serde(default)]
-    pub least: Option<Severity>,
+    pub min_severity: Option<Severity>,
 }
 
 const ALARMS: Endpoint<(), ListQuery, Empty, List<Alarm>> = Endpoint::get(

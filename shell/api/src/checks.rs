@@ -15,13 +15,13 @@ pub struct CheckReport {
     /// Copies that could not be compared, and why.
     pub skipped: Vec<String>,
     /// Number of blocks that could not be compared, because they changed during every attempt.
-    #[serde(default)]
-    pub unsettled: u64,
+    #[serde(default, alias = "unsettled")]
+    pub busy_blocks: u64,
     /// The differences found.
     pub findings: Vec<CheckFinding>,
     /// Number of differing blocks omitted from `findings`, which lists only the first thousand per segment.
-    #[serde(default)]
-    pub unlisted: u64,
+    #[serde(default, alias = "unlisted")]
+    pub omitted_blocks: u64,
 }
 
 /// A range of corrupt or inconsistent blocks.
@@ -38,7 +38,9 @@ pub struct CheckFinding {
     /// The disk that holds the differing copy.
     pub disk: String,
     /// Description of the fault, such as `wrong checksum` or `differs from the other copies`.
-    pub what: String,
+    #[serde(alias = "what")]
+    pub description: String,
     /// True if the blocks were repaired.
-    pub healed: bool,
+    #[serde(alias = "healed")]
+    pub repaired: bool,
 }

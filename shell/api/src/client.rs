@@ -122,7 +122,7 @@ impl Client {
         };
         timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| {
             ApiError::new(ErrorKind::Unknown, format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))
-                .hint("the order may be carried out still: look before you repeat it")
+                .hint("the request may still take effect: check before you retry")
         })?
     }
 
@@ -263,7 +263,7 @@ async fn collect(body: Incoming) -> Result<Bytes, ApiError> {
     let collected = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
     collected.map(|c| c.to_bytes()).map_err(|e| {
         if e.downcast_ref::<LengthLimitError>().is_some() {
-            return ApiError::new(ErrorKind::Internal, "the answer of the node is too long");
+            return ApiError::new(ErrorKind::Internal, "the node's response is too long");
         }
         lost(&*e)
     })
@@ -278,7 +278,7 @@ async fn next_line(body: &mut Incoming, buffer: &mut Vec<u8>) -> Result<Option<V
             return Ok(Some(line));
         }
         if buffer.len() > MAX_LINE_BYTES {
-            return Err(ApiError::new(ErrorKind::Internal, "a line of the answer is too long"));
+            return Err(ApiError::new(ErrorKind::Internal, "a line of the node's response is too long"));
         }
         match body.frame().await {
             Some(Ok(frame)) => buffer.extend_from_slice(frame.data_ref().map_or(&[], |d| d)),
@@ -294,20 +294,25 @@ fn no_daemon(socket: &Path, error: &io::Error) -> ApiError {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             ApiError::new(ErrorKind::Unreachable, format!("no daemon answers at {path}"))
         }
-        _ => ApiError::new(ErrorKind::Unreachable, format!("cannot ask the daemon at {path}: {error}")),
+        _ => {
+            ApiError::new(ErrorKind::Unreachable, format!("cannot connect to the daemon at {path}: {error}"))
+        }
     };
-    error.hint("start it with `holdfast node run`, or name its data folder with --dir")
+    error.hint(
+        "start it with `systemctl start holdfast` or `holdfast node run`, or give its data directory with \
+         --dir",
+    )
 }
 
 fn unreachable(address: SocketAddr, error: &io::Error) -> ApiError {
     let tls = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
     let (what, hint) = match (tls, error.kind()) {
         (Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)), _) => {
-            ("it belongs to another cluster than the token".to_owned(), "use a token of that cluster")
+            ("the node and the token belong to different clusters".to_owned(), "use a token of that cluster")
         }
-        (Some(tls), _) => (format!("it is not the API of a node ({tls})"), "the API listens on port 7402"),
+        (Some(tls), _) => (format!("it is not a Holdfast API ({tls})"), "the API listens on port 7402"),
         (None, io::ErrorKind::ConnectionRefused) => {
-            ("nobody listens there".to_owned(), "check the address, and that the daemon runs there")
+            ("connection refused".to_owned(), "check the address, and that the daemon runs there")
         }
         (None, io::ErrorKind::TimedOut) => ("no answer".to_owned(), "check the address and the firewall"),
         (None, _) => (error.to_string(), "check the address"),
@@ -317,12 +322,12 @@ fn unreachable(address: SocketAddr, error: &io::Error) -> ApiError {
 
 fn lost(error: &dyn std::error::Error) -> ApiError {
     ApiError::new(ErrorKind::Unknown, format!("the connection to the node was lost: {error}"))
-        .hint("the order may be carried out still: look before you repeat it")
+        .hint("the request may still take effect: check before you retry")
 }
 
 fn not_understood(error: &serde_json::Error) -> ApiError {
-    ApiError::new(ErrorKind::Internal, format!("the answer of the node is not understood: {error}"))
-        .hint("command and daemon may be of different versions")
+    ApiError::new(ErrorKind::Internal, format!("cannot parse the node's response: {error}"))
+        .hint("check that the command and the daemon have the same version")
 }
 
 /// Substitutes the parameters into an endpoint's path template.

@@ -8,7 +8,7 @@ use crate::nodes::Node;
 use crate::pools::Pool;
 use crate::routes::Routes;
 use crate::volumes::Volume;
-pub use holdfast_alarm::{Code, Noun, Problem, Severity, Subject};
+pub use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
 pub use holdfast_health::Health;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,12 +31,13 @@ pub struct Cluster {
     /// Version of the cluster map: the number of commands applied to it.
     pub map_version: u64,
     /// Milliseconds since the responding node last had contact with a control plane quorum. The rest of this
-    /// status, except `silent`, is at least this old. Null while there is a quorum, or if there has been none
+    /// status, except `unreachable_nodes`, is at least this old. Null while there is a quorum, or if there has been none
     /// since the node's daemon started.
     pub map_age_ms: Option<u64>,
     /// IDs of the nodes from which the responding node currently receives no messages. Empty while the
     /// control plane has a quorum.
-    pub silent: Vec<u16>,
+    #[serde(alias = "silent")]
+    pub unreachable_nodes: Vec<u16>,
     /// Overall health.
     pub health: Health,
     /// Current problems, most severe first.

@@ -74,7 +74,7 @@ impl Client {
                     )
                 })
             }
-            error => ApiError::new(ErrorKind::Unreachable, format!("the console is not opened: {error}")),
+            error => ApiError::new(ErrorKind::Unreachable, format!("cannot open the console: {error}")),
         };
         let mut request = format!("ws://holdfast{}", path_text(endpoint.path, &path))
             .into_client_request()

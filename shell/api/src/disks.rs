@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role, done};
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
-use crate::nodes::Lose;
+use crate::nodes::DeclareLost;
 use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -80,7 +80,7 @@ const DISK: Endpoint<String, Empty, Empty, Disk> =
     Endpoint::get("/v1/disks/{disk}", "Get a disk by ID, ID prefix or path");
 const ADD: Endpoint<(), Empty, AddDisk, Disk> =
     Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the node that receives the request");
-const LOSE: Endpoint<String, Empty, Lose, Empty> = Endpoint::post(
+const LOSE: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "/v1/disks/{disk}/lost",
     Role::Admin,
     "Declare a disk that is out of service permanently lost",
@@ -100,7 +100,7 @@ pub trait Disks {
     /// Adds a disk on the node that receives the request.
     fn add_disk(&self, request: AddDisk) -> Answer<'_, Disk>;
     /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
-    fn lose_disk(&self, disk: String, request: Lose) -> Answer<'_, ()>;
+    fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()>;
     /// Permanently removes an out-of-service disk that holds no copies. `disk` is resolved as in
     /// [`Disks::disk`].
     fn remove_disk(&self, disk: String) -> Answer<'_, ()>;
@@ -130,7 +130,7 @@ impl Client {
     }
     /// See [`Disks::lose_disk`].
     pub async fn lose_disk(&self, disk: &str, accept_loss: bool) -> Result<Empty, ApiError> {
-        self.send(&LOSE, disk.into(), &Lose { accept_loss }).await
+        self.send(&LOSE, disk.into(), &DeclareLost { accept_loss }).await
     }
     /// See [`Disks::remove_disk`].
     pub async fn remove_disk(&self, disk: &str) -> Result<Empty, ApiError> {

@@ -78,19 +78,19 @@ impl ErrorKind {
     /// Returns the human-readable title shared by all errors of this kind.
     pub const fn title(self) -> &'static str {
         match self {
-            ErrorKind::Invalid => "The request is wrong",
-            ErrorKind::NotFound => "It does not exist",
-            ErrorKind::Conflict => "It exists already, or is in use",
-            ErrorKind::Changed => "It has changed since it was seen",
-            ErrorKind::Refused => "The cluster cannot do it as it is",
-            ErrorKind::Unauthorized => "A token is needed",
-            ErrorKind::Forbidden => "The role does not allow it",
-            ErrorKind::TokenUsed => "The join token was used",
-            ErrorKind::TokenExpired => "The join token has expired",
-            ErrorKind::Unavailable => "The control plane does not answer; nothing was done",
-            ErrorKind::Unknown => "Nobody knows whether it was done",
-            ErrorKind::Unreachable => "Nobody answers there",
-            ErrorKind::Internal => "A fault of Holdfast's",
+            ErrorKind::Invalid => "Invalid request",
+            ErrorKind::NotFound => "Not found",
+            ErrorKind::Conflict => "Already exists or is in use",
+            ErrorKind::Changed => "Changed since it was read",
+            ErrorKind::Refused => "Not possible in the cluster's current state",
+            ErrorKind::Unauthorized => "Valid token required",
+            ErrorKind::Forbidden => "Permission denied",
+            ErrorKind::TokenUsed => "Join token already used",
+            ErrorKind::TokenExpired => "Join token expired",
+            ErrorKind::Unavailable => "Control plane unavailable; nothing was changed",
+            ErrorKind::Unknown => "Outcome unknown",
+            ErrorKind::Unreachable => "Node unreachable",
+            ErrorKind::Internal => "Internal error",
         }
     }
 
@@ -221,7 +221,7 @@ mod tests {
     fn an_error_prints_as_one_line_with_what_to_do() {
         let error = ApiError::not_found("volume", "demo\nx");
         let text = error.to_string();
-        assert_eq!(text, "volume \"demo\\nx\" does not exist; `holdfast volume ls` lists what there is");
+        assert_eq!(text, "volume \"demo\\nx\" does not exist; list them with `holdfast volume ls`");
     }
 
     #[test]

@@ -51,20 +51,43 @@ pub struct LogQuery {
     pub last: Option<usize>,
 }
 
+/// An event in the JSON form of the log files and of replies to other nodes. Other versions read this form,
+/// so it must not change when the API does.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StoredEvent(#[serde(with = "StoredFields")] pub Event);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Event")]
+struct StoredFields {
+    seq: u64,
+    time_ms: u64,
+    node: u16,
+    level: EventLevel,
+    #[serde(rename = "who")]
+    actor: String,
+    kind: String,
+    #[serde(rename = "what")]
+    message: String,
+    #[serde(rename = "why", default, skip_serializing_if = "String::is_empty")]
+    reason: String,
+    #[serde(rename = "about", default, skip_serializing_if = "BTreeMap::is_empty")]
+    subjects: BTreeMap<String, String>,
+}
+
 /// An event to append to the log.
 #[derive(Clone, Debug, Default)]
 pub struct NewEvent {
     pub level: EventLevel,
     /// The actor that caused the event.
-    pub who: String,
+    pub actor: String,
     /// Machine-readable event type.
     pub kind: &'static str,
     /// Human-readable description.
-    pub what: String,
+    pub message: String,
     /// The reason for the event.
-    pub why: String,
-    /// See [`Event::about`].
-    pub about: BTreeMap<String, String>,
+    pub reason: String,
+    /// See [`Event::subjects`].
+    pub subjects: BTreeMap<String, String>,
 }
 
 /// The event log of one node. Cheap to clone.
@@ -127,11 +150,11 @@ impl EventLog {
             time_ms,
             node: self.0.node,
             level: event.level,
-            who: truncate_text(event.who),
+            actor: truncate_text(event.actor),
             kind: event.kind.to_owned(),
-            what: truncate_text(event.what),
-            why: truncate_text(event.why),
-            about: event.about,
+            message: truncate_text(event.message),
+            reason: truncate_text(event.reason),
+            subjects: event.subjects,
         };
         // Queue the event while still holding the lock, so that the writer thread receives events in sequence
         // order.

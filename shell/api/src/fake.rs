@@ -19,7 +19,7 @@ use crate::idempotency::{IdempotencyLookup, IdempotencyStore};
 use crate::joining::{JoinAnswer, JoinRequest, Joining, Peer, Token};
 use crate::list::{List, ListQuery};
 use crate::login::{ConsoleUser, CreateLoginLink, Links, LoginLink, WebLogins};
-use crate::nodes::{Lose, Node, NodeDetail, NodeState, Nodes};
+use crate::nodes::{DeclareLost, Node, NodeDetail, NodeState, Nodes};
 use crate::pools::{Pool, Pools};
 use crate::tasks::Task;
 use crate::token::{AdminToken, JoinToken, Secret, from_hex};
@@ -122,6 +122,7 @@ impl Fake {
             owned_segments: u64::from(leader) * 4,
             copies: 4,
             maintenance: false,
+            quarantine_reason: None,
         };
         vec![node(1, "alpha", NodeState::Up, true), node(2, "beta", NodeState::Down, false)]
     }
@@ -143,7 +144,7 @@ impl Fake {
     fn some_pools(&self) -> Vec<Pool> {
         let volumes = self.state().volumes.len() as u32;
         let (size, free) = (POOL_BYTES, POOL_BYTES / 2);
-        vec![Pool { name: "default".into(), disks: 1, size, free, promised: 0, volumes }]
+        vec![Pool { name: "default".into(), disks: 1, size, free, provisioned: 0, volumes }]
     }
 
     fn a_volume(&self, name: &str) -> Result<Volume, ApiError> {
@@ -284,7 +285,7 @@ impl Clusters for Fake {
                 control_quorum: true,
                 map_version: 12,
                 map_age_ms: None,
-                silent: Vec::new(),
+                unreachable_nodes: Vec::new(),
                 health: Health::Degraded,
                 problems,
                 segments: SegmentCounts { total: 4, healthy: 3, degraded: 1, resyncing: 0, stalled: 0 },
@@ -314,7 +315,7 @@ impl Nodes for Fake {
         self.state().stopped.push(node);
         answer(Ok(()))
     }
-    fn lose_node(&self, node: String, request: Lose) -> Answer<'_, ()> {
+    fn lose_node(&self, node: String, request: DeclareLost) -> Answer<'_, ()> {
         self.state().removed.push(format!("{node}, accepting {}", request.accept_loss));
         answer(Ok(()))
     }
@@ -350,7 +351,7 @@ impl Disks for Fake {
             ..Disk::default()
         }))
     }
-    fn lose_disk(&self, disk: String, request: Lose) -> Answer<'_, ()> {
+    fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()> {
         self.state().removed.push(format!("{disk}, accepting {}", request.accept_loss));
         answer(Ok(()))
     }
@@ -401,14 +402,21 @@ impl Volumes for Fake {
                 len: 4096,
                 node: 2,
                 disk: "77".repeat(16),
-                what: "wrong checksum".into(),
+                description: "wrong checksum".into(),
                 ..CheckFinding::default()
             };
             let (findings, unlisted) = if volume.name == "bad" { (vec![finding], 3) } else { (vec![], 0) };
             let unsettled = if volume.name == "busy" { 12 } else { 0 };
             let (segments, bytes, skipped) = (1, 1 << 20, vec![]);
-            let report =
-                CheckReport { volume: volume.name, segments, bytes, skipped, unsettled, findings, unlisted };
+            let report = CheckReport {
+                volume: volume.name,
+                segments,
+                bytes,
+                skipped,
+                busy_blocks: unsettled,
+                findings,
+                omitted_blocks: unlisted,
+            };
             let result = serde_json::to_value(&report).ok();
             let task = Task { id: CHECK, result, ..vms::a_task(format!("check volume {}", report.volume)) };
             self.state().checked = task.clone();
@@ -424,7 +432,7 @@ impl EventsOfNodes for Fake {
         let items = self.events.tail(tail).map_err(|e| ApiError::new(ErrorKind::Internal, e.to_string()));
         answer(items.map(|items| {
             items.iter().for_each(|event| read_to.advance(event));
-            Events { items, next: read_to.to_string(), silent: vec![2] }
+            Events { items, next: read_to.to_string(), unreachable_nodes: vec![2] }
         }))
     }
     fn follow_events(&self, query: EventQuery) -> Answer<'_, EventStream> {
@@ -465,7 +473,7 @@ impl Access for Fake {
             role,
             created_ms: FIXED_TIME_MS,
             expires_ms: Some(FIXED_TIME_MS + 90 * 86_400_000),
-            used_ms,
+            last_used_ms: used_ms,
         };
         let all = vec![
             token("graphs", Role::Viewer, Some(FIXED_TIME_MS + 3_600_000)),
@@ -479,7 +487,7 @@ impl Access for Fake {
         let CreateApiToken { name, role, .. } = request;
         answer(Ok(NewApiToken {
             token,
-            about: ApiToken { name, role, created_ms: FIXED_TIME_MS, expires_ms, used_ms: None },
+            about: ApiToken { name, role, created_ms: FIXED_TIME_MS, expires_ms, last_used_ms: None },
         }))
     }
     fn delete_api_token(&self, name: String) -> Answer<'_, ()> {

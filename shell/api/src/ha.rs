@@ -16,7 +16,8 @@ pub struct HaStatus {
     /// machines of a failed host are not restarted elsewhere.
     pub disarmed_until_ms: Option<u64>,
     /// Virtual machines that could not be restarted elsewhere if their host failed, grouped by host.
-    pub without_a_place: Vec<HostLoss>,
+    #[serde(alias = "without_a_place")]
+    pub unprotected_vms: Vec<HostLoss>,
 }
 
 /// The predicted effect of a host failure.

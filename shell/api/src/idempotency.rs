@@ -41,8 +41,8 @@ pub trait IdempotencyStore {
 pub(crate) fn key(headers: &HeaderMap, who: &str) -> Result<Option<[u8; 32]>, ApiError> {
     let Some(given) = headers.get(KEY) else { return Ok(None) };
     if given.is_empty() || given.len() > MAX_KEY_LEN {
-        let what = format!("an Idempotency-Key has 1 to {MAX_KEY_LEN} characters, not {}", given.len());
-        return Err(ApiError::new(ErrorKind::Invalid, what).hint("a random UUID is a good one"));
+        let what = format!("Idempotency-Key must have 1 to {MAX_KEY_LEN} characters, not {}", given.len());
+        return Err(ApiError::new(ErrorKind::Invalid, what).hint("use a random UUID"));
     }
     // Include the caller's name, so that keys of different callers never collide.
     Ok(Some(sha256(&[who.as_bytes(), b"\0", given.as_bytes()].concat())))

@@ -13,6 +13,7 @@ pub const MAX_LIMIT: usize = 1000;
 
 /// A page of a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "{T}List")]
 pub struct List<T> {
     /// The items on this page.
     pub items: Vec<T>,
@@ -49,7 +50,8 @@ pub struct ListQuery {
 /// Parses and validates `limit`, which arrives as a string like all query values.
 fn number<'d, D: serde::Deserializer<'d>>(d: D) -> Result<Option<usize>, D::Error> {
     let text = String::deserialize(d)?;
-    let wrong = || serde::de::Error::custom(format!("limit is a number from 1 to {MAX_LIMIT}, not {text:?}"));
+    let wrong =
+        || serde::de::Error::custom(format!("limit must be a number from 1 to {MAX_LIMIT}, not {text:?}"));
     text.parse().ok().filter(|n| (1..=MAX_LIMIT).contains(n)).map(Some).ok_or_else(wrong)
 }
 
@@ -120,7 +122,7 @@ impl ListQuery {
 fn field<'a>(item: &'a Value, name: &str) -> Result<&'a Value, ApiError> {
     item.get(name).ok_or_else(|| {
         let names = item.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
-        let what = format!("these have no field {name:?}");
+        let what = format!("the items of this list have no field {name:?}");
         ApiError::new(ErrorKind::Invalid, what)
             .hint(format!("their fields are {}", names.collect::<Vec<_>>().join(", ")))
             .field(name)
@@ -155,8 +157,8 @@ fn read_cursor(text: &str, is_sorted: bool) -> Result<(Value, String), ApiError>
         return Ok((Value::Null, text.to_owned()));
     }
     serde_json::from_str(text).map_err(|_| {
-        ApiError::new(ErrorKind::Invalid, "`after` is none of this order")
-            .hint("give what `next` said")
+        ApiError::new(ErrorKind::Invalid, "`after` is not a valid cursor for this sort order")
+            .hint("pass the value of `next` from the previous page")
             .field("after")
     })
 }

@@ -43,7 +43,7 @@ pub struct LoginLink {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Me {
     /// The caller's name, as shown in events.
-    pub who: String,
+    pub actor: String,
     /// The caller's role.
     pub role: Role,
     /// Expiry time of the web console session, if there is one.
@@ -81,15 +81,14 @@ impl Links {
         if caller.session_until.is_some() {
             // Refuse to create a login link from a console session. Otherwise a session could renew itself
             // indefinitely.
-            let what = "the console makes no further links to itself";
-            return Err(
-                ApiError::new(ErrorKind::Forbidden, what).hint("`holdfast console` on a host prints one")
-            );
+            let what = "a web console session cannot create login links";
+            return Err(ApiError::new(ErrorKind::Forbidden, what)
+                .hint("run `holdfast console` on a host to get a link"));
         }
         let role = asked.role.unwrap_or(caller.role);
         if role > caller.role {
-            let what = format!("{} cannot give a higher role than its own", caller.who);
-            return Err(ApiError::new(ErrorKind::Forbidden, what).hint("ask for a lower one").field("role"));
+            let what = format!("{} cannot grant a higher role than its own", caller.who);
+            return Err(ApiError::new(ErrorKind::Forbidden, what).hint("request a lower role").field("role"));
         }
         let (secret, expires) = (Secret::generate(), now_seconds() + LINK_SECONDS);
         let guest = ConsoleUser { who: caller.who.clone(), token: caller.token.clone(), role };
@@ -116,9 +115,9 @@ impl Links {
         let at = waiting.iter().position(|link| Some(link.hash) == hash);
         at.and_then(|at| waiting.remove(at)).map(|link| link.guest).ok_or_else(|| {
             let minutes = LINK_SECONDS / 60;
-            let what = format!("this link was opened already, or is older than {minutes} minutes");
+            let what = format!("this link has already been used, or is older than {minutes} minutes");
             ApiError::new(ErrorKind::Unauthorized, what)
-                .hint("`holdfast console` on a host prints another one")
+                .hint("run `holdfast console` on a host to get a new link")
         })
     }
 
@@ -146,7 +145,7 @@ pub trait WebLogins {
 pub(crate) fn routes(routes: Routes) -> Routes {
     let me = |Caller { who, role, session_until, .. }| {
         let until_ms = session_until.map(|until: u64| until * 1000);
-        Me { who, role, until_ms }
+        Me { actor: who, role, until_ms }
     };
     routes
         .on(&LINK, |ask| async move { ask.node.create_login_link(ask.body).await })

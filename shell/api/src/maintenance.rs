@@ -19,7 +19,8 @@ pub struct Maintenance {
     pub vms: Vec<VmRelocation>,
     /// True if stopping the node would block writes to some volumes, because too few other copies are in
     /// sync.
-    pub is_needed: bool,
+    #[serde(alias = "is_needed")]
+    pub stop_blocks_writes: bool,
 }
 
 /// The planned destination of a virtual machine that has to leave its node.
@@ -32,12 +33,13 @@ pub struct VmRelocation {
     /// ID of the migration task, once it has started.
     pub task: Option<u64>,
     /// The reason why the virtual machine cannot be relocated; null if it can.
-    pub why: Option<String>,
+    #[serde(alias = "why")]
+    pub reason: Option<String>,
 }
 
 /// A request to enter or leave maintenance mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Maintain {
+pub struct SetMaintenance {
     /// True to enter maintenance mode, false to leave it.
     pub on: bool,
 }
@@ -46,7 +48,7 @@ const SHOW: Endpoint<String, Empty, Empty, Maintenance> = Endpoint::get(
     "/v1/nodes/{node}/maintenance",
     "Get a node's maintenance state and the destinations of its virtual machines",
 );
-const CHANGE: Endpoint<String, Empty, Maintain, Maintenance> = Endpoint::put(
+const CHANGE: Endpoint<String, Empty, SetMaintenance, Maintenance> = Endpoint::put(
     "/v1/nodes/{node}/maintenance",
     Role::Operator,
     "Start or end maintenance, which evacuates the node's virtual machines",
@@ -58,7 +60,7 @@ pub trait Maintenances {
     /// Returns the maintenance state of a node, given by ID or name.
     fn maintenance(&self, node: String) -> Answer<'_, Maintenance>;
     /// Enters or leaves maintenance mode.
-    fn maintain(&self, node: String, request: Maintain) -> Answer<'_, Maintenance>;
+    fn maintain(&self, node: String, request: SetMaintenance) -> Answer<'_, Maintenance>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -73,7 +75,7 @@ impl Client {
         self.ask(&SHOW, node.into()).await
     }
     /// See [`Maintenances::maintain`].
-    pub async fn maintain(&self, node: &str, request: &Maintain) -> Result<Maintenance, ApiError> {
+    pub async fn maintain(&self, node: &str, request: &SetMaintenance) -> Result<Maintenance, ApiError> {
         self.send(&CHANGE, node.into(), request).await
     }
 }

@@ -58,7 +58,7 @@ impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         if let Some(bytes) = resident_bytes() {
             let gauge = ConstGauge::new(bytes as i64);
-            let help = "Memory of the process that is in RAM";
+            let help = "Resident memory of the process";
             let metric = encoder.encode_descriptor(
                 "process_resident_memory",
                 help,
@@ -71,7 +71,7 @@ impl Collector for Process {
         let seconds = time.tv_sec as f64 + time.tv_nsec as f64 / 1e9;
         let metric = encoder.encode_descriptor(
             "process_cpu",
-            "Processor time that the process has used, user and system",
+            "User and system CPU time used by the process",
             Some(&Unit::Seconds),
             prometheus_client::metrics::MetricType::Counter,
         )?;

@@ -51,6 +51,9 @@ pub struct Node {
     /// True if the node is in maintenance mode and should run no virtual machines.
     #[serde(default)]
     pub maintenance: bool,
+    /// The reason why the node temporarily receives no virtual machines; absent if it is not quarantined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quarantine_reason: Option<String>,
 }
 
 /// A node with its disks.
@@ -74,7 +77,7 @@ pub struct NodeDetail {
 /// A request to declare a node or disk permanently lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Lose {
+pub struct DeclareLost {
     /// Proceed even if the node or disk may hold the only copy of acknowledged writes.
     #[serde(default)]
     pub accept_loss: bool,
@@ -86,7 +89,7 @@ const NODE: Endpoint<String, Empty, Empty, NodeDetail> =
     Endpoint::get("/v1/nodes/{node}", "Get a node by ID or name, with its disks and sessions");
 const STOP: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::post("/v1/nodes/{node}/stop", Role::Admin, "Hand over a node's segments, then stop its daemon");
-const LOSE: Endpoint<String, Empty, Lose, Empty> = Endpoint::post(
+const LOSE: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "/v1/nodes/{node}/lost",
     Role::Admin,
     "Declare a node that is down permanently lost, with its disks",
@@ -106,7 +109,7 @@ pub trait Nodes {
     /// Hands over a node's segments, then stops its daemon. `node` is an ID or a name.
     fn stop_node(&self, node: String) -> Answer<'_, ()>;
     /// Declares an unreachable node and its disks permanently lost. `node` is an ID or a name.
-    fn lose_node(&self, node: String, request: Lose) -> Answer<'_, ()>;
+    fn lose_node(&self, node: String, request: DeclareLost) -> Answer<'_, ()>;
     /// Permanently removes an unreachable node that holds no copies, including its disks and its control
     /// plane vote. `node` is an ID or a name.
     fn remove_node(&self, node: String) -> Answer<'_, ()>;
@@ -136,7 +139,7 @@ impl Client {
     }
     /// See [`Nodes::lose_node`].
     pub async fn lose_node(&self, node: &str, accept_loss: bool) -> Result<Empty, ApiError> {
-        self.send(&LOSE, node.into(), &Lose { accept_loss }).await
+        self.send(&LOSE, node.into(), &DeclareLost { accept_loss }).await
     }
     /// See [`Nodes::remove_node`].
     pub async fn remove_node(&self, node: &str) -> Result<Empty, ApiError> {

@@ -183,8 +183,9 @@ pub fn document(version: &str) -> Value {
         "info": {
             "title": "Holdfast",
             "version": version,
-            "description": "The API of each node. Sizes are bytes, times are milliseconds since 1970, UTC. Fields and values may be added; \
-                            none is renamed or given another meaning.",
+            "description": "The API that every node serves. Sizes are in bytes, and times are in milliseconds since 1970 \
+                 (UTC). Later versions may add fields and values, but do not rename them or change their \
+                 meaning.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "security": [{"token": []}],

@@ -22,8 +22,8 @@ fn no_page(word: &str) -> ApiError {
 async fn error(Path(word): Path<String>) -> Result<Response, ApiError> {
     let kind: ErrorKind = serde_json::from_value(word.clone().into()).map_err(|_| no_page(&word))?;
     Ok(text(format!(
-        "{}\n\nHTTP status {}. The field `detail` of the answer says what is wrong, `hint` what to do about it, `field` which field of \
-         the request is meant, and `see` where the API has more.\n",
+        "{}\n\nHTTP status {}. In the response, `detail` describes the error and `hint` suggests what to do. \
+         `field` names the invalid request field, and `see` is a related API path.\n",
         kind.title(),
         kind.status()
     )))

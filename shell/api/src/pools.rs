@@ -22,7 +22,8 @@ pub struct Pool {
     pub free: u64,
     /// Provisioned bytes: the sum of each volume's size times its number of copies. Volumes are thin, so this
     /// may exceed `size`.
-    pub promised: u64,
+    #[serde(alias = "promised")]
+    pub provisioned: u64,
     /// Number of volumes.
     pub volumes: u32,
 }

@@ -25,7 +25,7 @@ pub struct RecoverReport {
     pub ticket: Option<String>,
     /// Path of a backup of the control plane database as it was before the recovery. `None` if the command
     /// changed nothing, as in a dry run.
-    pub kept: Option<String>,
+    pub backup_path: Option<String>,
 }
 
 /// The potential data loss of one volume due to lost nodes.
@@ -38,7 +38,7 @@ pub struct VolumeLoss {
     /// Number of segments whose acknowledged writes may exist only on the lost nodes.
     pub in_doubt: u64,
     /// Number of segments with no in-sync copy left.
-    pub gone: u64,
+    pub lost: u64,
 }
 
 /// The result of `holdfast recover --follow`.
@@ -49,5 +49,5 @@ pub struct FollowReport {
     /// ID of the node on which the control plane was recovered, and which the local node now follows.
     pub follows: u16,
     /// Path of a backup of the local control plane database as it was before this command.
-    pub kept: String,
+    pub backup_path: String,
 }

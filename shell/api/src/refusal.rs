@@ -55,15 +55,16 @@ impl ApiError {
 fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     use CommandError as E;
     use ErrorKind::{Conflict, Invalid, NotFound, Refused, TokenExpired, TokenUsed, Unauthorized};
-    let another_token = "make another one with `holdfast token create` on a node of the cluster";
+    let another_token = "create a new token with `holdfast token create` on a node of the cluster";
     let (kind, next) = match error {
         E::BadName { .. } | E::BadSize { .. } | E::BadCopies { .. } | E::BadChapSecret { .. } => {
-            (Invalid, "choose another one")
+            (Invalid, "choose another value")
         }
-        E::TooLong { .. } => (Invalid, "give a shorter one"),
-        E::NameTaken { what, .. } if what == "node" => {
-            (Conflict, "hosts made from one image have one name: give this one another with --node-name")
-        }
+        E::TooLong { .. } => (Invalid, "use a shorter value"),
+        E::NameTaken { what, .. } if what == "node" => (
+            Conflict,
+            "choose another name with --node-name; hosts cloned from one image often share a host name",
+        ),
         E::NameTaken { .. } => (Conflict, "choose another name"),
         E::DiskTaken { .. } => (Conflict, "use another disk"),
         E::NoSuchName { what, .. } => return (NotFound, list_hint(what)),
@@ -73,60 +74,81 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NotEnoughDisks { have, need, .. } if have < need => {
             (Refused, "ask for fewer copies, or add a disk on another node (`holdfast disk add` there)")
         }
-        E::NotEnoughDisks { .. } => (Refused, "start the others; `holdfast node ls` has them"),
-        E::PoolTooSmall { .. } => (Refused, "make it smaller, or add disks with `holdfast disk add`"),
-        E::CannotShrink { .. } => (Refused, "make a smaller volume and copy to it what is to stay"),
-        E::LimitReached { .. } => (Refused, "remove what is not needed; unused join tokens end within a day"),
+        E::NotEnoughDisks { .. } => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
+        E::PoolTooSmall { .. } => (Refused, "choose a smaller size, or add disks with `holdfast disk add`"),
+        E::CannotShrink { .. } => (Refused, "create a smaller volume and copy the data to it"),
+        E::LimitReached { .. } => {
+            (Refused, "remove those that you no longer need; unused join tokens expire within a day")
+        }
         E::NodeAnswers { node } => {
             return (Refused, format!("stop it first: `holdfast node stop {node}`"));
         }
         E::NodeInUse { .. } => (
             Refused,
-            "they get another place once it has been away for a while; `holdfast status` says what that waits for",
+            "its copies are rebuilt once it has been down for a while, if nodes without a copy have space; \
+             see `holdfast status`",
         ),
-        E::DiskInUse { .. } => {
-            (Refused, "they are placed anew by themselves; `holdfast status` says what that waits for")
-        }
+        E::DiskInUse { .. } => (
+            Refused,
+            "its copies are rebuilt automatically if a suitable disk has space; see `holdfast status`",
+        ),
         E::DiskServes { .. } => (
             Refused,
-            "only a disk that is failed or missing, or whose node does not answer, is removed; given up also one that is slow",
+            "a working disk cannot be removed or declared lost; to replace it, add the new disk, wait until \
+             `holdfast status` is healthy and detach the old one (not if it holds a one-copy volume); for a \
+             slow or silent disk, run `holdfast disk lost` first",
         ),
         E::WouldLose { .. } => (
             Refused,
-            "bring back its host, or put its disks and data folder into another one, if at all possible; else add --accept-loss",
+            "if possible, bring back its host, or move its disks and data directory to another host; \
+             otherwise add --accept-loss",
         ),
         E::NothingToSalvage { name, .. } => {
-            return (Refused, format!("`holdfast volume show {name}` has its copies"));
+            return (Refused, format!("`holdfast volume show {name}` lists its copies"));
         }
         E::NoSuchToken => (Unauthorized, another_token),
         E::TokenUsed { .. } => (TokenUsed, another_token),
         E::TokenExpired => (TokenExpired, another_token),
-        E::NotBootstrapped => (Refused, "its first node is about to do that: try again in a moment"),
+        E::NotBootstrapped => {
+            (Refused, "the first node is still initialising the cluster: retry in a moment")
+        }
         E::BadVm { .. } => (Invalid, "choose another number"),
         E::NoSuchVm(_) => return (NotFound, list_hint("virtual machine")),
         E::NoSuchTask(_) => return (NotFound, list_hint("task")),
         E::VmRuns { name } => {
             return (Conflict, format!("stop it first, with `holdfast vm stop {name}`, or add --force"));
         }
-        E::VmMigrates { .. } => (Conflict, "`holdfast task ls` says how far it is"),
-        E::VolumeUsed { .. } => (Conflict, "delete that instead: its volume goes with it"),
+        E::VmMigrates { .. } => (Conflict, "`holdfast task ls` shows the progress"),
+        E::VolumeUsed { .. } => (
+            Conflict,
+            "detach a VM's disk first with `holdfast vm disk rm VM VOLUME`; an image keeps its volume until \
+             `holdfast image rm`",
+        ),
         E::BadDevice(_) => (Invalid, "`ip -brief link` lists a host's devices"),
         E::BadVlan(_) => (Invalid, "choose another number"),
         E::UplinkTaken { .. } => (Conflict, "use that network, or another device or VLAN"),
         E::NetworkUsed { vm, .. } => {
-            return (Conflict, format!("delete that first: `holdfast vm rm {vm}`"));
+            return (
+                Conflict,
+                format!(
+                    "detach the interface first: `holdfast vm interface rm {vm} MAC`; `holdfast vm show {vm}` \
+                 lists the MAC addresses"
+                ),
+            );
         }
         E::NoSuchDevice { vm, .. } => {
-            return (NotFound, format!("`holdfast vm show {vm}` lists what it has"));
+            return (NotFound, format!("`holdfast vm show {vm}` lists its devices"));
         }
         E::ImageUsed { vm, .. } => {
-            return (Conflict, format!("take it out first: `holdfast vm set {vm} --no-cdrom`"));
+            return (Conflict, format!("eject it first: `holdfast vm set {vm} --no-cdrom`"));
         }
         E::VmUnfinished { .. } | E::ImageUnfinished { .. } => {
-            (Conflict, "`holdfast task ls` says how far it is")
+            (Conflict, "`holdfast task ls` shows the progress")
         }
-        E::RequestKnown => (Conflict, "the first attempt is under way: ask for its result in a moment"),
-        E::MapChanged => (ErrorKind::Changed, "look at it again, then decide"),
+        E::RequestKnown => {
+            (Conflict, "the first attempt is still running: retry in a moment to get its result")
+        }
+        E::MapChanged => (ErrorKind::Changed, "check its current state before you retry"),
         // Give only a generic hint. These errors normally go to daemons that acted on stale information, not
         // to operators.
         E::AlreadyBootstrapped { .. }
@@ -135,7 +157,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         | E::NoSuchTombstone(_)
         | E::StaleVm { .. }
         | E::NoSuchSession { .. }
-        | E::NestedBatch => (Refused, "try again; `holdfast events` may say more"),
+        | E::NestedBatch => (Refused, "retry; if it fails again, see `holdfast events`"),
     };
     (kind, next.to_owned())
 }
@@ -143,9 +165,9 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
 /// Returns a hint with the command that lists objects of this kind.
 pub(crate) fn list_hint(what: &str) -> String {
     match what {
-        "mute" => "`holdfast alarm mutes` lists what there is".to_owned(),
-        "target of alarms" => "`holdfast alarm target ls` lists what there is".to_owned(),
-        _ => format!("`holdfast {} ls` lists what there is", noun(what)),
+        "mute" => "list them with `holdfast alarm mutes`".to_owned(),
+        "alarm target" => "list them with `holdfast alarm target ls`".to_owned(),
+        _ => format!("list them with `holdfast {} ls`", noun(what)),
     }
 }
 
@@ -158,7 +180,7 @@ fn noun(what: &str) -> &str {
     match what {
         "virtual machine" => "vm",
         "API token" => "api-token",
-        "target of alarms" => "alarm-target",
+        "alarm target" => "alarm-target",
         other => other,
     }
 }

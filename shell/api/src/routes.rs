@@ -119,8 +119,8 @@ impl Routes {
                 let upgrade = request.extract_parts::<WebSocketUpgrade>().await;
                 let asked = ParsedRequest::read(endpoint, node, request).await?;
                 let upgrade = upgrade.map_err(|_| {
-                    ApiError::new(ErrorKind::Invalid, "this is only there as a WebSocket")
-                        .hint("ask for an upgrade (RFC 6455)")
+                    ApiError::new(ErrorKind::Invalid, "this endpoint requires a WebSocket")
+                        .hint("send an upgrade request (RFC 6455)")
                 })?;
                 let console = handle(asked.ask).await?;
                 Ok::<_, ApiError>(upgrade.on_upgrade(|socket| async {
@@ -164,25 +164,29 @@ impl<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned> ParsedRequest<P, Q
         let identified = request.extensions_mut().remove::<Result<Caller, ApiError>>();
         let mut caller = match (endpoint.role, identified) {
             (None, identified) => identified.and_then(Result::ok).unwrap_or_default(),
-            (Some(_), None) => return Err(ApiError::new(ErrorKind::Unauthorized, "nobody asks")),
+            (Some(_), None) => {
+                return Err(ApiError::new(ErrorKind::Unauthorized, "the request is not authenticated"));
+            }
             (Some(role), Some(identified)) => check_role(identified?, role)?,
         };
         let headers = request.headers().clone();
         let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
         let Path(path) =
-            request.extract_parts::<Path<P>>().await.map_err(|e| invalid(format!("the path: {e}")))?;
+            request.extract_parts::<Path<P>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
         let (query, dry_run) = read_query(request.uri().query().unwrap_or_default())?;
         caller.dry_run = dry_run;
         if dry_run && !endpoint.has_dry_run {
-            return Err(invalid("this has no dry run: nothing was done".into()).field(DRY_RUN));
+            return Err(
+                invalid("this endpoint does not support dry_run: nothing was done".into()).field(DRY_RUN)
+            );
         }
         caller.if_match = if_match(&headers)?;
         if caller.if_match.is_some() && !endpoint.has_if_match {
-            return Err(invalid("this does not look at If-Match: nothing was done".into()));
+            return Err(invalid("this endpoint does not support If-Match: nothing was done".into()));
         }
         let path_and_query = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
         let body = Bytes::from_request(request, &()).await;
-        let body = body.map_err(|_| invalid("the body of the request is too long, or was cut off".into()))?;
+        let body = body.map_err(|_| invalid("the request body is too long or truncated".into()))?;
         let hash = idempotency::request_hash(&path_and_query, &body);
         let node = node.with_caller(caller.clone());
         let ask = ApiRequest { caller: caller.clone(), node, path, query, body: parse(&body)? };
@@ -201,7 +205,7 @@ fn check_role(caller: Caller, needed: crate::endpoint::Role) -> Result<Caller, A
     if caller.role >= needed {
         return Ok(caller);
     }
-    let what = format!("{} is {}, and this needs the role {}", caller.who, caller.role, needed);
+    let what = format!("{} has the role {}, but this needs the role {}", caller.who, caller.role, needed);
     Err(ApiError::new(ErrorKind::Forbidden, what).hint("ask an admin, or use another token"))
 }
 
@@ -214,20 +218,18 @@ fn if_match(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
         Some(revision) if !revision.is_empty() && !revision.contains('"') => Ok(Some(revision.to_owned())),
         _ => {
             let what = "If-Match takes one revision in quotes";
-            Err(ApiError::new(ErrorKind::Invalid, what).hint("it is the field `revision` of what is changed"))
+            Err(ApiError::new(ErrorKind::Invalid, what).hint("use the object's `revision` field"))
         }
     }
 }
 
 /// Parses the query, and also returns whether it requests a dry run.
 fn read_query<Q: DeserializeOwned>(text: &str) -> Result<(Q, bool), ApiError> {
-    let wrong = |e: &dyn std::fmt::Display| {
-        ApiError::new(ErrorKind::Invalid, format!("the query of the request: {e}"))
-    };
+    let wrong = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Invalid, format!("invalid query: {e}"));
     let mut pairs: Vec<(String, String)> = serde_urlencoded::from_str(text).map_err(|e| wrong(&e))?;
     let dry_run = match pairs.iter().position(|(name, _)| name == DRY_RUN).map(|at| pairs.remove(at).1) {
         None => false,
-        Some(value) => value.parse().map_err(|_| wrong(&"dry_run is true or false").field(DRY_RUN))?,
+        Some(value) => value.parse().map_err(|_| wrong(&"dry_run must be true or false").field(DRY_RUN))?,
     };
     let rest = serde_urlencoded::to_string(&pairs).map_err(|e| wrong(&e))?;
     Ok((serde_urlencoded::from_str(&rest).map_err(|e| wrong(&e))?, dry_run))
@@ -238,7 +240,7 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let body = if body.is_empty() { b"{}" } else { body };
     let mut reader = serde_json::Deserializer::from_slice(body);
     serde_path_to_error::deserialize(&mut reader).map_err(|e| {
-        let wrong = ApiError::new(ErrorKind::Invalid, format!("the body of the request: {}", e.inner()));
+        let wrong = ApiError::new(ErrorKind::Invalid, format!("invalid request body: {}", e.inner()));
         match e.path().to_string() {
             path if path == "." => wrong,
             path => wrong.field(path),
@@ -290,7 +292,7 @@ where
     // Only log a failure to store the response, because the request has already been executed. A retry with
     // the same key then gets a conflict error instead of a replay.
     if let Err(error) = node.end_request(key, attempt, told).await {
-        tracing::warn!(%error, "the answer to a request that may be repeated is not kept");
+        tracing::warn!(%error, "cannot store the response to an idempotent request");
     }
     reply(endpoint, answer, false)
 }

@@ -121,11 +121,11 @@ pub fn metrics_router(metrics: Metrics) -> Router {
 }
 
 fn no_such_path() -> ApiError {
-    ApiError::new(ErrorKind::NotFound, "this path is not one of the API's")
+    ApiError::new(ErrorKind::NotFound, "unknown API path")
 }
 
 fn no_such_method() -> ApiError {
-    ApiError::new(ErrorKind::NotFound, "this path does not take this method").see("/v1/openapi.json")
+    ApiError::new(ErrorKind::NotFound, "this path does not support this method").see("/v1/openapi.json")
 }
 
 /// The source address of a connection.
@@ -172,7 +172,10 @@ impl IntoResponse for ApiError {
 pub async fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     if path.exists() {
         if tokio::net::UnixStream::connect(path).await.is_ok() {
-            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another daemon serves this data folder"));
+            return Err(io::Error::new(
+                io::ErrorKind::AddrInUse,
+                "another daemon is using this data directory",
+            ));
         }
         std::fs::remove_file(path)?;
     }

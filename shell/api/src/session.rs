@@ -95,25 +95,27 @@ pub(crate) fn authenticate_cookie(
 ) -> Result<Caller, ApiError> {
     let over = |what: &str| {
         Err(ApiError::new(ErrorKind::Unauthorized, what)
-            .hint("`holdfast console` on a host prints a link to log in again"))
+            .hint("run `holdfast console` on a host to get a new login link"))
     };
     let Some(Session { guest, until }) = Session::verified(cookie, &accepted.session_key()) else {
         accepted.record_rejection(SessionRejection::ForgedSession, from);
-        return over("this login is none of this cluster's, or of before its admin token was replaced");
+        return over("this session belongs to another cluster, or the admin token has been rotated");
     };
     if until <= now_seconds() {
-        return over("this login has ended");
+        return over("this session has expired");
     }
     let ConsoleUser { who, token, role } = guest;
     if token.as_ref().is_some_and(|name| accepted.role_of(name).is_none_or(|now| now < role)) {
-        return over("the token by which this login was made is taken no more");
+        return over("the token that started this session is no longer valid");
     }
     let is_socket = request.headers().contains_key(header::UPGRADE);
     let only_looks = matches!(*request.method(), Method::GET | Method::HEAD) && !is_socket;
     if !only_looks && !is_same_origin(request.headers(), request.uri(), is_socket) {
         accepted.record_rejection(SessionRejection::CrossOrigin, from);
-        let what = "a page of another server asked for this: nothing was done";
-        return Err(ApiError::new(ErrorKind::Forbidden, what).hint("scripts ask with a token, and no cookie"));
+        let what = "cross-origin request refused: nothing was done";
+        return Err(
+            ApiError::new(ErrorKind::Forbidden, what).hint("scripts must send a token instead of a cookie")
+        );
     }
     Ok(Caller {
         who: format!("console ({who})"),
@@ -190,9 +192,7 @@ pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Arc<dyn Backend>> {
     let logout = |request: Request| async move {
         match is_same_origin(request.headers(), request.uri(), false) {
             true => redirect_to_console("", 0),
-            false => {
-                ApiError::new(ErrorKind::Forbidden, "a page of another server asked for this").into_response()
-            }
+            false => ApiError::new(ErrorKind::Forbidden, "cross-origin request refused").into_response(),
         }
     };
     Router::new().route("/login", get(login)).route("/logout", post(logout))
@@ -245,7 +245,7 @@ mod tests {
         let ended = session("operator", false, now_seconds()).signed(&one.session_key());
         assert_eq!(
             authenticate_cookie(&one, &ended, &look, None).unwrap_err().message,
-            "this login has ended"
+            "this session has expired"
         );
         assert!(other.take_rejections().is_empty());
         other.set_admin_hash([9; 32]);

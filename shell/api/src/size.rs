@@ -15,7 +15,7 @@ pub enum SizeError {
     #[error("unknown unit {0:?}: use K, M, G, T or P (or KiB, MiB, GiB, TiB, PiB), or none for bytes")]
     Unit(String),
     /// The size does not fit in a `u64`.
-    #[error("{0:?} is more than any volume can hold")]
+    #[error("{0:?} exceeds the maximum volume size")]
     TooLarge(String),
 }
 

@@ -29,7 +29,8 @@ pub struct Stats {
     /// The charts.
     pub charts: Vec<Chart>,
     /// Nodes that did not respond. The charts lack their data.
-    pub silent: Vec<u16>,
+    #[serde(alias = "silent")]
+    pub unreachable_nodes: Vec<u16>,
 }
 
 /// A chart.

@@ -29,7 +29,8 @@ pub struct Task {
     /// Task ID.
     pub id: u64,
     /// Human-readable description.
-    pub what: String,
+    #[serde(alias = "what")]
+    pub description: String,
     /// The node that executes the task.
     pub node: u16,
     /// Current state.
@@ -39,12 +40,13 @@ pub struct Task {
     /// Error message, if the task failed.
     pub error: Option<String>,
     /// Start time.
-    pub began_ms: u64,
+    #[serde(alias = "began_ms")]
+    pub started_ms: u64,
     /// End time; null while the task is running.
     pub ended_ms: Option<u64>,
     /// The user who started the task; null if the cluster started it automatically.
-    #[serde(default)]
-    pub who: Option<String>,
+    #[serde(default, alias = "who")]
+    pub actor: Option<String>,
     /// The task's result, if it has one. A volume check returns a `CheckReport`.
     #[serde(default)]
     pub result: Option<serde_json::Value>,

@@ -57,13 +57,13 @@ impl fmt::Debug for Secret {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
     /// The text does not have the format of a join token.
-    #[error("this is not a token of ours (it starts with {PREFIX} and has only digits and a-f after it)")]
+    #[error("this is not a Holdfast token (expected {PREFIX} followed by hexadecimal digits)")]
     Shape,
     /// The token is truncated or altered.
-    #[error("the token is damaged: copy the whole of it")]
+    #[error("the token is damaged: check that you copied all of it")]
     Damaged,
     /// The text is not an admin token, which consists of two fields separated by a dot.
-    #[error("this is not an admin token (the content of admin.token in the data folder of a node)")]
+    #[error("this is not an admin token (the content of admin.token in a node's data directory)")]
     NotAdmin,
 }
 
@@ -244,12 +244,12 @@ impl AcceptedTokens {
     /// Validates a token and returns the caller that it identifies.
     pub fn authenticate(&self, text: &str) -> Result<Caller, ApiError> {
         let refused = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Unauthorized, what).hint(hint));
-        let help = "it is in the file admin.token in the data folder of each node; `holdfast api-token create` makes others";
+        let help = "use admin.token from a node's data directory, or create a token with `holdfast api-token create`";
         if text.is_empty() {
             return refused("no token was given", help);
         }
         let Ok(AdminToken { secret, .. }) = text.parse() else {
-            return refused("this is not a token", help);
+            return refused("the token is malformed", help);
         };
         let hash = secret.hash();
         let mut holders = self.write();
@@ -257,7 +257,7 @@ impl AcceptedTokens {
             return Ok(Caller { who: "admin".into(), role: Role::Admin, ..Caller::default() });
         }
         let Some(token) = holders.named.iter().find(|token| same_secret(&hash, &token.hash)).cloned() else {
-            return refused("this is not the token", help);
+            return refused("the token is unknown or has been revoked", help);
         };
         let now = now_seconds();
         if token.expires.is_some_and(|expires| expires <= now) {

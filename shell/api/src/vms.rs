@@ -21,7 +21,8 @@ pub enum VmState {
     #[default]
     Stopped,
     /// The virtual machine should run, but cannot start yet; its `reason` field gives the cause.
-    Waiting,
+    #[serde(alias = "waiting")]
+    Pending,
     /// The virtual machine's process is starting.
     Starting,
     /// The virtual machine is running.
@@ -75,11 +76,13 @@ pub struct Vm {
     /// Network interfaces.
     pub interfaces: Vec<VmInterface>,
     /// Settings that take effect at the next start, if they differ from the current ones.
-    pub next: Option<VmNext>,
+    #[serde(alias = "next")]
+    pub pending_config: Option<VmPendingConfig>,
     /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
     /// Destination node of a migration in progress.
-    pub migrates_to: Option<u16>,
+    #[serde(alias = "migrates_to")]
+    pub migration_target: Option<u16>,
     /// Details of the most recent stop.
     pub ended: Option<VmEnded>,
     /// Creation time.
@@ -87,6 +90,17 @@ pub struct Vm {
     /// Revision for use with `If-Match`. Changes whenever the virtual machine's settings change.
     #[serde(default)]
     pub revision: String,
+}
+
+impl Vm {
+    /// Prefix of the `reason` of a pending VM that only waits for its turn to start.
+    pub const ABOUT_TO_START: &str = "it is about to start";
+
+    /// Returns true if the VM is pending because of an obstacle, such as a lack of memory.
+    pub fn is_blocked(&self) -> bool {
+        let is_next = self.reason.as_deref().is_some_and(|reason| reason.starts_with(Self::ABOUT_TO_START));
+        self.state == VmState::Pending && !is_next
+    }
 }
 
 /// A type of boot device.
@@ -103,7 +117,7 @@ pub enum BootDevice {
 
 /// Settings that take effect at the next start of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct VmNext {
+pub struct VmPendingConfig {
     /// Number of CPUs.
     pub cpus: u16,
     /// Memory in bytes.
@@ -146,7 +160,8 @@ pub struct VmDisk {
     /// The bus through which the guest sees the disk.
     pub bus: DiskBus,
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
-    pub leaves: bool,
+    #[serde(alias = "leaves")]
+    pub detaching: bool,
 }
 
 /// A network interface of a virtual machine.
@@ -161,16 +176,19 @@ pub struct VmInterface {
     /// IP addresses, if a guest agent reports them.
     pub addresses: Vec<String>,
     /// True if removal is pending. The interface is detached when the guest releases it or stops.
-    pub leaves: bool,
+    #[serde(alias = "leaves")]
+    pub detaching: bool,
 }
 
 /// Details of how a virtual machine stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmEnded {
     /// Cause: `stopped`, `shut-down` (by the guest), `crashed`, or `refused` (failed to start).
-    pub how: String,
+    #[serde(alias = "how")]
+    pub cause: String,
     /// Further details of the cause.
-    pub why: String,
+    #[serde(alias = "why")]
+    pub reason: String,
     /// The node on which the virtual machine stopped.
     pub node: u16,
     /// Time when the virtual machine stopped.

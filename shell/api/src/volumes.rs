@@ -99,7 +99,8 @@ pub enum CopyState {
     #[default]
     InSync,
     /// The copy is in the in-sync set, but its node or disk is unavailable.
-    Away,
+    #[serde(alias = "away")]
+    Unavailable,
     /// The copy is being resynchronised.
     Resyncing,
     /// The copy is out of sync, and no resync is running.

@@ -3,7 +3,7 @@
 
 use crate::backend::Answer;
 use crate::client::Client;
-pub use crate::cluster::Noun;
+pub use crate::cluster::ObjectType;
 use crate::endpoint::{Empty, Endpoint};
 use crate::error::ApiError;
 use crate::routes::Routes;
@@ -19,16 +19,18 @@ pub enum WatchEvent {
     /// The current state of a new or changed object.
     Set {
         /// Object type.
-        noun: Noun,
+        #[serde(rename = "type")]
+        object_type: ObjectType,
         /// Name or ID of the object.
         id: String,
         /// The object in its usual API representation.
         object: serde_json::Value,
     },
     /// An object was removed.
-    Gone {
+    Removed {
         /// Object type.
-        noun: Noun,
+        #[serde(rename = "type")]
+        object_type: ObjectType,
         /// Name or ID of the object.
         id: String,
     },
@@ -44,15 +46,16 @@ pub enum WatchEvent {
 pub type WatchEventStream = BoxStream<'static, WatchEvent>;
 
 /// All watched objects, keyed by type and name.
-pub type Objects = BTreeMap<(Noun, String), serde_json::Value>;
+pub type Objects = BTreeMap<(ObjectType, String), serde_json::Value>;
 
 /// Returns the events that transform `before` into `now`.
 pub fn changes(before: &Objects, now: &Objects) -> Vec<WatchEvent> {
     let gone = before.keys().filter(|key| !now.contains_key(*key));
-    let gone = gone.map(|(noun, id)| WatchEvent::Gone { noun: *noun, id: id.clone() });
+    let gone =
+        gone.map(|(object_type, id)| WatchEvent::Removed { object_type: *object_type, id: id.clone() });
     let set = now.iter().filter(|(key, object)| before.get(*key) != Some(*object));
-    let set = set.map(|((noun, id), object)| WatchEvent::Set {
-        noun: *noun,
+    let set = set.map(|((object_type, id), object)| WatchEvent::Set {
+        object_type: *object_type,
         id: id.clone(),
         object: object.clone(),
     });
@@ -86,7 +89,7 @@ mod tests {
     #[test]
     fn changes_cover_exactly_the_differences_between_two_states() {
         let objects = |all: &[(&str, u8)]| -> Objects {
-            all.iter().map(|(id, state)| ((Noun::Vm, (*id).to_owned()), (*state).into())).collect()
+            all.iter().map(|(id, state)| ((ObjectType::Vm, (*id).to_owned()), (*state).into())).collect()
         };
         let (before, now) =
             (objects(&[("a", 1), ("b", 1), ("c", 1)]), objects(&[("b", 1), ("c", 2), ("d", 1)]));
@@ -95,9 +98,9 @@ mod tests {
         assert_eq!(
             said,
             [
-                r#"{"gone":{"noun":"vm","id":"a"}}"#,
-                r#"{"set":{"noun":"vm","id":"c","object":2}}"#,
-                r#"{"set":{"noun":"vm","id":"d","object":1}}"#
+                r#"{"removed":{"type":"vm","id":"a"}}"#,
+                r#"{"set":{"type":"vm","id":"c","object":2}}"#,
+                r#"{"set":{"type":"vm","id":"d","object":1}}"#
             ]
         );
         assert!(changes(&now, &now).is_empty());

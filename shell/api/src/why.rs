@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint};
 use crate::error::ApiError;
 use crate::routes::Routes;
-pub use holdfast_account::{Account, Claim, Evidence, Missing, Source, Verdict, format_utc};
+pub use holdfast_account::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ pub struct WhyQuery {
     pub at_ms: Option<u64>,
 }
 
-const WHY: Endpoint<String, WhyQuery, Empty, Account> = Endpoint::get(
+const WHY: Endpoint<String, WhyQuery, Empty, Explanation> = Endpoint::get(
     "/v1/why/{object}",
     "Explain what happened to a virtual machine, node or volume; `volume:web` selects a volume",
 );
@@ -26,7 +26,7 @@ const WHY: Endpoint<String, WhyQuery, Empty, Account> = Endpoint::get(
 pub trait Why {
     /// Returns the incident report for a VM, node or volume; the name is looked up in that order. A prefix
     /// selects the type, as in `volume:web`.
-    fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Account>;
+    fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Explanation>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -35,7 +35,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 impl Client {
     /// See [`Why::why`].
-    pub async fn why(&self, object: &str, query: WhyQuery) -> Result<Account, ApiError> {
+    pub async fn why(&self, object: &str, query: WhyQuery) -> Result<Explanation, ApiError> {
         self.query(&WHY, object.into(), &query).await
     }
 }

@@ -32,15 +32,15 @@ const HEAD_BYTES: usize = 5;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum CodecError {
     /// The input is shorter than the header.
-    #[error("{0} bytes are too few")]
+    #[error("too short: {0} bytes")]
     Short(usize),
     /// This build does not support the version byte.
-    #[error("format version {found} is not known here")]
+    #[error("unsupported format version {found}")]
     Version { found: u8 },
     #[error("the checksum does not match")]
     Checksum,
     /// The checksum matches, but the payload is invalid.
-    #[error("the content makes no sense: {0}")]
+    #[error("invalid content: {0}")]
     Content(#[from] postcard::Error),
 }
 

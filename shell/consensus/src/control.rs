@@ -84,10 +84,10 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The timings contradict each other.
-    #[error("the timings of control contradict each other: {0}")]
+    #[error("inconsistent control plane timeouts: {0}")]
     Timings(#[from] openraft::ConfigError),
     /// openraft failed to start because the log or snapshot is unusable.
-    #[error("control could not start: {0}")]
+    #[error("the control plane could not start: {0}")]
     Library(#[from] openraft::error::Fatal<u64>),
 }
 
@@ -98,13 +98,13 @@ pub enum ProposeError {
     #[error(transparent)]
     Rejected(#[from] CommandError),
     /// No leader with a majority is available. The command was not applied.
-    #[error("the cluster's control has no majority at present; nothing was changed")]
+    #[error("the control plane has no majority at present; nothing was changed")]
     Unavailable,
     /// The command may or may not have been applied.
-    #[error("the cluster's control did not answer in time; the change may have been made or not")]
+    #[error("the control plane did not answer in time; the change may or may not have been made")]
     Unknown,
     /// The encoded command exceeds the size limit.
-    #[error("the command is {bytes} bytes long; at most {max} are possible")]
+    #[error("the command is {bytes} bytes long; the maximum is {max}")]
     TooLong {
         /// Encoded size of the command.
         bytes: usize,

@@ -275,7 +275,7 @@ impl Director {
                 self.network.use_path(node, path);
             }
             if news.should_report() {
-                tracing::info!(?news, "the way to a node");
+                tracing::info!(?news, "path to a node changed");
                 self.emit(DirectorEvent::Path(news));
             }
         }
@@ -349,7 +349,7 @@ impl Director {
             return;
         }
         self.next_transfer_at = Instant::now() + TRANSFER_RETRY_INTERVAL;
-        tracing::info!(why = ?event, "passing the lead on");
+        tracing::info!(why = ?event, "transferring leadership");
         self.transfer_event = Some(event);
         let control = self.control.clone();
         tokio::spawn(async move { control.hand_over_lead(&not_to).await });
@@ -476,7 +476,7 @@ impl Director {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "a proposal of the director brought nothing");
+                tracing::warn!(%error, "a proposal of the director had no effect");
                 self.retry_at = Instant::now() + PAUSE_AFTER_FAILURE.max(self.control.timings().heartbeat);
                 self.emit(DirectorEvent::Failed(error));
             }

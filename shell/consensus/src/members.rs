@@ -28,13 +28,16 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MembershipError {
     /// No leader is available.
-    #[error("the cluster's control has no majority at present")]
+    #[error("the control plane has no majority at present")]
     Unavailable,
     /// The node did not catch up, or another membership change took too long.
-    #[error("node {node} could not be made a member in time")]
+    #[error("timed out adding node {node} to the control plane")]
     TimedOut { node: NodeId },
     /// The node still has the log of a Raft group that a recovery has replaced, so it can never catch up.
-    #[error("node {node} is of a control plane that was given up: it has to be told to follow this one")]
+    #[error(
+        "node {node} has control plane state from before a recovery: stop its daemon and run `holdfast \
+         recover --follow TICKET` there"
+    )]
     OtherGroup { node: NodeId },
 }
 

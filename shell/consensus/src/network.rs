@@ -63,7 +63,7 @@ pub(crate) enum CallError {
     Codec(#[from] codec::CodecError),
     #[error("the message is too long: {0} bytes")]
     TooLong(usize),
-    #[error("the answer is not one to this question: {0:?}")]
+    #[error("unexpected response: {0:?}")]
     Unexpected(Box<Response>),
 }
 

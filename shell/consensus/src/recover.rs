@@ -111,7 +111,7 @@ impl FromStr for RecoveryTicket {
 
 /// The error for text that is not a valid log position or recovery ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("copy it as the command on the other node printed it")]
+#[error("copy it exactly as `holdfast recover` printed it on the other node")]
 pub struct ParseRecoveryError;
 
 /// Exclusive access to a node's control plane database while its daemon is stopped.

@@ -62,6 +62,6 @@ mod tests {
     #[test]
     fn an_unknown_setting_is_refused_by_name() {
         let error = Backend::choose(Some("aio")).unwrap_err();
-        assert_eq!(error.to_string(), "HOLDFAST_IO is \"aio\"; it is one of auto, uring, threads");
+        assert_eq!(error.to_string(), "HOLDFAST_IO is \"aio\"; it must be one of auto, uring, threads");
     }
 }

@@ -39,7 +39,7 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    let free = free_bytes(folder).map_err(|e| DiskError::os(folder, "ask for its free space", e))?;
+    let free = free_bytes(folder).map_err(|e| DiskError::os(folder, "query its free space", e))?;
     if size > free {
         return Err(DiskError::new(path, DiskErrorKind::NoSpace { need: size, free }));
     }
@@ -48,7 +48,7 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
         .write(true)
         .create_new(true)
         .open(path)
-        .map_err(|e| DiskError::os(path, "make it", e))?;
+        .map_err(|e| DiskError::os(path, "create it", e))?;
     let made = reserve(&file, size, progress)
         .and_then(|()| file.sync_all())
         .and_then(|()| File::open(folder)?.sync_all());
@@ -110,12 +110,12 @@ pub fn prewrite(path: &Path, ranges: &[Range<u64>], progress: &mut dyn FnMut(u64
             ));
         }
     }
-    let meta = disk.file().metadata().map_err(|e| DiskError::os(path, "look at it", e))?;
+    let meta = disk.file().metadata().map_err(|e| DiskError::os(path, "read its metadata", e))?;
     if meta.file_type().is_block_device() {
         return Ok(());
     }
     let folder = path.parent().unwrap_or(Path::new("/"));
-    let free = free_bytes(folder).map_err(|e| DiskError::os(folder, "ask for its free space", e))?;
+    let free = free_bytes(folder).map_err(|e| DiskError::os(folder, "query its free space", e))?;
     let need = ranges
         .iter()
         .map(|r| r.end - r.start)

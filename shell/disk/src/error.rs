@@ -21,33 +21,37 @@ pub struct DiskError {
 #[derive(Debug, Error)]
 pub enum DiskErrorKind {
     /// There is no such file.
-    #[error("does not exist; check the path, or make it first")]
+    #[error("does not exist; check the path, or create it first")]
     Missing,
     /// Another process holds the disk.
-    #[error("is in use by another process (a second daemon, or mounted); stop that one first")]
+    #[error(
+        "is in use by another process, such as a second daemon, or is mounted; check that this is the right \
+         disk"
+    )]
     Busy,
     /// The file system does not support O_DIRECT.
     #[error(
-        "lies on a file system without O_DIRECT (tmpfs, some network file systems); use ext4, xfs or a block device"
+        "is on a file system without O_DIRECT (tmpfs, some network file systems); use ext4, xfs or a block \
+         device"
     )]
     NoDirect,
     #[error("is read-only; make it writable, or use another one")]
     ReadOnly,
     /// This process lacks permission to open the disk.
-    #[error("may not be opened by this user; run as root or give access")]
+    #[error("cannot be opened by this user; run as root or grant access")]
     Permission,
     /// The path is neither a regular file nor a block device.
-    #[error("is neither a regular file nor a block device; name one")]
+    #[error("is neither a regular file nor a block device; check the path")]
     WrongType,
     /// The size is not a positive multiple of the block size.
     #[error("has {size} bytes, which is not a positive multiple of 4096; give it another size")]
     BadSize { size: u64 },
     /// The file already exists.
-    #[error("exists already and is not overwritten; remove it or choose another path")]
+    #[error("already exists and was not overwritten; choose another path")]
     Exists,
     /// The file system has too little free space for the file.
     #[error(
-        "needs {}, but its file system has only {} free; make room there, or give a smaller size",
+        "needs {}, but its file system has only {} free; free some space, or choose a smaller size",
         Size(*.need),
         Size(*.free)
     )]
@@ -69,10 +73,10 @@ pub enum DiskErrorKind {
     #[error("io_uring is refused by the kernel ({0}); set HOLDFAST_IO=threads")]
     NoUring(io::Error),
     /// `HOLDFAST_IO` has an unknown value.
-    #[error("HOLDFAST_IO is {0:?}; it is one of auto, uring, threads")]
+    #[error("HOLDFAST_IO is {0:?}; it must be one of auto, uring, threads")]
     BadSetting(String),
     /// Any other operating system error.
-    #[error("cannot {doing}: {source}; the kernel's log may say more")]
+    #[error("cannot {doing}: {source}; check the kernel log")]
     Os {
         /// The operation that failed.
         doing: &'static str,

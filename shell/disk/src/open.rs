@@ -41,7 +41,7 @@ impl OpenDisk {
     /// the device hangs.
     pub fn open(path: &Path) -> Result<OpenDisk, DiskError> {
         let fail = |kind| DiskError::new(path, kind);
-        let meta = std::fs::metadata(path).map_err(|e| DiskError::os(path, "look at it", e))?;
+        let meta = std::fs::metadata(path).map_err(|e| DiskError::os(path, "read its metadata", e))?;
         let device = meta.file_type().is_block_device();
         if !device && !meta.is_file() {
             return Err(fail(DiskErrorKind::WrongType));

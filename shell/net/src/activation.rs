@@ -33,7 +33,9 @@ impl ActivatedSockets {
             match handed.take_tcp_listener(index) {
                 Ok(Some(listener)) => sockets.push(Socket { name, listener }),
                 Ok(None) => {}
-                Err(error) => tracing::warn!(index, name, %error, "a handed-over descriptor is not used"),
+                Err(error) => {
+                    tracing::warn!(index, name, %error, "ignoring a file descriptor passed by systemd")
+                }
             }
         }
         Self { sockets }
@@ -57,7 +59,7 @@ impl ActivatedSockets {
         match listener.set_nonblocking(true) {
             Ok(()) => Some(listener),
             Err(error) => {
-                tracing::warn!(%address, %error, "a handed-over socket cannot be used");
+                tracing::warn!(%address, %error, "cannot use a socket passed by systemd");
                 None
             }
         }

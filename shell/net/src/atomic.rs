@@ -86,10 +86,10 @@ pub enum CheckedError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Damage {
     /// The JSON envelope around the content, which holds the format version and checksum, is malformed.
-    #[error("damaged (its first or last line is not as written)")]
+    #[error("damaged (invalid first or last line)")]
     Malformed,
     /// A newer version of Holdfast wrote the file.
-    #[error("written in format {0}, which this version does not know")]
+    #[error("written in format {0}, which this version does not support")]
     Version(u32),
     /// The checksum does not match the content.
     #[error("damaged (checksum {found:08x}, its content has {computed:08x})")]

@@ -48,7 +48,7 @@ pub enum PkiError {
     #[error("the public key is not a P-256 point")]
     PublicKey,
     /// `rcgen` could not generate the certificate or key.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Make(#[from] rcgen::Error),
 }
 
@@ -132,9 +132,7 @@ impl Authority {
         let key_path = folder.join("ca.key");
         let key_pem = read_text(&key_path)?;
         Self::from_pem(&pem, &key_pem).map_err(|e| match e {
-            AuthorityPemError::Certificate => {
-                PkiError::Malformed { path, expected: "the certificate of an authority" }
-            }
+            AuthorityPemError::Certificate => PkiError::Malformed { path, expected: "a CA certificate" },
             AuthorityPemError::Key => {
                 PkiError::Malformed { path: key_path, expected: "a private key in PEM" }
             }
@@ -207,7 +205,7 @@ impl Authority {
 /// An error in parsing a CA from PEM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum AuthorityPemError {
-    #[error("not the certificate of an authority")]
+    #[error("not a CA certificate")]
     Certificate,
     #[error("not a private key in PEM")]
     Key,

@@ -27,7 +27,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// The host refused the TCP connection, so the daemon is not running.
-    #[error("node {node} at {address}: nobody listens there")]
+    #[error("node {node} at {address}: connection refused")]
     Refused { node: NodeId, address: SocketAddr },
     /// The attempt timed out. The daemon may or may not be running.
     #[error("node {node} at {address}: no answer in time ({stage})")]
@@ -39,7 +39,7 @@ pub enum ConnectError {
     #[error("node {node} at {address}: {reason}")]
     NotThePeer { node: NodeId, address: SocketAddr, reason: PeerMismatch },
     /// The direct path is broken, and none of the relays that were tried can reach the node.
-    #[error("node {node} at {address}: it is not reached directly, and no other node relays to it")]
+    #[error("node {node} at {address}: unreachable, both directly and through other nodes")]
     NoRelay { node: NodeId, address: SocketAddr },
     /// The peer rejected this node.
     #[error("node {node} at {address} refuses this node: {reason}")]
@@ -61,16 +61,16 @@ pub enum ConnectStage {
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum PeerMismatch {
     /// The peer's certificate was not issued by this cluster.
-    #[error("its certificate is not of this cluster")]
+    #[error("its certificate does not belong to this cluster")]
     OtherCluster,
     /// The peer's certificate names another node of this cluster.
     #[error("its certificate names another node")]
     OtherNode,
     /// The certificate names the intended node, but its key is not the one recorded in the member list.
-    #[error("its key is not that of the node which its certificate names")]
+    #[error("its key does not match the node named in its certificate")]
     OtherKey,
     /// The intended node is not in this node's member list.
-    #[error("it is no member of this cluster")]
+    #[error("it is not a member of this cluster")]
     NotAMember,
     /// The peer's certificate has expired or is not valid yet. A host's clock may be wrong.
     #[error("its certificate has expired or is not valid yet (check the clocks of both hosts)")]
@@ -84,7 +84,7 @@ pub enum PeerMismatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Rejection {
     /// This node's certificate belongs to another cluster.
-    #[error("this node's certificate is of another cluster")]
+    #[error("this node's certificate belongs to another cluster")]
     OtherCluster,
     /// This node's certificate has expired or is not valid yet.
     #[error("this node's certificate has expired or is not valid yet (check the clocks of both hosts)")]
@@ -93,7 +93,7 @@ pub enum Rejection {
     #[error("this node's certificate names another node")]
     OtherNode,
     /// The peer's member list has no entry with this node's ID and key.
-    #[error("this node is no member of the cluster there, or not with its key")]
+    #[error("it does not know this node as a member, or has a different key for it")]
     NotAMember,
     /// The peer uses another protocol version.
     #[error("it speaks version {0} of the protocol")]

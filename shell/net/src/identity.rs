@@ -38,7 +38,7 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// The certificate and the CA belong to different clusters.
-    #[error("{path}: the certificate is of cluster {certificate}, the authority of {authority}")]
+    #[error("{path}: the certificate belongs to cluster {certificate}, but the CA belongs to {authority}")]
     OtherCluster {
         /// The certificate file.
         path: PathBuf,

@@ -119,7 +119,7 @@ async fn accept_loop(
         let (stream, from) = match socket.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept connections of peers");
+                tracing::warn!(%error, "cannot accept connections from peers");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }

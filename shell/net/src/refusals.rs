@@ -13,22 +13,22 @@ pub enum RefusalReason {
     /// The client does not speak TLS or the Holdfast protocol.
     #[error("it does not speak this protocol")]
     NotHoldfast,
-    #[error("it showed no certificate")]
+    #[error("it presented no certificate")]
     NoCertificate,
     /// The certificate belongs to another cluster.
-    #[error("its certificate is of another cluster")]
+    #[error("its certificate belongs to another cluster")]
     OtherCluster,
     /// The certificate has expired or is not valid yet.
     #[error("its certificate has expired or is not valid yet")]
     Expired,
     /// The certificate and the hello name different nodes.
-    #[error("its certificate names another node than it says it is")]
+    #[error("its certificate does not match the node that it claims to be")]
     OtherNode,
     /// The certificate belongs to this cluster, but its node was removed or never admitted.
-    #[error("it is no member of this cluster")]
+    #[error("it is not a member of this cluster")]
     NotAMember,
     /// The certificate names a member, but its key is not the one recorded in the member list.
-    #[error("its key is not that of the node which its certificate names")]
+    #[error("its key does not match the node named in its certificate")]
     OtherKey,
     /// Another version of the protocol.
     #[error("it speaks another version of the protocol")]
@@ -43,10 +43,10 @@ pub enum RefusalReason {
     #[error("the initiator did not prove that it has the CHAP secret")]
     ChapFailed,
     /// An initiator from another host, while no CHAP secret is set.
-    #[error("initiators of other hosts need CHAP, and no secret is set")]
+    #[error("initiators on other hosts need CHAP, and no secret is set")]
     ChapNotSet,
     /// This node has reached its limit of initiator connections.
-    #[error("as many initiators are connected as this node has files for")]
+    #[error("too many initiators are connected for this node's open file limit")]
     TooMany,
 }
 

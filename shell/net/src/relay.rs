@@ -74,7 +74,7 @@ pub async fn dial(
     }
     let Ok(mut dialled) = dial_relayed(identity, to, address, purpose).await else { return Err(error) };
     dialled.route.is_detour = true;
-    tracing::warn!(node = to.0, %purpose, %error, "nothing gets there directly: it makes a detour");
+    tracing::warn!(node = to.0, %purpose, %error, "the direct path is failing; relaying through another node");
     Ok(dialled)
 }
 

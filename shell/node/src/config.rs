@@ -203,7 +203,7 @@ impl DataDir {
             Err(e) => return Err(ConfigError::Checked(e)),
         };
         if let Some(damage) = checked.fell_back {
-            tracing::warn!(path = %path.display(), %damage, "the file is unusable; the one before it is used");
+            tracing::warn!(path = %path.display(), %damage, "the file is unusable; using its previous version");
         }
         let value = serde_json::from_str(&checked.content);
         value.map(Some).map_err(|source| ConfigError::Content { path: path.into(), source })
@@ -227,10 +227,12 @@ pub struct DirLock {
 #[derive(Debug, Error)]
 pub enum ConfigError {
     /// The configuration file does not exist.
-    #[error("{dir} is not the data folder of a node; make one with `holdfast init` or `holdfast join`")]
+    #[error(
+        "{dir} is not the data directory of a node; set up this host with `holdfast init` or `holdfast join`"
+    )]
     NotSetUp { dir: PathBuf },
     /// Another daemon has locked the directory.
-    #[error("{dir} is in use by another daemon; stop that one first")]
+    #[error("{dir} is in use by a running daemon; stop that daemon first")]
     InUse { dir: PathBuf },
     /// The configuration contains an error.
     #[error("{path}, line {line}: {reason}")]
@@ -418,7 +420,7 @@ macro_rules! hex_serde {
                 let text = String::deserialize(d)?;
                 let bytes: Option<[u8; 16]> = from_hex(&text).and_then(|b| b.try_into().ok());
                 let bytes =
-                    bytes.ok_or_else(|| serde::de::Error::custom("not an id of 32 hexadecimal digits"))?;
+                    bytes.ok_or_else(|| serde::de::Error::custom("not an ID of 32 hexadecimal digits"))?;
                 Ok($type(u128::from_be_bytes(bytes)))
             }
         }

@@ -39,25 +39,25 @@ pub enum RecoverError {
     #[error(transparent)]
     Events(#[from] EventLogError),
     /// This node has no Raft log to recover from.
-    #[error("this node was never let into its cluster's control plane: recover on another one")]
+    #[error("this node has no control plane log: run the recovery on another node")]
     NeverJoined,
     /// No node has the given name or ID.
     #[error("there is no node {0:?} in this cluster; `holdfast recover` lists them")]
     NoSuchNode(String),
     /// The operator named a node twice, or named this node.
-    #[error("node {0} is named twice, or is this node, which is the one that goes on")]
+    #[error("node {0} is named twice, or is this node; name each of the other nodes once")]
     NamedTwice(NodeId),
     /// Some nodes were declared neither lost nor surviving.
     #[error(
-        "nothing is said of node {nodes}: each is either --lost, or --survivor NODE=POSITION with what \
-         `holdfast recover` says there"
+        "node {nodes} must be named too: use --lost, or --survivor NODE=POSITION with the position that \
+         `holdfast recover` prints on that node"
     )]
     Unaccounted {
         /// Comma-separated node IDs.
         nodes: String,
     },
     /// A majority of voters survives, so no recovery is needed.
-    #[error("{left} of {of} voters are left, a majority: start their daemons, and control goes on by itself")]
+    #[error("{left} of {of} voters survive, which is a majority: start their daemons; no recovery is needed")]
     MajorityLives {
         /// Number of surviving voters.
         left: usize,
@@ -66,7 +66,8 @@ pub enum RecoverError {
     },
     /// Another surviving node has a longer Raft log, so the recovery must run on that node.
     #[error(
-        "the log of node {node} goes further ({theirs}, here {ours}): recover there, and let this node follow"
+        "node {node} has a newer log (position {theirs}; this node has {ours}): run the recovery there, then \
+         `holdfast recover --follow TICKET` here"
     )]
     KnowsMore {
         node: NodeId,
@@ -77,8 +78,9 @@ pub enum RecoverError {
     },
     /// Acknowledged writes may exist only on the lost nodes, and the operator has not accepted their loss.
     #[error(
-        "acknowledged writes may be on the lost nodes only: {}; if one of their disks can be put into a host that \
-         runs as that node, do that instead; to go on with what is left, add --accept-loss",
+        "acknowledged writes may exist only on the lost nodes: {}; if possible, move a lost node's disks and \
+         data directory to another host and start it there; to continue with the remaining data, add \
+         --accept-loss",
         describe_losses(losses)
     )]
     WouldLose {
@@ -86,16 +88,17 @@ pub enum RecoverError {
         losses: Vec<Loss>,
     },
     /// The ticket given to `holdfast recover --follow` was issued by this node itself.
-    #[error("this ticket was printed on this node: it is for the others")]
+    #[error("this ticket was issued by this node: use it on the other nodes")]
     OwnTicket,
     /// This node already belongs to the new Raft group that the recovery ticket names.
-    #[error("this node follows already: start its daemon")]
+    #[error("this node already follows the recovered control plane: start its daemon")]
     FollowsAlready,
     /// This node's Raft log is longer than the log from which the control plane was recovered. Joining the
     /// new group would discard the extra entries.
     #[error(
-        "the log of this node goes further ({ours}) than that of node {node}, which was recovered ({theirs}): if this \
-         node was left then, recover here instead; to give up what it alone knows, add --discard"
+        "this node has a newer log (position {ours}) than node {node} had when it was recovered ({theirs}): \
+         add --discard to drop the newer control plane changes and rejoin; do not start another recovery \
+         here, because that would create a second control plane"
     )]
     WouldForget {
         /// The node on which `holdfast recover` formed the new Raft group.
@@ -123,10 +126,12 @@ impl RecoverError {
 
 fn describe_losses(losses: &[Loss]) -> String {
     let one = |l: &Loss| match (l.in_doubt, l.gone) {
-        (doubt, 0) => format!("volume {} in {doubt} of its {} segments", l.volume, l.segments),
-        (0, gone) => format!("volume {} without any copy of {gone} of its {} segments", l.volume, l.segments),
+        (doubt, 0) => format!("volume {} ({doubt} of {} segments in doubt)", l.volume, l.segments),
+        (0, gone) => {
+            format!("volume {} ({gone} of {} segments without an in-sync copy)", l.volume, l.segments)
+        }
         (doubt, gone) => format!(
-            "volume {} in {doubt} of its {} segments and without any copy of {gone}",
+            "volume {} ({doubt} of {} segments in doubt, {gone} without an in-sync copy)",
             l.volume, l.segments
         ),
     };
@@ -257,13 +262,13 @@ impl StoppedNode {
             [] => String::new(),
             losses => format!("; accepted that acknowledged writes may be lost: {}", describe_losses(losses)),
         };
-        events.recovery(format!("control is made anew of this node{without}{accepted}"));
+        events.recovery(format!("recovering the control plane from this node{without}{accepted}"));
         let mut drawn = [0; 4];
         pin::random(&mut drawn);
         let recovered = self.control.recover(&lost, u32::from_le_bytes(drawn))?;
         let (ticket, kept) = recovered.ok_or(RecoverError::NeverJoined)?;
         events.recovery(format!(
-            "control is this node alone; others follow with `holdfast recover --follow {ticket}`"
+            "this node is now the only voter; other nodes rejoin with `holdfast recover --follow {ticket}`"
         ));
         Ok(Recovered { ticket, kept })
     }
@@ -281,7 +286,10 @@ impl StoppedNode {
             return Err(RecoverError::WouldForget { node: ticket.node, theirs: ticket.position, ours });
         }
         let events = Events::new(EventLog::open(&self.dir.events(), self.node.0)?);
-        events.recovery(format!("control follows node {}, ticket {ticket}", ticket.node));
+        events.recovery(format!(
+            "rejoining the control plane recovered on node {}, ticket {ticket}",
+            ticket.node
+        ));
         Ok(self.control.follow(ticket)?)
     }
 }

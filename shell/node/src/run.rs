@@ -65,7 +65,7 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
     let accepted = match Authority::load(&dir.identity()) {
         Ok(authority) => accepted.with_sessions(authority.secret_for("sessions of the web console")),
         Err(error) => {
-            tracing::warn!(%error, "sessions of the web console that others began are not taken");
+            tracing::warn!(%error, "cannot accept web console sessions that were started on other nodes");
             accepted
         }
     };
@@ -79,7 +79,11 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
     }
     front_ends.push(vms_portal(&dir.vm_disks())?);
     for left in activated.left_over() {
-        tracing::warn!(left, "a socket that was handed over belongs to no address of the configuration");
+        tracing::warn!(
+            left,
+            "a socket passed by systemd is not served: make ListenStream= in holdfast.socket match [listen] \
+             in holdfast.toml"
+        );
     }
     let refusals = Refusals::default();
     let listener = Listener::bind(config.node_address(), &identity, &refusals).await?;
@@ -93,7 +97,7 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
     };
     let initiators_most = files::raise_limit();
     let (backend, why) = Backend::from_env()?;
-    tracing::info!(why, "disk input and output");
+    tracing::info!(why, "disk I/O backend");
     let data_options = DataOptions {
         engine: engine.clone(),
         identity: identity.clone(),
@@ -160,8 +164,8 @@ async fn start_control(dir: &DataDir, node: NodeId, caller: &RpcClient) -> anyho
         // The only node of the cluster has lost its Raft state. Fail instead of waiting forever, because no
         // other node can readmit it.
         anyhow::bail!(
-            "control's database in {} is gone or empty, and this is the only node of its cluster: put back control.redb \
-             from a backup of this host",
+            "the control plane database in {} is missing or empty, and this is the only node of its cluster: \
+             restore control.redb from a backup of this host",
             dir.control().display()
         );
     }
@@ -176,13 +180,20 @@ fn portal(
     name: &str,
     address: SocketAddr,
 ) -> anyhow::Result<Portal> {
-    let listener = activated.listen(name, address).with_context(|| format!("cannot listen on {address}"))?;
+    let listener = activated.listen(name, address).with_context(|| {
+        if activated.left_over().is_empty() {
+            return format!("cannot listen on {address}");
+        }
+        format!(
+            "cannot listen on {address} (holdfast.socket must list this address; see `holdfast config explain`)"
+        )
+    })?;
     let listener = listener.into_std()?;
     let (socket, this_host_only) = (listener.local_addr()?, address.ip().is_loopback());
     if this_host_only && !socket.ip().is_loopback() {
         tracing::warn!(
-            %socket, "the socket that was handed over for {name} can be reached from other hosts, which [listen] in \
-             holdfast.toml does not have: their connections are closed"
+            %socket, "the {name} socket passed by systemd is reachable from other hosts, but [listen] in \
+                 holdfast.toml allows only this host: their connections will be closed"
         );
     }
     Ok(Portal { kind, listener: PortalSocket::Tcp(listener), this_host_only })

@@ -73,7 +73,7 @@ pub struct Joined {
 #[derive(Debug, Error)]
 pub enum SetupError {
     /// A name is invalid.
-    #[error("{what} name {name:?} is not 1 to {MAX_NAME} of a-z, 0-9 and inner hyphens; choose another")]
+    #[error("{what} name {name:?} must be 1 to {MAX_NAME} characters: a-z, 0-9 and inner hyphens")]
     Name {
         /// The kind of object: "node" or "cluster".
         what: &'static str,
@@ -81,12 +81,13 @@ pub enum SetupError {
         name: String,
     },
     /// The address is unspecified or multicast, so other nodes cannot reach it.
-    #[error(
-        "address {address} is not one at which other nodes can reach this one; name an address of this host"
-    )]
+    #[error("address {address} cannot be reached by other nodes; use an address of this host")]
     Address { address: IpAddr },
     /// The data directory already belongs to a node.
-    #[error("{dir} is the data folder of a node already; choose another with --dir")]
+    #[error(
+        "{dir} is already the data directory of a node; start its daemon to use that node, or, if the node \
+         was removed from its cluster, stop its daemon, rename the directory and retry"
+    )]
     InUse { dir: PathBuf },
     /// A disk cannot be used.
     #[error(transparent)]
@@ -95,12 +96,12 @@ pub enum SetupError {
     #[error(transparent)]
     Refused(ApiError),
     /// The cluster's response is invalid.
-    #[error("the cluster's answer is not usable: {0}; command and daemon may be of different versions")]
+    #[error("invalid response from the cluster: {0}; check that all hosts have the same Holdfast version")]
     BadResponse(BadJoinResponse),
     /// The cluster uses a newer format than this version supports.
     #[error(
-        "the hosts of this cluster run a later version of Holdfast, and agreed on what this one does not know; install theirs \
-         here and join again with the same token"
+        "this cluster requires a later version of Holdfast; install the cluster's version here and join again \
+         with the same token"
     )]
     VersionTooOld,
     /// Certificates could not be made or stored.
@@ -124,7 +125,7 @@ pub enum BadJoinResponse {
     #[error("{0}")]
     Authority(AuthorityPemError),
     /// The certificate authority does not match the fingerprint in the join token.
-    #[error("its authority is not the one of the token")]
+    #[error("its certificate authority does not match the token")]
     OtherAuthority,
     /// The named field is malformed.
     #[error("field {0} is garbled")]

@@ -29,13 +29,13 @@ const SYNC_DELIMITER: u8 = 0xff;
 #[derive(Debug, Error)]
 pub enum AgentError {
     /// No agent is listening.
-    #[error("the guest has no agent that listens: install qemu-guest-agent in it")]
+    #[error("no guest agent is running: install and start qemu-guest-agent in the guest")]
     None,
     /// The agent returned an error.
-    #[error("the guest's agent refused: {0}")]
+    #[error("the guest agent refused: {0}")]
     Refused(String),
     /// The agent sent no valid response.
-    #[error("the guest's agent gives no answer: {0}")]
+    #[error("the guest agent did not answer: {0}")]
     Silent(#[from] io::Error),
     /// QEMU could not report whether an agent is listening.
     #[error(transparent)]
@@ -91,7 +91,7 @@ impl Process {
     pub(crate) async fn shut_down_by_agent(&self) {
         let mode = json!({ "mode": "powerdown" });
         if let Err(AgentError::Refused(error)) = self.ask_agent("guest-shutdown", mode, QUERY_TIMEOUT).await {
-            tracing::warn!(vm = self.launch().name, error, "a guest's agent does not shut it down");
+            tracing::warn!(vm = self.launch().name, error, "guest agent shutdown failed");
         }
     }
 

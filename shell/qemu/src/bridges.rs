@@ -91,7 +91,10 @@ fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<Stri
         return refused(format!("there is no device {}", uplink.device));
     };
     if let Some(other) = own.filter(|link| !link.alias.is_empty() && link.alias != owner) {
-        return refused(format!("device {} belongs to somebody else", other.name));
+        return refused(format!(
+            "device {} already exists and is managed by another program or node",
+            other.name
+        ));
     }
     let port = match uplink.vlan {
         None => uplink.device.clone(),

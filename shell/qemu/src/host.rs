@@ -64,7 +64,7 @@ impl Hypervisor {
         match self.qemu {
             None => Some(format!("{PROGRAM} is not installed: apt-get install qemu-system-x86")),
             Some(version) if version < MIN_VERSION => Some(format!(
-                "QEMU {version} is too old: {}.{} is the oldest that will do",
+                "QEMU {version} is too old: {}.{} or later is required",
                 MIN_VERSION.major, MIN_VERSION.minor
             )),
             Some(_) => None,
@@ -122,7 +122,7 @@ mod tests {
         assert!(host(None).unavailable_reason().unwrap().ends_with("apt-get install qemu-system-x86"));
         assert_eq!(
             host(old).unavailable_reason().unwrap(),
-            "QEMU 6.2.0 is too old: 7.1 is the oldest that will do"
+            "QEMU 6.2.0 is too old: 7.1 or later is required"
         );
         assert_eq!(host(version("QEMU emulator version 10.0")).unavailable_reason(), None);
         assert_eq!(version("command not found"), None);

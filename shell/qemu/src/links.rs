@@ -79,13 +79,13 @@ pub(crate) async fn all() -> io::Result<Vec<Link>> {
 /// Runs `ip` and returns its stdout. On failure the error contains its stderr.
 pub(crate) async fn run(arguments: &[&str]) -> io::Result<Vec<u8>> {
     let output = Command::new(PROGRAM).args(arguments).kill_on_drop(true).output().await;
-    let output = output.map_err(|e| io::Error::new(e.kind(), format!("{PROGRAM} does not run: {e}")))?;
+    let output = output.map_err(|e| io::Error::new(e.kind(), format!("cannot run {PROGRAM}: {e}")))?;
     if output.status.success() {
         return Ok(output.stdout);
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let said = said.trim().trim_start_matches("RTNETLINK answers: ").trim_start_matches("Error: ");
-    Err(io::Error::other(format!("`{PROGRAM} {}` says: {}", arguments.join(" "), said.replace('\n', "; "))))
+    Err(io::Error::other(format!("`{PROGRAM} {}` failed: {}", arguments.join(" "), said.replace('\n', "; "))))
 }
 
 /// Disables IPv6 on `device`. Otherwise the host would get an automatic address there that guests could

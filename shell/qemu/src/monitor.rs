@@ -25,7 +25,7 @@ pub enum CommandError {
     Refused(#[from] QmpRefusal),
     /// The process exited or the connection broke before a response arrived. The command may have been
     /// executed.
-    #[error("QEMU gave no answer to {command}: it may have done it or not")]
+    #[error("QEMU did not answer {command}: the outcome is unknown")]
     Unanswered { command: String },
     /// I/O failed on a file or socket that belongs to the command.
     #[error("QEMU's answer cannot be read: {0}")]

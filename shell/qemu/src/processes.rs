@@ -27,16 +27,16 @@ const LOGS_KEPT: usize = 32;
 #[derive(Debug, Error)]
 pub enum StartError {
     /// This host cannot run VMs.
-    #[error("no machine can run on this host: {0}")]
+    #[error("this host cannot run VMs: {0}")]
     HypervisorUnavailable(String),
     /// An earlier start used the same process ID.
-    #[error("process {0} was started before: a start needs a number that no other had")]
+    #[error("process {0} was started before: each start needs a new process number")]
     DuplicateId(u64),
     /// The guest cannot be connected to a network.
-    #[error("its network: {0}")]
+    #[error("cannot set up its network: {0}")]
     Network(io::Error),
     /// QEMU exited during startup, or systemd refused to start it.
-    #[error("QEMU does not start: {0}")]
+    #[error("QEMU failed to start: {0}")]
     Ended(String),
     #[error("a process cannot be started: {0}")]
     Io(#[from] io::Error),
@@ -141,7 +141,7 @@ impl Processes {
                 }
                 Ok(None) => {}
                 // An unreadable directory must not hide the other processes.
-                Err(e) => tracing::error!(process = number, error = %e, "what runs in a folder is not known"),
+                Err(e) => tracing::error!(process = number, error = %e, "cannot identify a VM process"),
             }
         }
         let all_settled = async {
@@ -205,7 +205,7 @@ fn find(path: &Path) -> io::Result<Option<Arc<Process>>> {
     }
     let ending = folder.exit_reason()?.unwrap_or_else(|| {
         let words = folder.last_error().map(|w| format!(": {w}")).unwrap_or_default();
-        ExitReason::Crashed { how: format!("ended while nobody watched{words}") }
+        ExitReason::Crashed { how: format!("exit status unknown{words}") }
     });
     Ok(Some(Process::exited(launch, folder, ending)))
 }

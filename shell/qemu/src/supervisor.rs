@@ -53,7 +53,7 @@ impl Supervisor {
                 },
                 _ = logs.tick() => {
                     let folder = Arc::clone(&self.folder);
-                    blocking("a log cannot be emptied", move || folder.trim_logs()).await;
+                    blocking("cannot truncate a log", move || folder.trim_logs()).await;
                     if let Some(variables) = &mut self.variables {
                         let life = self.life.borrow().clone();
                         variables.save_if_changed(&self.folder, &life).await;
@@ -107,7 +107,7 @@ impl Supervisor {
         }
         let status = self.system.status();
         let how = [status, self.folder.last_error()].into_iter().flatten().collect::<Vec<_>>().join(": ");
-        let how = if how.is_empty() { "ended while nobody watched" } else { &how };
+        let how = if how.is_empty() { "exit status unknown" } else { &how };
         let life = life.after(&if is_host_shutting_down().await {
             ProcessInput::GoneWithHost
         } else {
@@ -115,7 +115,7 @@ impl Supervisor {
         });
         if let Some(ending) = life.exit_reason().cloned() {
             let folder = Arc::clone(&self.folder);
-            blocking("how a process ended cannot be kept", move || folder.save_exit_reason(&ending)).await;
+            blocking("cannot record the exit reason", move || folder.save_exit_reason(&ending)).await;
         }
         if let Some(variables) = self.variables.take() {
             variables.save_on_exit(&self.folder).await;

@@ -57,7 +57,7 @@ impl SystemProcess {
         if let Err(e) = self.descriptor.readable().await {
             // Waiting on the pidfd fails only while the Tokio runtime is shutting down. Never return then,
             // because the process may still be running.
-            tracing::debug!(error = %e, "a process is not watched any longer");
+            tracing::debug!(error = %e, "cannot monitor a process any longer");
             std::future::pending::<()>().await;
         }
     }

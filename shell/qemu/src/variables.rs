@@ -126,7 +126,7 @@ impl VariableSaver {
 
 fn warn_on_error(folder: &ProcessDir, kept: io::Result<()>) -> bool {
     kept.inspect_err(|error| {
-        tracing::warn!(folder = %folder.path().display(), %error, "the variables of a UEFI are not kept yet");
+        tracing::warn!(folder = %folder.path().display(), %error, "cannot save UEFI variables yet");
     })
     .is_ok()
 }

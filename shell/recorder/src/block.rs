@@ -125,9 +125,16 @@ mod tests {
 
     #[test]
     fn a_block_is_as_the_document_draws_it() {
-        let vitals =
-            Vitals { boot: 1, up_ms: 2, began_ms: 3, next_message: 4, load: 5, busy: 6, ..Vitals::default() };
-        let record = Record { at_ms: 7, what: RecordData::Vitals(vitals) };
+        let vitals = Vitals {
+            boot: 1,
+            up_ms: 2,
+            started_ms: 3,
+            next_message: 4,
+            load: 5,
+            busy: 6,
+            ..Vitals::default()
+        };
+        let record = Record { at_ms: 7, data: RecordData::Vitals(vitals) };
         let bytes = postcard::to_allocvec(&record).expect("it has a form");
         assert_eq!(bytes, [7, 0, 1, 2, 3, 4, 5, 6, 0, 0, 0, 0, 0, 0, 0, 0]);
         let mut block = Block::new(0x0102);

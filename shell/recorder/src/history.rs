@@ -25,11 +25,11 @@ const MAX_FACTS: usize = 500;
 /// and kernel warnings. The records must be in write order.
 pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> RecorderHistory {
     let mut history = History::default();
-    for Record { at_ms, what } in records {
+    for Record { at_ms, data } in records {
         // Use disk and kernel records only near `around_ms`. Process all vitals, peer and link records,
         // because they track states that may have begun much earlier.
         let is_near = at_ms.abs_diff(around_ms) <= WINDOW_MS;
-        match what {
+        match data {
             RecordData::Vitals(vitals) => history.add_vitals(at_ms, vitals),
             RecordData::Peers(peers) => peers.into_iter().for_each(|peer| history.add_peer(at_ms, peer)),
             RecordData::Link(link) => history.link(at_ms, link, is_near),
@@ -69,7 +69,7 @@ fn push<T>(facts: &mut Vec<T>, fact: T) {
 impl History {
     fn add_vitals(&mut self, at_ms: u64, now: Vitals) {
         let before = std::mem::replace(&mut self.last, now);
-        let goes_on = (now.boot, now.began_ms) == (before.boot, before.began_ms)
+        let goes_on = (now.boot, now.started_ms) == (before.boot, before.started_ms)
             && (now.up_ms.saturating_sub(before.up_ms) <= GAP_MS || now.lost > before.lost);
         match self.recorded.stretches.last_mut().filter(|_| goes_on) {
             Some(stretch) => (stretch.to_ms, stretch.memory_free_mib) = (at_ms, now.memory_free_mib),
@@ -77,7 +77,7 @@ impl History {
                 &mut self.recorded.stretches,
                 RecordedPeriod {
                     boot: now.boot,
-                    began_ms: now.began_ms,
+                    started_ms: now.started_ms,
                     from_ms: at_ms,
                     to_ms: at_ms,
                     memory_free_mib: now.memory_free_mib,
@@ -132,9 +132,9 @@ mod tests {
     const NOON: u64 = 1_800_000_000_000;
 
     /// Returns a vitals record for second `at`, with the given boot ID and daemon start time.
-    fn second(at: u64, boot: u32, began_ms: u64) -> Record {
-        let vitals = Vitals { boot, began_ms, up_ms: at * 1000, memory_free_mib: 100, ..Vitals::default() };
-        Record { at_ms: NOON + at * 1000, what: RecordData::Vitals(vitals) }
+    fn second(at: u64, boot: u32, started_ms: u64) -> Record {
+        let vitals = Vitals { boot, started_ms, up_ms: at * 1000, memory_free_mib: 100, ..Vitals::default() };
+        Record { at_ms: NOON + at * 1000, data: RecordData::Vitals(vitals) }
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
             let link = Link { name: "eth0".into(), up: at < 9, ..Link::default() };
             let notes =
                 [RecordData::Peers(vec![peer]), RecordData::Disks(vec![disk]), RecordData::Link(link)];
-            records.extend(notes.map(|what| Record { at_ms, what }));
+            records.extend(notes.map(|data| Record { at_ms, data }));
         }
         let told = history(records.into_iter(), NOON);
         let silence = Silence { node: 2, since_ms: NOON + 5_000, until_ms: Some(NOON + 12_000) };

@@ -8,7 +8,7 @@ use std::ops::AddAssign;
 pub struct Record {
     /// The host's wall-clock time, in milliseconds since 1970.
     pub at_ms: u64,
-    pub what: RecordData,
+    pub data: RecordData,
 }
 
 /// The payload of a record.
@@ -53,7 +53,7 @@ pub struct Vitals {
     /// that the wall clock was changed.
     pub up_ms: u64,
     /// Value of `up_ms` when the daemon started. A change within one boot means that the daemon restarted.
-    pub began_ms: u64,
+    pub started_ms: u64,
     /// Sequence number of the next kernel message to read. A restarted daemon resumes reading there.
     pub next_message: u64,
     /// The load average of the last minute, in hundredths.

@@ -106,9 +106,11 @@ fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64
         };
         let is_wrong = written.is_err();
         match written {
-            Ok(()) if is_told => tracing::info!(path = %path.display(), "the flight recorder writes again"),
+            Ok(()) if is_told => {
+                tracing::info!(path = %path.display(), "the flight recorder has resumed writing")
+            }
             Err(error) if !is_told => {
-                tracing::warn!(path = %path.display(), error, "the flight recorder cannot write; this node goes on without");
+                tracing::warn!(path = %path.display(), error, "the flight recorder cannot write; continuing without it");
             }
             _ => {}
         }
@@ -137,13 +139,13 @@ impl RingFile {
             newest = newest.into_iter().chain(Block::newest(&piece)).max_by_key(Block::write_order);
             piece.clear();
         }
-        let seconds = newest.iter().flat_map(Block::records).filter_map(|record| match record.what {
+        let seconds = newest.iter().flat_map(Block::records).filter_map(|record| match record.data {
             RecordData::Vitals(vitals) => Some((record.at_ms, vitals)),
             _ => None,
         });
         let last = seconds.last();
         let Some((ring, first)) = Ring::open(length, newest.as_ref()) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "it is too short; delete it"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too short; delete it"));
         };
         let mut opened = Self { file, ring };
         opened.write(first.as_slice())?;
@@ -155,7 +157,7 @@ impl RingFile {
             // Record the previous boot's kernel panic. Use the timestamp of that boot's last sample, because
             // the panic happened right after it.
             let message = KernelMessage { sequence: vitals.next_message, level: 0, text };
-            opened.append(&[Record { at_ms, what: RecordData::Kernel(message) }])?;
+            opened.append(&[Record { at_ms, data: RecordData::Kernel(message) }])?;
         }
         Ok((opened, 0))
     }
@@ -179,7 +181,7 @@ fn allocate(file: &File) -> io::Result<()> {
     let bytes = RING_BYTES.min(room.f_bavail * room.f_frsize / FREE_SPACE_DIVISOR) / BLOCK_BYTES as u64
         * BLOCK_BYTES as u64;
     if bytes < MIN_RING_BYTES {
-        return Err(io::Error::new(io::ErrorKind::StorageFull, "there is no room for it"));
+        return Err(io::Error::new(io::ErrorKind::StorageFull, "not enough free space"));
     }
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {
         // Without `fallocate`, fall back to a sparse file. Later writes may then run out of space.

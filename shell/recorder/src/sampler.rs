@@ -33,7 +33,7 @@ pub(crate) struct Sampler<S> {
     kernel: Option<Kernel>,
     /// The kernel's boot ID. This field and the next two are copied into every [`Vitals`] record.
     boot: u32,
-    began_ms: u64,
+    started_ms: u64,
     pub(crate) lost: u32,
     before: Counters,
     /// Time and content of the last record of each interface, by name.
@@ -112,7 +112,7 @@ impl<S: SampleSource> Sampler<S> {
             files: Files { text: String::new(), open: BTreeMap::new() },
             kernel: None,
             boot: boot(),
-            began_ms: now,
+            started_ms: now,
             lost: 0,
             before: Counters::default(),
             links: BTreeMap::new(),
@@ -146,7 +146,7 @@ impl<S: SampleSource> Sampler<S> {
         notes.extend(self.links(up_ms).into_iter().map(RecordData::Link));
         notes.extend(self.source.take_records());
         notes.push(RecordData::Vitals(self.vitals(up_ms)));
-        records.extend(notes.into_iter().map(|what| Record { at_ms, what }));
+        records.extend(notes.into_iter().map(|data| Record { at_ms, data }));
         records
     }
 
@@ -156,9 +156,9 @@ impl<S: SampleSource> Sampler<S> {
         let now_ms = clock_ms(ClockId::Monotonic);
         let note = |(at_us, message)| Record {
             at_ms: at_ms.saturating_sub(now_ms.saturating_sub(at_us / 1000)),
-            what: RecordData::Kernel(message),
+            data: RecordData::Kernel(message),
         };
-        let left_out = (left_out > 0).then_some(Record { at_ms, what: RecordData::KernelLeftOut(left_out) });
+        let left_out = (left_out > 0).then_some(Record { at_ms, data: RecordData::KernelLeftOut(left_out) });
         messages.into_iter().map(note).chain(left_out).collect()
     }
 
@@ -187,7 +187,7 @@ impl<S: SampleSource> Sampler<S> {
         Vitals {
             boot: self.boot,
             up_ms,
-            began_ms: self.began_ms,
+            started_ms: self.started_ms,
             next_message: self.kernel.as_ref().map_or(0, |kernel| kernel.next),
             load,
             busy: share(ticks.saturating_sub(rested), ticks),

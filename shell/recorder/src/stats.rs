@@ -53,10 +53,10 @@ pub struct Sums {
 pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec<Sums> {
     let mut steps = vec![Sums::default(); asked.steps];
     let mut last_minute = 0;
-    for Record { at_ms, what } in records {
+    for Record { at_ms, data } in records {
         // Date a per-minute record by the start of the minute that it covers. Its own timestamp is too late,
         // because it is written after that minute ends.
-        let at_ms = match &what {
+        let at_ms = match &data {
             RecordData::Volumes { minute, .. } | RecordData::Vms { minute, .. } => {
                 if (minute + 1) * MINUTE_MS > asked.noted_ms {
                     continue;
@@ -67,7 +67,7 @@ pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec
         };
         let step = at_ms.checked_sub(asked.from_ms).map(|since| (since / asked.step_ms.max(1)) as usize);
         let Some(step) = step.and_then(|step| steps.get_mut(step)) else { continue };
-        match what {
+        match data {
             RecordData::Vitals(vitals) => step.add_vitals(&vitals),
             RecordData::Disks(disks) => {
                 disks.iter().filter(|disk| disk.is_ours).for_each(|disk| step.disk(disk))
@@ -142,7 +142,7 @@ mod tests {
             (180, RecordData::Volumes { minute: MINUTE + 2, uses: vec![volume(1, 10)] }),
             (900, vitals(1)),
         ];
-        let records = notes.map(|(at, what)| Record { at_ms: MINUTE * 60_000 + at * 1000, what });
+        let records = notes.map(|(at, data)| Record { at_ms: MINUTE * 60_000 + at * 1000, data });
         let asked = StatsRequest {
             from_ms: MINUTE * 60_000,
             step_ms: 60_000,

@@ -32,7 +32,7 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 /// Returns the records in the file and the number of one-second samples among them.
 fn recorded(file: &Path) -> (Vec<Record>, usize) {
     let all: Vec<Record> = records(&std::fs::read(file).unwrap_or_default()).collect();
-    let seconds = all.iter().filter(|record| matches!(record.what, RecordData::Vitals(_))).count();
+    let seconds = all.iter().filter(|record| matches!(record.data, RecordData::Vitals(_))).count();
     (all, seconds)
 }
 
@@ -86,17 +86,17 @@ fn a_host_is_recorded_also_by_the_next_daemon_and_the_file_keeps_its_size() {
     let after = wait_for_samples(&file, 5);
     assert_eq!(after[..before.len()], before, "what was recorded stays");
     assert_eq!(std::fs::metadata(&file).expect("it is there").len(), size);
-    let began = |record: &Record| match &record.what {
-        RecordData::Vitals(vitals) => Some((vitals.boot, vitals.began_ms)),
+    let began = |record: &Record| match &record.data {
+        RecordData::Vitals(vitals) => Some((vitals.boot, vitals.started_ms)),
         _ => None,
     };
     let mut runs: Vec<(u32, u64)> = after.iter().filter_map(began).collect();
     runs.dedup();
     assert_eq!(runs.len(), 2, "two daemons of one boot: {runs:?}");
     assert_eq!(runs[0].0, runs[1].0);
-    let has = |is_it: fn(&RecordData) -> bool| after.iter().any(|record| is_it(&record.what));
+    let has = |is_it: fn(&RecordData) -> bool| after.iter().any(|record| is_it(&record.data));
     assert!(has(|what| matches!(what, RecordData::Peers(peers) if peers[0].node == 2)));
-    let messages = after.iter().filter_map(|record| match &record.what {
+    let messages = after.iter().filter_map(|record| match &record.data {
         RecordData::Kernel(message) => Some(message.sequence),
         _ => None,
     });

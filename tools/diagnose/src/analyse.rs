@@ -194,7 +194,7 @@ impl Builder<'_> {
                 incident_end: incident_end.map(|m| self.format_cluster_time(m)),
                 since: self.window.since.map(|m| self.format_cluster_time(m)),
                 until: self.window.until.map(|m| self.format_cluster_time(m)),
-                unread,
+                unreadable_files: unread,
                 files: self.files.len() as u64,
                 lines: self.files.iter().map(|f| f.lines).sum(),
                 bytes: self.files.iter().map(|f| f.bytes).sum(),
@@ -371,7 +371,7 @@ impl Builder<'_> {
             roots: self.ids(&c.roots),
             chain,
             explains: self.ids(&c.explains),
-            leaves_open: self.ids(&c.unexplained),
+            unexplained: self.ids(&c.unexplained),
             supports: self.ids(&c.supports),
             contradicts: self.ids(&c.contradicts),
             consequence_of: c.consequence_of.clone(),
@@ -390,7 +390,7 @@ impl Builder<'_> {
         out.extend(missing_evidence::for_peers(self.facts, &known));
         out.extend(missing_evidence::for_files(notices));
         let mut seen = BTreeSet::new();
-        out.retain(|m| seen.insert((m.file.to_owned(), m.decides.to_owned())));
+        out.retain(|m| seen.insert((m.file.to_owned(), m.would_show.to_owned())));
         out.truncate(MAX_MISSING);
         out
     }

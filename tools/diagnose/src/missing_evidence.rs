@@ -25,7 +25,7 @@ pub fn for_top_cause(causes: &[Cause], facts: &[Fact]) -> Vec<MissingEvidence> {
     let roots: Vec<String> = first.roots.iter().take(MAX_FACTS).map(|i| facts[*i].id.clone()).collect();
     let of = |(file, how): &(String, String)| MissingEvidence {
         file: Localised::new(file, &[]),
-        decides: Localised::new("confirms or refutes {cause}", &[("cause", &first.id)]),
+        would_show: Localised::new("confirms or refutes {cause}", &[("cause", &first.id)]),
         how: Localised::new(how, &[]),
         facts: roots.clone(),
     };
@@ -78,7 +78,7 @@ pub fn for_unexplained(
         let mut decides = put(&family.decides);
         decides.en += &format!(" ({})", ids.join(" "));
         decides.zh += &format!(" ({})", ids.join(" "));
-        MissingEvidence { file: put(&family.file), decides, how: put(&family.how), facts: ids }
+        MissingEvidence { file: put(&family.file), would_show: decides, how: put(&family.how), facts: ids }
     };
     groups.into_iter().map(of).collect()
 }
@@ -147,7 +147,7 @@ pub fn for_boots(boots: &[Boot], shown: impl Fn(&str, i64) -> String) -> Vec<Mis
             "the logs of {host} before its boot at {time}",
             &[("host", &boot.host), ("time", &shown(&boot.host, boot.at))],
         ),
-        decides: Localised::new("whether that boot followed an orderly shutdown", &[]),
+        would_show: Localised::new("whether that boot followed an orderly shutdown", &[]),
         how: Localised::new("the rotated files (.1, .2.gz), `last -x`, `journalctl -b -1`", &[]),
         facts: Vec::new(),
     };
@@ -172,7 +172,7 @@ pub fn for_peers(facts: &[Fact], known: &BTreeSet<&str>) -> Vec<MissingEvidence>
         facts.truncate(MAX_FACTS);
         MissingEvidence {
             file: Localised::new("the logs of {host}", &[("host", &peer)]),
-            decides: Localised::new("what that host saw at the same time", &[]),
+            would_show: Localised::new("what that host saw at the same time", &[]),
             how: Localised::new("`holdfast collect` on that host", &[]),
             facts,
         }
@@ -184,7 +184,7 @@ pub fn for_peers(facts: &[Fact], known: &BTreeSet<&str>) -> Vec<MissingEvidence>
 pub fn for_files(notices: &[Notice]) -> Vec<MissingEvidence> {
     let of = |n: &Notice| MissingEvidence {
         file: Localised::both(n.path.clone(), n.path.clone()),
-        decides: Localised::new("what it holds", &[]),
+        would_show: Localised::new("what it holds", &[]),
         how: Localised::both(n.detail.clone(), n.detail.clone()),
         facts: Vec::new(),
     };

@@ -51,7 +51,7 @@ pub struct Summary {
     /// End of the requested time window.
     pub until: Option<String>,
     /// Number of potentially relevant files that could not be read completely. `notices` lists them.
-    pub unread: u64,
+    pub unreadable_files: u64,
     /// Files read.
     pub files: u64,
     /// Lines read.
@@ -165,7 +165,7 @@ pub struct CauseOut {
     /// IDs of the impacts that this cause explains.
     pub explains: Vec<String>,
     /// IDs of the impacts that this cause does not explain.
-    pub leaves_open: Vec<String>,
+    pub unexplained: Vec<String>,
     /// IDs of the facts that support this cause.
     pub supports: Vec<String>,
     /// IDs of the facts that contradict this cause.
@@ -207,7 +207,7 @@ pub struct MissingEvidence {
     /// Name or description of the file.
     pub file: Localised,
     /// The question that the file would answer.
-    pub decides: Localised,
+    pub would_show: Localised,
     /// Instructions for obtaining the file.
     pub how: Localised,
     /// IDs of the facts that the file would explain.

@@ -138,7 +138,7 @@ impl Disk {
             }
             Disk::Rm { name, volume, delete, yes } => {
                 if delete {
-                    let what = format!("This deletes volume {volume} and what it holds.");
+                    let what = format!("This deletes volume {volume} and all its data.");
                     crate::volume::require_confirmation(yes, &volume, &what)?;
                 }
                 context.call(|c| async move { c.remove_vm_disk(&name, &volume, delete).await })?

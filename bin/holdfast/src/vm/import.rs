@@ -52,7 +52,7 @@ impl Import {
         task::follow(&client, making.id, json).await?;
         if !json {
             for what in left_out {
-                output::line(&format!("Not taken over: {what}."))?;
+                output::line(&format!("Not imported: {what}."))?;
             }
         }
         print_state(&client.vm(&request.name).await?, json)
@@ -65,11 +65,11 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
     let document = Document::parse(text).map_err(|e| e.to_string())?;
     let domain = document.root_element();
     if !domain.has_tag_name("domain") {
-        return Err("this is no virtual machine of libvirt's: `virsh dumpxml NAME` prints one".into());
+        return Err("not a libvirt domain definition; `virsh dumpxml NAME` prints one".into());
     }
     let kind = domain.attribute("type").unwrap_or_default();
     if !["kvm", "qemu"].contains(&kind) {
-        return Err(format!("a machine of type {kind:?} cannot run here, only kvm and qemu"));
+        return Err(format!("a VM of type {kind:?} cannot run here, only kvm and qemu"));
     }
     let devices = child(domain, "devices").ok_or("it has no devices")?;
     let (disks, mut left_out) = disks(devices)?;
@@ -82,7 +82,7 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
         interfaces.push(CreateInterface { network, mac, model });
     }
     for (device, what) in
-        [("hostdev", "a device of the host"), ("tpm", "its TPM"), ("filesystem", "a folder of the host")]
+        [("hostdev", "a host device"), ("tpm", "its TPM"), ("filesystem", "a shared directory")]
     {
         left_out.extend(children(devices, device).map(|_| what.to_owned()));
     }
@@ -91,7 +91,7 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
     let uefi = os.and_then(|os| os.attribute("firmware")) == Some("efi")
         || loader.and_then(|loader| loader.attribute("type")) == Some("pflash");
     if uefi {
-        left_out.push("the variables of its UEFI: it looks for a system on its disks".into());
+        left_out.push("its UEFI variables; the firmware searches the disks for a boot loader".into());
     }
     let number = |name| child(domain, name).and_then(|node| node.text()?.trim().parse::<u64>().ok());
     let request = CreateVm {
@@ -166,7 +166,9 @@ fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Vec<String>), String
         }
         let path = source.and_then(|source| source.attribute("file").or_else(|| source.attribute("dev")));
         let path = path.ok_or_else(|| {
-            format!("{name} is neither a file nor a device of this host: copy it to a file first, and name that here")
+            format!(
+                "{name} is neither a file nor a device of this host; copy it to a file and update the XML"
+            )
         })?;
         let is_virtio = target.and_then(|target| target.attribute("bus")) == Some("virtio");
         let bus = if is_virtio { DiskBus::Virtio } else { DiskBus::Sata };
@@ -185,11 +187,14 @@ fn network(interface: Node<'_, '_>, networks: &[Network]) -> Result<String, Stri
         (Some(bridge), _) => {
             let network = networks.iter().find(|network| network.bridge == bridge);
             network.map(|network| network.name.clone()).ok_or_else(|| {
-                format!("no network here has bridge {bridge}: `holdfast network add NAME --bridge {bridge}`, or name another one with --network")
+                format!(
+                    "no network uses bridge {bridge}; run `holdfast network add NAME --bridge {bridge}`, \
+                     or choose a network with --network"
+                )
             })
         }
         (None, Some(name)) => Err(format!(
-            "it is on libvirt's network {name}: name one of `holdfast network ls` with --network"
+            "the VM uses libvirt network {name}; choose one from `holdfast network ls` with --network"
         )),
     }
 }

@@ -21,7 +21,7 @@ pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
         true => output::json(&report)?,
         false => output::line(&text(&report))?,
     }
-    match report.findings.len() as u64 + report.unlisted {
+    match report.findings.len() as u64 + report.omitted_blocks {
         0 => Ok(()),
         count => Err(Failure::Findings { volume: report.volume, count }),
     }
@@ -30,7 +30,7 @@ pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
 fn text(report: &CheckReport) -> String {
     let mut text = format!("Compared {} segments, {} of each copy.", report.segments, show(report.bytes));
     report.skipped.iter().for_each(|s| text.push_str(&format!("\n  not compared: {}", output::printable(s))));
-    let unsettled = match report.unsettled {
+    let unsettled = match report.busy_blocks {
         0 => None,
         1 => Some(format!("1 block was {TOO_BUSY}")),
         n => Some(format!("{n} blocks were {TOO_BUSY}")),
@@ -41,21 +41,21 @@ fn text(report: &CheckReport) -> String {
         return text;
     }
     let row = |f: &CheckFinding| {
-        let healed = if f.healed { "yes" } else { "no" };
+        let healed = if f.repaired { "yes" } else { "no" };
         [
             f.segment.to_string(),
             f.offset.to_string(),
             show(f.len),
             f.node.to_string(),
             healed.into(),
-            f.what.clone(),
+            f.description.clone(),
         ]
     };
     let rows = report.findings.iter().map(row).collect();
-    let head = ["SEGMENT", "OFFSET", "LENGTH", "NODE", "HEALED", "WHAT"];
+    let head = ["SEGMENT", "OFFSET", "LENGTH", "NODE", "REPAIRED", "PROBLEM"];
     text.push_str(&format!("\n{}", output::table_text(head, rows)));
-    if report.unlisted > 0 {
-        text.push_str(&format!("\n{} more blocks differ and are not listed.", report.unlisted));
+    if report.omitted_blocks > 0 {
+        text.push_str(&format!("\n{} more blocks differ and are not listed.", report.omitted_blocks));
     }
     unsettled.iter().for_each(|u| text.push_str(&format!("\n{u}")));
     text

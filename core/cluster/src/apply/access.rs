@@ -88,7 +88,7 @@ pub(super) fn check_version(map: &ClusterMap, version: u64) -> Result<(), Comman
 
 /// Checks the length of the name of the user who started a task.
 pub(super) fn check_requester(who: &str) -> Result<(), CommandError> {
-    check_text("name of who asks", who, crate::MAX_NAME_CHARS * 4)
+    check_text("actor name", who, crate::MAX_NAME_CHARS * 4)
 }
 
 /// Applies a change to the alarm registry, which does all the validation.

@@ -19,7 +19,7 @@ pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     let vm = find(map, id)?;
     let VmChange { cpus, memory_mib, cdroms, boot, priority, pinned: stays } = change.clone();
     let has = vm.definition.board();
-    let now = vm.next.clone().unwrap_or_else(|| has.clone());
+    let now = vm.pending_config.clone().unwrap_or_else(|| has.clone());
     let next = Board {
         cpus: cpus.unwrap_or(now.cpus),
         memory_mib: memory_mib.unwrap_or(now.memory_mib),
@@ -30,7 +30,7 @@ pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     let mut changed = vm.clone();
     let its = changed.make_mut();
     match its.run {
-        Some(_) => its.next = Some(next).filter(|next| *next != has),
+        Some(_) => its.pending_config = Some(next).filter(|next| *next != has),
         None => its.definition.make_mut().set_board(next),
     }
     its.priority = priority.unwrap_or(its.priority);
@@ -150,10 +150,10 @@ pub(super) fn unplugged(map: &mut ClusterMap, id: VmId, device: VmDevice, proces
 /// Applies pending device removals and hardware changes after the VM's process has exited.
 pub(super) fn apply_pending_changes(map: &mut ClusterMap, id: VmId) {
     detach_marked(map, id, |_| true);
-    let has_next = map.vms.get(&id).is_some_and(|vm| vm.next.is_some());
+    let has_next = map.vms.get(&id).is_some_and(|vm| vm.pending_config.is_some());
     if has_next {
         change_vm(map, id, |vm| {
-            let next = vm.next.take();
+            let next = vm.pending_config.take();
             next.into_iter().for_each(|board| vm.definition.make_mut().set_board(board));
         });
     }

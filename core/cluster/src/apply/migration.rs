@@ -92,7 +92,7 @@ pub(super) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> b
     abort(
         map,
         id,
-        &format!("its process on node {} ended before it had the memory: {}", run.node, ended.why),
+        &format!("its process on node {} ended before it had the memory: {}", run.node, ended.reason),
         ended.at,
     );
     true
@@ -109,7 +109,7 @@ pub(super) fn other_ended(map: &mut ClusterMap, id: VmId, process: ProcessId, en
         // rolled back.
         true => change(map, id, |vm| vm.migration.iter_mut().for_each(|m| m.process = ProcessId::NOBODY)),
         false => {
-            abort(map, id, &format!("its process on node {} ended: {}", ended.node, ended.why), ended.at)
+            abort(map, id, &format!("its process on node {} ended: {}", ended.node, ended.reason), ended.at)
         }
     }
     Changed::Yes

@@ -16,11 +16,14 @@ fn check_task_limit(map: &ClusterMap) -> Result<(), CommandError> {
 
 pub(super) fn begin(map: &mut ClusterMap, new: &NewTask, now: UnixSeconds) -> Result<TaskId, CommandError> {
     check_task_limit(map)?;
-    access::check_requester(&new.who)?;
+    access::check_requester(&new.actor)?;
     map.last_task += 1;
     let id = TaskId(map.last_task);
-    let NewTask { what, node, run, who, work } = new.clone();
-    map.tasks.insert(id, Task { id, what, node, run, who, work, began: now, ..Task::default() }.into());
+    let NewTask { description: what, node, run, actor: who, work } = new.clone();
+    map.tasks.insert(
+        id,
+        Task { id, description: what, node, run, actor: who, work, started: now, ..Task::default() }.into(),
+    );
     Ok(id)
 }
 
@@ -105,7 +108,7 @@ pub(super) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
     if image.creation_task.is_some() {
         return Err(CommandError::ImageUnfinished { name: name.to_string() });
     }
-    let next = |vm: &Vm| vm.next.as_ref().map(|next| next.cdroms.clone()).unwrap_or_default();
+    let next = |vm: &Vm| vm.pending_config.as_ref().map(|next| next.cdroms.clone()).unwrap_or_default();
     let is_in = |vm: &Vm| vm.definition.cdroms.iter().chain(&next(vm)).any(|cdrom| cdrom == name);
     if let Some(vm) = map.vms.values().find(|vm| is_in(vm)) {
         return Err(CommandError::ImageUsed { name: name.to_string(), vm: vm.name.clone() });

@@ -130,8 +130,8 @@ fn names_are_checked_and_the_message_says_what_is_allowed() {
     let long = "x".repeat(300);
     let table = [
         ("", "it is empty; 1 to 63 characters are allowed"),
-        ("Demo", "'D' is in it; a to z, 0 to 9 and '-' are allowed"),
-        ("a/b", "'/' is in it"),
+        ("Demo", "it contains 'D'; a to z, 0 to 9 and '-' are allowed"),
+        ("a/b", "it contains '/'"),
         (long.as_str(), "it has 300 characters; 1 to 63 are allowed"),
     ];
     for (name, why) in table {
@@ -147,7 +147,7 @@ fn each_node_start_is_a_new_incarnation_and_stale_reports_are_rejected() {
     let run_of = |n| CommandResult::Incarnation(ProcessIncarnation(n));
     assert_eq!(ok(&mut map, started(1, 9)), run_of(2));
     let late = Command::NodeDown { node: NodeId(1), incarnation: ProcessIncarnation(1) };
-    assert!(refused(&mut map, late).contains("run 2"));
+    assert!(refused(&mut map, late).contains("incarnation 2"));
     assert_eq!(map.nodes[&NodeId(1)].state, NodeState::Up);
     let incarnation = ProcessIncarnation(2);
     ok(&mut map, Command::NodeStopping { node: NodeId(1), incarnation });
@@ -201,7 +201,7 @@ fn copies_on_a_silent_disk_are_intact_but_unreachable() {
     ok(&mut map, says(true));
     let copy = ReplicaRef { node: NodeId(1), disk, incarnation };
     assert!(map.intact(&copy) && !map.reachable(&copy));
-    assert!(refused(&mut map, create("other", 1 << 30, 3)).contains("in pool 'default': 2 (2 up)"));
+    assert!(refused(&mut map, create("other", 1 << 30, 3)).contains("in pool 'default': found 2 (2 up)"));
     // A free-space report does not clear the `Silent` state.
     ok(&mut map, Command::DiskFree { disk, size: 10 << 30, free: 0 });
     assert_eq!(map.disks[&disk].state, DiskState::Silent);
@@ -243,7 +243,7 @@ fn a_disk_that_runs_full_takes_no_new_segments() {
     ok(&mut map, Command::DiskFree { disk: DiskId(1), size: 10 << 30, free: 1000 });
     assert_eq!(map.disks[&DiskId(1)].state, DiskState::Full);
     let said = refused(&mut map, create("demo", 1 << 30, 2));
-    assert!(said.contains("in pool 'default': 1 (1 up), for 2 copies it takes 2"), "{said}");
+    assert!(said.contains("in pool 'default': found 1 (1 up), but a volume with 2 copies needs 2"), "{said}");
     ok(&mut map, Command::DiskFree { disk: DiskId(1), size: 20 << 30, free: 10 << 30 });
     ok(&mut map, create("demo", 1 << 30, 2));
 }
@@ -272,20 +272,20 @@ fn volumes_that_cannot_be_are_refused_with_the_numbers() {
     let table = [
         (create("demo", 4096, 1), "there is a volume named 'demo' already"),
         (create("v", 0, 1), "a volume of 0 bytes is not possible"),
-        (create("v", 4095, 1), "4095 bytes is not possible: sizes are multiples of 4 KiB"),
+        (create("v", 4095, 1), "4095 bytes is not possible: sizes are positive multiples of 4 KiB"),
         (
             create("v", 1 << 50, 1),
-            "a volume of 1 PiB is too large for pool 'default': with 1 copy it may promise",
+            "a volume of 1 PiB is too large for pool 'default': with 1 copy the limit is",
         ),
         (create("v", 4096, 0), "a volume has 1 to 5 copies, not 0"),
         (create("v", 4096, 9), "not 9"),
         (
             create("v", 4096, 4),
-            "too few nodes have a disk with room in pool 'default': 3 (3 up), for 4 copies it takes 4",
+            "too few nodes have a disk with free space in pool 'default': found 3 (3 up), but a volume with 4 copies needs 4",
         ),
         (
             create("v", 1 << 40, 3),
-            "a volume of 1 TiB is too large for pool 'default': with 3 copies it may promise 100 GiB, 1 GiB are taken",
+            "a volume of 1 TiB is too large for pool 'default': with 3 copies the limit is 100 GiB, and 1 GiB is already provisioned",
         ),
     ];
     for (command, why) in table {
@@ -295,7 +295,7 @@ fn volumes_that_cannot_be_are_refused_with_the_numbers() {
     let size = 100 << 40;
     ok(&mut map, Command::DiskFree { disk: DiskId(1), size, free: size });
     let said = refused(&mut map, create("v", 65 << 40, 1));
-    assert_eq!(said, "a volume of 65 TiB is too large: the largest has 64 TiB");
+    assert_eq!(said, "a volume of 65 TiB is too large: the maximum is 64 TiB");
     let no_pool = Command::CreateVolume {
         name: "v".into(),
         size: 4096,
@@ -312,7 +312,10 @@ fn a_volume_is_refused_while_a_write_quorum_of_its_nodes_is_down() {
     ok(&mut map, Command::NodeDown { node: NodeId(2), incarnation: ProcessIncarnation(1) });
     ok(&mut map, create("demo", 1 << 30, 3));
     ok(&mut map, Command::NodeDown { node: NodeId(3), incarnation: ProcessIncarnation(1) });
-    assert!(refused(&mut map, create("two", 1 << 30, 3)).contains("(1 up), for 3 copies it takes 3 (2 up)"));
+    assert!(
+        refused(&mut map, create("two", 1 << 30, 3))
+            .contains("(1 up), but a volume with 3 copies needs 3 (2 up)")
+    );
 }
 
 #[test]
@@ -322,7 +325,7 @@ fn a_volume_grows_and_does_not_shrink() {
     let resize = |size| Command::ResizeVolume { volume: VolumeId(1), size };
     ok(&mut map, resize(3 << 30));
     assert_eq!(map.segments_of(VolumeId(1)).map(|s| s.key.segment.index).collect::<Vec<_>>(), [0, 1, 2]);
-    assert!(refused(&mut map, resize(2 << 30)).contains("has 3 GiB; it cannot shrink to 2 GiB"));
+    assert!(refused(&mut map, resize(2 << 30)).contains("is 3 GiB and cannot shrink to 2 GiB"));
     assert!(refused(&mut map, resize(50 << 40)).contains("50 TiB is too large for pool 'default'"));
     assert!(
         refused(&mut map, Command::ResizeVolume { volume: VolumeId(9), size: 4096 }).contains("no volume 9")
@@ -502,7 +505,7 @@ fn only_a_down_node_without_copies_can_be_removed() {
         Err(CommandError::NodeAnswers { node: idle })
     );
     down(&mut map, busy);
-    assert!(refused(&mut map, Command::RemoveNode { node: busy }).contains("still carries 1 copies"));
+    assert!(refused(&mut map, Command::RemoveNode { node: busy }).contains("still holds 1 copies"));
     down(&mut map, idle);
     assert!(!map.was_removed(idle));
     ok(&mut map, Command::RemoveNode { node: idle });
@@ -528,7 +531,7 @@ fn only_a_lost_disk_without_copies_can_be_removed() {
     let remove = |disk| Command::RemoveDisk { disk };
     assert_eq!(run(&mut map, remove(idle)), Err(CommandError::DiskServes { disk: idle }));
     ok(&mut map, Command::DiskMissing { disk: busy, incarnation });
-    assert!(refused(&mut map, remove(busy)).contains("still carries 1 copies"));
+    assert!(refused(&mut map, remove(busy)).contains("still holds 1 copies"));
     ok(&mut map, Command::DiskMissing { disk: idle, incarnation });
     ok(&mut map, remove(idle));
     assert_eq!(run(&mut map, remove(idle)), Err(CommandError::NoSuchDisk(idle)));

@@ -4,11 +4,11 @@ use super::*;
 use std::fs;
 
 fn event(what: &str) -> NewEvent {
-    NewEvent { who: "operator".into(), kind: "test", what: what.into(), ..NewEvent::default() }
+    NewEvent { actor: "operator".into(), kind: "test", message: what.into(), ..NewEvent::default() }
 }
 
-fn whats(log: &EventLog, query: LogQuery) -> Vec<String> {
-    log.tail(query).unwrap().into_iter().map(|e| e.what).collect()
+fn messages(log: &EventLog, query: LogQuery) -> Vec<String> {
+    log.tail(query).unwrap().into_iter().map(|e| e.message).collect()
 }
 
 fn only_file(folder: &Path) -> PathBuf {
@@ -26,9 +26,9 @@ fn events_and_their_numbers_survive_a_restart() {
     drop(log);
     let log = EventLog::open(folder.path(), 3).unwrap();
     assert_eq!(log.append(event("three")), 3);
-    assert_eq!(whats(&log, LogQuery::default()), ["one", "two", "three"]);
-    assert_eq!(whats(&log, LogQuery { since: Some(2), last: None }), ["three"]);
-    assert_eq!(whats(&log, LogQuery { since: None, last: Some(1) }), ["three"]);
+    assert_eq!(messages(&log, LogQuery::default()), ["one", "two", "three"]);
+    assert_eq!(messages(&log, LogQuery { since: Some(2), last: None }), ["three"]);
+    assert_eq!(messages(&log, LogQuery { since: None, last: Some(1) }), ["three"]);
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_torn_last_line_is_cut_and_the_log_goes_on() {
     log.append(event("three"));
     drop(log);
     let log = EventLog::open(folder.path(), 1).unwrap();
-    assert_eq!(whats(&log, LogQuery::default()), ["one", "three"]);
+    assert_eq!(messages(&log, LogQuery::default()), ["one", "three"]);
     assert_eq!(log.damaged_lines(), 0);
 }
 
@@ -62,7 +62,7 @@ fn a_line_with_a_flipped_bit_is_counted_and_never_shown() {
     let text = fs::read_to_string(&path).unwrap();
     fs::write(&path, text.replace("\"two\"", "\"twp\"")).unwrap();
     let log = EventLog::open(folder.path(), 1).unwrap();
-    assert_eq!(whats(&log, LogQuery::default()), ["one", "three"]);
+    assert_eq!(messages(&log, LogQuery::default()), ["one", "three"]);
     assert_eq!(log.damaged_lines(), 1);
 }
 
@@ -102,7 +102,7 @@ async fn a_follower_sees_old_and_new_events_once_each() {
     let log = EventLog::open(folder.path(), 1).unwrap();
     log.append(event("old"));
     let mut stream = log.follow(LogQuery::default()).unwrap();
-    assert_eq!(stream.next().await.unwrap().what, "old");
+    assert_eq!(stream.next().await.unwrap().message, "old");
     let writer = log.clone();
     tokio::spawn(async move {
         for i in 0..3000 {
@@ -110,6 +110,24 @@ async fn a_follower_sees_old_and_new_events_once_each() {
         }
     });
     for i in 0..3000 {
-        assert_eq!(stream.next().await.unwrap().what, i.to_string());
+        assert_eq!(stream.next().await.unwrap().message, i.to_string());
     }
+}
+
+#[test]
+fn a_line_of_an_earlier_version_is_written_and_read_unchanged() {
+    const LINE: &str = concat!(
+        r#"f78e36e9 {"seq":1,"time_ms":7,"node":3,"level":"info","who":"operator","kind":"test","#,
+        r#""what":"one","why":"asked","about":{"vm":"web"}}"#,
+        "\n"
+    );
+    let folder = tempfile::tempdir().unwrap();
+    let log = EventLog::open(folder.path(), 3).unwrap();
+    let subjects = BTreeMap::from([("vm".into(), "web".into())]);
+    log.append_at(NewEvent { reason: "asked".into(), subjects, ..event("one") }, 7);
+    let appended = log.tail(LogQuery::default()).unwrap();
+    drop(log);
+    assert_eq!(fs::read_to_string(only_file(folder.path())).unwrap(), LINE);
+    let log = EventLog::open(folder.path(), 3).unwrap();
+    assert_eq!(log.tail(LogQuery::default()).unwrap(), appended);
 }

@@ -54,7 +54,9 @@ impl Writer {
         let taken =
             self.orders.as_ref().is_some_and(|orders| orders.try_send(WriterCommand::Write(event)).is_ok());
         if !taken && !self.is_behind {
-            tracing::error!("more events than the disk takes: the newest are in memory only");
+            tracing::error!(
+                "events arrive faster than the disk can store them: the newest are in memory only"
+            );
         }
         self.is_behind = !taken;
     }
@@ -98,7 +100,7 @@ fn run(mut files: Files, queue: &Receiver<WriterCommand>, written: &AtomicU64) {
         if let Err(error) = &result
             && !fails
         {
-            tracing::error!(%error, "events are in memory only");
+            tracing::error!(%error, "cannot write the event log: events are in memory only");
         }
         fails = result.is_err();
     }

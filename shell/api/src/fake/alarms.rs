@@ -3,7 +3,7 @@
 use super::{FIXED_TIME_MS, Fake, answer};
 use crate::alarms::{Acknowledged, Alarm, AlarmTarget, Alarms, CreateMute, Mute, SetTarget};
 use crate::backend::Answer;
-use crate::cluster::{Code, Noun, Severity, Subject};
+use crate::cluster::{Code, ObjectType, Severity, Subject};
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 
@@ -13,7 +13,7 @@ fn an_alarm() -> Alarm {
         id: 4,
         code: Code::NodeDown,
         severity: entry.severity,
-        subject: Subject::new(Noun::Node, 2),
+        subject: Subject::new(ObjectType::Node, 2),
         summary: "node 2 (beta) does not answer".into(),
         impact: entry.impact.into(),
         advice: entry.advice.into(),
@@ -21,7 +21,7 @@ fn an_alarm() -> Alarm {
         ended_ms: None,
         acknowledged: None,
         muted_until_ms: None,
-        told_ms: Some(FIXED_TIME_MS + 30_000),
+        notified_ms: Some(FIXED_TIME_MS + 30_000),
     }
 }
 
@@ -33,7 +33,8 @@ impl Alarms for Fake {
         answer(if id == 4 { Ok(an_alarm()) } else { Err(ApiError::not_found("alarm", &id.to_string())) })
     }
     fn acknowledge_alarm(&self, _id: u64) -> Answer<'_, Alarm> {
-        let acknowledged = Some(Acknowledged { who: self.caller.who.clone(), at_ms: FIXED_TIME_MS + 60_000 });
+        let acknowledged =
+            Some(Acknowledged { actor: self.caller.who.clone(), at_ms: FIXED_TIME_MS + 60_000 });
         answer(Ok(Alarm { acknowledged, ..an_alarm() }))
     }
     fn mutes(&self, query: ListQuery) -> Answer<'_, List<Mute>> {
@@ -43,7 +44,7 @@ impl Alarms for Fake {
             subject: None,
             until_ms: FIXED_TIME_MS + 14_400_000,
             reason: "they are being replaced".into(),
-            who: "operator".into(),
+            actor: "operator".into(),
         };
         answer(query.page(vec![mute], 12, |mute| mute.id.to_string()))
     }
@@ -55,11 +56,9 @@ impl Alarms for Fake {
     }
     fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<AlarmTarget>> {
         let (name, kind, to) = ("night".into(), "mail".into(), "night@example.org".into());
-        answer(
-            query.page(vec![AlarmTarget { name, kind, to, least: Severity::Critical }], 12, |t| {
-                t.name.clone()
-            }),
-        )
+        answer(query.page(vec![AlarmTarget { name, kind, to, min_severity: Severity::Critical }], 12, |t| {
+            t.name.clone()
+        }))
     }
     fn set_alarm_target(&self, _name: String, _request: SetTarget) -> Answer<'_, ()> {
         answer(Ok(()))

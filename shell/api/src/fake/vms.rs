@@ -8,15 +8,15 @@ use crate::error::ApiError;
 use crate::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
 use crate::images::{AddImage, Image, Images};
 use crate::list::{List, ListQuery};
-use crate::maintenance::{Maintain, Maintenance, Maintenances, VmRelocation};
+use crate::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
 use crate::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
 use crate::tasks::{Progress, Task, TaskState, Tasks, Wait};
 use crate::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
 use crate::vms::{
     CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction, VmDisk, VmState, Vms,
 };
-use crate::watch::{Noun, Watch, WatchEvent, WatchEventStream};
-use crate::why::{Account, Claim, Evidence, Missing, Source, Verdict, Why, WhyQuery};
+use crate::watch::{ObjectType, Watch, WatchEvent, WatchEventStream};
+use crate::why::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, Why, WhyQuery};
 use futures::stream::{self, StreamExt};
 
 fn some_vms() -> Vec<Vm> {
@@ -37,7 +37,7 @@ fn some_vms() -> Vec<Vm> {
         ..Vm::default()
     };
     let waits = Some("no host has 256 MiB of memory free for it");
-    vec![vm("mail", VmState::Waiting, waits, None), vm("web", VmState::Running, None, Some(2))]
+    vec![vm("mail", VmState::Pending, waits, None), vm("web", VmState::Running, None, Some(2))]
 }
 
 pub(super) fn a_task(what: String) -> Task {
@@ -45,14 +45,14 @@ pub(super) fn a_task(what: String) -> Task {
     let (state, ended_ms) = (TaskState::Done, Some(FIXED_TIME_MS + 900));
     Task {
         id: 7,
-        what,
+        description: what,
         node: 1,
         state,
         progress,
-        began_ms: FIXED_TIME_MS,
+        started_ms: FIXED_TIME_MS,
         ended_ms,
         error: None,
-        who: Some("operator".into()),
+        actor: Some("operator".into()),
         result: None,
     }
 }
@@ -172,26 +172,26 @@ impl Maintenances for Fake {
     fn maintenance(&self, _node: String) -> Answer<'_, Maintenance> {
         answer(Ok(Maintenance { node: 2, since_ms: Some(FIXED_TIME_MS), ..Maintenance::default() }))
     }
-    fn maintain(&self, _node: String, request: Maintain) -> Answer<'_, Maintenance> {
+    fn maintain(&self, _node: String, request: SetMaintenance) -> Answer<'_, Maintenance> {
         let is_done = request.on && !self.caller.dry_run;
         let leaving = |vm: &str, to, why: Option<&str>| VmRelocation {
             vm: vm.into(),
             to,
             task: None,
-            why: why.map(String::from),
+            reason: why.map(String::from),
         };
         let why = "node 3: it has 100 MiB of memory free, not 256";
         let vms = vec![leaving("mail", None, Some(why)), leaving("web", Some(3), None)];
         let since_ms = is_done.then_some(FIXED_TIME_MS);
-        answer(Ok(Maintenance { node: 2, since_ms, vms, is_needed: false }))
+        answer(Ok(Maintenance { node: 2, since_ms, vms, stop_blocks_writes: false }))
     }
 }
 
 impl HighAvailability for Fake {
     fn ha(&self) -> Answer<'_, HaStatus> {
         let why = Some("no host has 256 MiB of memory free for it".to_owned());
-        let vms = vec![VmRelocation { vm: "web".into(), why, ..VmRelocation::default() }];
-        answer(Ok(HaStatus { disarmed_until_ms: None, without_a_place: vec![HostLoss { node: 2, vms }] }))
+        let vms = vec![VmRelocation { vm: "web".into(), reason: why, ..VmRelocation::default() }];
+        answer(Ok(HaStatus { disarmed_until_ms: None, unprotected_vms: vec![HostLoss { node: 2, vms }] }))
     }
     fn what_if(&self, _node: String) -> Answer<'_, HostLoss> {
         let vms = vec![VmRelocation { vm: "web".into(), to: Some(3), ..VmRelocation::default() }];
@@ -199,18 +199,18 @@ impl HighAvailability for Fake {
     }
     fn disarm(&self, request: Disarm) -> Answer<'_, HaStatus> {
         let disarmed_until_ms = (request.seconds > 0).then_some(FIXED_TIME_MS + request.seconds * 1000);
-        answer(Ok(HaStatus { disarmed_until_ms, without_a_place: Vec::new() }))
+        answer(Ok(HaStatus { disarmed_until_ms, unprotected_vms: Vec::new() }))
     }
 }
 
 impl Why for Fake {
-    fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Account> {
+    fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Explanation> {
         let at_ms = query.at_ms.unwrap_or(FIXED_TIME_MS);
         let text = "the last second on record".into();
         let evidence = vec![Evidence { node: 1, at_ms, source: Source::Recorder, text }];
         let claim = Claim { at_ms, text: "Node 1 was reset or lost its power.".into(), evidence };
         let what = "the log of node 1's hardware".into();
-        answer(Ok(Account {
+        answer(Ok(Explanation {
             verdict: Verdict::CauseFound,
             headline: format!(
                 "{object} was started anew on node 2, because its host, node 1, was reset or lost its power."
@@ -219,7 +219,7 @@ impl Why for Fake {
             timeline: vec![claim.clone()],
             causes: vec![claim],
             contradictions: Vec::new(),
-            missing_evidence: vec![Missing { what, decides: "which of both".into() }],
+            missing_evidence: vec![MissingEvidence { description: what, would_show: "which of both".into() }],
         }))
     }
 }
@@ -231,14 +231,14 @@ impl Statistics for Fake {
             vec![line("reads", &[None, Some(0.0), Some(120.5)]), line("writes", &[None, Some(1.0), None])];
         let charts = vec![Chart { title: "Reads and writes".into(), unit: Unit::PerSecond, lines }];
         let step_ms = u64::from(query.hours.unwrap_or(1)) * 60_000;
-        answer(Ok(Stats { from_ms: FIXED_TIME_MS, step_ms, charts, silent: vec![2] }))
+        answer(Ok(Stats { from_ms: FIXED_TIME_MS, step_ms, charts, unreachable_nodes: vec![2] }))
     }
 }
 
 impl Watch for Fake {
     fn watch(&self) -> Answer<'_, WatchEventStream> {
         let set = |vm: Vm| WatchEvent::Set {
-            noun: Noun::Vm,
+            object_type: ObjectType::Vm,
             id: vm.name.clone(),
             object: serde_json::to_value(vm).unwrap_or_default(),
         };

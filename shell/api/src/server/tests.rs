@@ -119,7 +119,7 @@ async fn errors_keep_their_kind_message_and_hint_on_the_way() {
     let error = served.tls().volume("no/such?one").await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::NotFound);
     assert_eq!(error.message, "volume \"no/such?one\" does not exist");
-    assert_eq!(error.hint.as_deref(), Some("`holdfast volume ls` lists what there is"));
+    assert_eq!(error.hint.as_deref(), Some("list them with `holdfast volume ls`"));
     let error = served.unix().create_volume(&create("big", 1 << 50)).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Refused);
 }
@@ -153,7 +153,7 @@ async fn a_client_that_knows_another_cluster_gives_its_token_to_nobody_here() {
     let other = AdminToken { pin: CaPin([3; 32]), secret: Secret::generate() };
     let error = Client::tls(served.address, other).status().await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Unreachable);
-    assert!(error.message.contains("another cluster"), "{error}");
+    assert!(error.message.contains("different clusters"), "{error}");
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn an_unreachable_daemon_is_reported_with_a_hint() {
     let address = listener.local_addr().unwrap();
     drop(listener);
     let error = Client::tls(address, token).status().await.unwrap_err();
-    assert!(error.message.contains("nobody listens there"), "{error}");
+    assert!(error.message.contains("connection refused"), "{error}");
 }
 
 #[tokio::test]
@@ -175,19 +175,19 @@ async fn a_follower_of_events_gets_old_and_new_ones() {
     let served = serve().await;
     let log = |what: &str| {
         let event =
-            NewEvent { who: "operator".into(), kind: "test", what: what.into(), ..NewEvent::default() };
+            NewEvent { actor: "operator".into(), kind: "test", message: what.into(), ..NewEvent::default() };
         served.events.append(event);
     };
     log("old");
     let query = EventQuery { last: Some(10), ..EventQuery::default() };
     let mut stream = served.tls().follow_events(&query).await.unwrap();
-    assert_eq!(stream.next().await.unwrap().unwrap().what, "old");
+    assert_eq!(stream.next().await.unwrap().unwrap().message, "old");
     log("new");
-    assert_eq!(stream.next().await.unwrap().unwrap().what, "new");
+    assert_eq!(stream.next().await.unwrap().unwrap().message, "new");
     let query = EventQuery { after: Some("1.1".into()), ..EventQuery::default() };
     let events = served.unix().events(&query).await.unwrap();
-    assert_eq!((events.next.as_str(), events.silent), ("1.2", vec![2]));
-    assert_eq!(events.items.iter().map(|e| e.what.as_str()).collect::<Vec<_>>(), ["new"]);
+    assert_eq!((events.next.as_str(), events.unreachable_nodes), ("1.2", vec![2]));
+    assert_eq!(events.items.iter().map(|e| e.message.as_str()).collect::<Vec<_>>(), ["new"]);
 }
 
 #[tokio::test]
@@ -271,7 +271,7 @@ async fn machines_images_networks_and_tasks_answer_the_same_over_both_sockets() 
         assert_eq!(names, ["mail", "web"]);
         assert_eq!(client.vm("web").await.unwrap().node, Some(2));
         let wrong = client.vm("nobody").await.unwrap_err();
-        assert_eq!(wrong.hint.as_deref(), Some("`holdfast vm ls` lists what there is"));
+        assert_eq!(wrong.hint.as_deref(), Some("list them with `holdfast vm ls`"));
         let request = CreateVm { name: "db".into(), image: "tiny".into(), ..CreateVm::default() };
         let task = client.create_vm(&request).await.unwrap();
         assert_eq!(client.task(task.id, Wait::default()).await.unwrap().state, TaskState::Done);
@@ -329,7 +329,7 @@ async fn roles_limit_the_permitted_operations() {
     let refused = viewer.act_on_vm("web", VmAction::Stop).await.unwrap_err();
     assert_eq!(
         (refused.kind, refused.message.as_str()),
-        (ErrorKind::Forbidden, "graphs is viewer, and this needs the role operator")
+        (ErrorKind::Forbidden, "graphs has the role viewer, but this needs the role operator")
     );
     assert_eq!(viewer.vm_console("web").await.err().map(|e| e.kind), Some(ErrorKind::Forbidden));
     operator.act_on_vm("web", VmAction::Stop).await.unwrap();
@@ -390,14 +390,14 @@ async fn request_options_reach_the_backend_or_are_rejected() {
     let last = served.fake.callers().pop().unwrap();
     assert_eq!((last.dry_run, last.if_match.as_deref(), last.who.as_str()), (true, Some("1f"), "operator"));
     for (method, path, headers, says) in [
-        ("POST", "/v1/join-tokens?dry_run=true", "", "this has no dry run"),
-        ("GET", "/v1/nodes", "if-match: \"1f\"\r\n", "does not look at If-Match"),
+        ("POST", "/v1/join-tokens?dry_run=true", "", "does not support dry_run"),
+        ("GET", "/v1/nodes", "if-match: \"1f\"\r\n", "does not support If-Match"),
         ("POST", "/v1/volumes/db/resize", "if-match: 1f\r\n", "one revision in quotes"),
-        ("GET", "/v1/nodes?limit=many", "", "limit is a number from 1 to 1000"),
+        ("GET", "/v1/nodes?limit=many", "", "limit must be a number from 1 to 1000"),
         ("GET", "/v1/nodes?colour=red", "", "no field"),
         ("GET", "/v1/status?colour=red", "", "unknown field"),
-        ("GET", "/v1/tasks/seven", "", "the path"),
-        ("GET", "/v1/vms/web/console", "", "only there as a WebSocket"),
+        ("GET", "/v1/tasks/seven", "", "invalid path"),
+        ("GET", "/v1/vms/web/console", "", "requires a WebSocket"),
     ] {
         let (head, body) = http_request(&served, method, path, headers, "").await;
         assert!(
@@ -414,9 +414,9 @@ async fn request_options_reach_the_backend_or_are_rejected() {
 async fn pages_about_errors_and_problems_need_no_token() {
     let served = serve().await;
     let (_, page) = http_request(&served, "GET", "/docs/errors/not-found", "", "").await;
-    assert!(page.starts_with("It does not exist"), "{page}");
+    assert!(page.starts_with("Not found"), "{page}");
     let (_, page) = http_request(&served, "GET", "/docs/problems/disk-silent", "", "").await;
-    assert!(page.contains("What to do\nits host's kernel log"), "{page}");
+    assert!(page.contains("What to do\ncheck its host's kernel log"), "{page}");
     let (head, _) = http_request(&served, "GET", "/docs/problems/none", "", "").await;
     assert!(head.starts_with("http/1.1 404"), "{head}");
 }
@@ -474,8 +474,10 @@ async fn a_link_gives_one_browser_a_session_which_asks_by_its_cookie() {
     assert!(ask(&login, "").await.starts_with("HTTP/1.1 401"));
 
     let cookie = format!("cookie: {}\r\n", cookie.split_once(';').unwrap().0);
-    assert!(ask("GET /v1/me", &cookie).await.contains("\"who\":\"console (operator)\",\"role\":\"viewer\""));
-    assert!(ask("POST /v1/volumes", &cookie).await.contains("a page of another server"));
+    assert!(
+        ask("GET /v1/me", &cookie).await.contains("\"actor\":\"console (operator)\",\"role\":\"viewer\"")
+    );
+    assert!(ask("POST /v1/volumes", &cookie).await.contains("cross-origin request refused"));
     let from_here = format!("{cookie}origin: https://here:7402\r\n");
     assert!(ask("POST /v1/volumes", &from_here).await.contains("this needs the role admin"));
     assert!(

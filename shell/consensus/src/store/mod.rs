@@ -31,15 +31,15 @@ pub struct DatabaseDamage {
 #[derive(Debug, Error)]
 pub enum StoreError {
     /// The operating system returned an error.
-    #[error("control's database {path}: {source}")]
+    #[error("control plane database {path}: {source}")]
     Io { path: PathBuf, source: std::io::Error },
     /// Another process has the database open.
-    #[error("control's database {path} is in use: another daemon runs with this directory")]
+    #[error("control plane database {path} is in use: another daemon is using this data directory")]
     InUse { path: PathBuf },
     /// The database's content is damaged.
     #[error(
-        "control's database {path} is damaged ({what}); where other nodes are members, the daemon puts it aside when it \
-         starts, and they let it in again"
+        "control plane database {path} is damaged ({what}); if the cluster has other nodes, the daemon sets \
+         it aside at startup and waits to be readmitted"
     )]
     Corrupt {
         path: PathBuf,
@@ -48,7 +48,8 @@ pub enum StoreError {
     },
     /// The database has a format version that this build does not support.
     #[error(
-        "control's database {path} has format version {found}, this program knows {known}: use the version that wrote it"
+        "control plane database {path} has format version {found}, but this program supports {known}: use the \
+         Holdfast version that wrote it"
     )]
     UnknownVersion {
         path: PathBuf,
@@ -58,7 +59,7 @@ pub enum StoreError {
         known: u32,
     },
     /// The database belongs to another node.
-    #[error("control's database {path} belongs to node {found}, not to node {expected}")]
+    #[error("control plane database {path} belongs to node {found}, not to node {expected}")]
     OtherNode {
         path: PathBuf,
         /// The node recorded in the database.

@@ -114,6 +114,6 @@ fn inspect_file(path: &Path, node: NodeId) -> Result<FileState, StoreError> {
         Ok(Err(StoreError::Corrupt { what, .. })) => Ok(FileState::Damaged(what)),
         // Do not repair a file that belongs to another node, has an unknown version, or is in use.
         Ok(Err(error)) => Err(error),
-        Err(_) => Ok(FileState::Damaged("the database library gave up on it".into())),
+        Err(_) => Ok(FileState::Damaged("the database library panicked".into())),
     }
 }

@@ -222,7 +222,7 @@ impl Writer {
             }
         });
         spawned.map_err(|source| StoreError::Io { path: path.clone(), source })?;
-        let gave_up = || StoreError::Corrupt { path, what: "the database library gave up on it".into() };
+        let gave_up = || StoreError::Corrupt { path, what: "the database library panicked".into() };
         // Report a damaged database if the writer thread exits without sending a result. This happens when
         // redb panics, which it does on some kinds of damage.
         let (loaded, mended) = opened.recv().unwrap_or_else(|_| Err(gave_up()))?;
@@ -327,7 +327,7 @@ impl Writer {
 }
 
 fn writer_gone() -> io::Error {
-    io::Error::other("the thread that writes control's database is gone")
+    io::Error::other("the writer thread of the control plane database has exited")
 }
 
 fn finish(done: JobCallback, result: io::Result<()>) {
@@ -394,7 +394,7 @@ fn write(
             Err(error) => error.to_string(),
         };
         if progress.failed(&error) {
-            tracing::error!(%error, "control's database cannot be written; it is tried again");
+            tracing::error!(%error, "cannot write the control plane database; retrying");
         }
         if jobs.len() >= QUEUE {
             std::thread::sleep(RETRY_DELAY);
@@ -418,8 +418,7 @@ fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
         commit_to_both(&mut pair, jobs).map_err(|failure| failure.at(dir))?;
         Ok(pair)
     }));
-    let gave_up =
-        |_| StoreError::Corrupt { path: dir.clone(), what: "the database library gave up on it".into() };
+    let gave_up = |_| StoreError::Corrupt { path: dir.clone(), what: "the database library panicked".into() };
     files.pair = Some(written.map_err(gave_up)??);
     Ok(())
 }
@@ -545,7 +544,7 @@ pub(super) fn read_file(path: &Path, node: NodeId) -> Result<LoadedFile, StoreEr
             other => StoreError::Corrupt { path: path.into(), what: format!("{what}: {other}") },
         },
         ReadError::Gap { after, found } => {
-            StoreError::Corrupt { path: path.into(), what: format!("the log goes from {after} to {found}") }
+            StoreError::Corrupt { path: path.into(), what: format!("the log jumps from {after} to {found}") }
         }
         ReadError::Purged { upto, snapshot } => {
             let what =

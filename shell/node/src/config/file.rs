@@ -11,37 +11,44 @@ use toml::Spanned;
 
 /// Description of every configuration key, printed by `holdfast config explain`.
 pub const EXPLANATION: &str = "\
-# holdfast.toml, in the data folder of each node. Read when the daemon starts.
+# holdfast.toml is in each node's data directory. Restart the daemon after you change it.
 
-# The node's name: 1 to 63 of a-z, 0-9 and inner hyphens. Required.
+# Node name: 1 to 63 characters (a-z, 0-9 and inner hyphens). Required.
 name = \"alpha\"
 
-# The IP address at which the other nodes reach this one. Required. To change it, stop the node, edit this
-# line, start it: the node tells the others.
+# IP address at which the other nodes reach this node. Required. To change it, stop the node, edit
+# this line and start the node. It notifies the other nodes.
 address = \"192.0.2.1\"
 
-# How a read proves that no newer owner answers elsewhere; the same on every node. lease: by a lease, which costs
-# nothing. quorum: by asking a write quorum of the copies, a round trip for each burst of reads; for hosts whose
-# clock may stop, as that of a virtual machine that is paused.
+# How a segment's owner makes sure that a read is not stale. Use the same value on every node.
+#   lease:  rely on a time-limited lease, which adds no latency.
+#   quorum: ask a write quorum of the copies, which adds a round trip to each burst of reads.
+#           Use this if a host's clock can stop, for example because the host is itself a VM.
 reads = \"lease\"
 
-# For how long, in microseconds, the thread that carries data polls before it sleeps, while I/O comes in quick
-# succession and nobody else has use for its core: 0 (never) to 1000. It saves the time that a sleeping core takes
-# to wake, and costs processor time.
+# Microseconds for which the data thread polls before it sleeps: 0 (never) to 1000. Polling lowers
+# latency and costs CPU time. The thread polls only while I/O is frequent and its CPU is otherwise idle.
 busy_poll_us = 100
 
-[ports]           # 1 to 65535, all different. The defaults:
-node = 7400       # for the other nodes (mutual TLS); the next port, 7401, carries their I/O
-api = 7402        # the API over TLS; needs the token in admin.token
-metrics = 7403    # the metrics page, on this host only
+[ports]           # 1 to 65535, all different. These are the defaults.
+node = 7400       # between nodes (mutual TLS); the next port, 7401, carries their I/O
+api = 7402        # API over TLS; requires a token
+metrics = 7403    # metrics, on this host only
 iscsi = 3260      # iSCSI
 nbd = 10809       # NBD
 
-[listen]          # Where initiators are served. Default: this host only (the node's address when that is a
-                  # loopback address, else 127.0.0.1).
-iscsi = \"127.0.0.1\"   # Any other address of this host serves other hosts; iSCSI is then refused until
-                      # `holdfast chap set` was done.
-nbd = \"127.0.0.1\"     # NBD has no login: any other address serves everybody who reaches it.
+# Addresses on which initiators connect. The default serves this host only: 127.0.0.1, or the node's
+# address if that is a loopback address. 0.0.0.0 serves both this host and other hosts.
+#
+# With systemd, holdfast.socket must list the same addresses and ports. For iscsi = \"0.0.0.0\", run
+# `systemctl edit holdfast.socket`, enter these lines, then stop and start holdfast.service:
+#   [Socket]
+#   ListenStream=
+#   ListenStream=0.0.0.0:3260
+#   ListenStream=127.0.0.1:10809
+[listen]
+iscsi = \"127.0.0.1\"   # On a non-loopback address, logins are refused until you run `holdfast chap set`.
+nbd = \"127.0.0.1\"     # NBD has no authentication: anyone who reaches this address can read and write.
 ";
 
 #[derive(Deserialize)]
@@ -86,7 +93,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     let at = |span: std::ops::Range<usize>, reason: String| (line_of(text, span.start), reason);
     let name = file.name.as_ref();
     if !is_valid_name(name) {
-        let reason = format!("name {name:?} is not 1 to {MAX_NAME} of a-z, 0-9 and inner hyphens");
+        let reason = format!("name {name:?} must be 1 to {MAX_NAME} characters: a-z, 0-9 and inner hyphens");
         return Err(at(file.name.span(), reason));
     }
     let ip = |key: &str, value: &Spanned<String>| {
@@ -97,7 +104,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     };
     let address = ip("address", &file.address)?;
     if address.is_unspecified() || address.is_multicast() {
-        let reason = format!("address {address} is not one at which other nodes can reach this one");
+        let reason = format!("address {address} cannot be reached by other nodes");
         return Err(at(file.address.span(), reason));
     }
     let reads = match file.reads.as_ref().map(|value| (value.as_ref().as_str(), value.span())) {
@@ -112,7 +119,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         Some(given) => {
             let us = u64::try_from(*given.as_ref()).ok().filter(|us| *us <= MAX_BUSY_POLL.as_micros());
             let most = MAX_BUSY_POLL.as_micros();
-            let wrong = || format!("busy_poll_us {} is not 0 to {most} microseconds", given.as_ref());
+            let wrong = || format!("busy_poll_us {} must be 0 to {most} microseconds", given.as_ref());
             Duration::from_micros(us.ok_or_else(|| at(given.span(), wrong()))?)
         }
     };
@@ -152,7 +159,7 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
             // Report the line of either conflicting port. A port left at its default has no line, but two
             // defaults never conflict.
             let line = line.or(*at).unwrap_or(1);
-            return Err((line, format!("{key} is {port}, and so is {other}: each needs its own")));
+            return Err((line, format!("{key} is {port}, and so is {other}: the ports must differ")));
         }
         taken.push((*slot, key, line));
         if key == "ports.node" {

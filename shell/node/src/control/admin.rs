@@ -51,7 +51,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
                 map.api_tokens.get(&name).is_some_and(|token| at >= token.used.0 + USAGE_REPORT_SECONDS);
             let command = Command::ApiTokenUsed { name, at: UnixSeconds(at) };
             if is_news && let Err(error) = shared.control.propose(command).await {
-                tracing::debug!(%error, "control does not know that a token was used");
+                tracing::debug!(%error, "cannot record the use of a token in the control plane");
             }
         }
         if let Ok(ended) = timeout(USAGE_POLL_INTERVAL, maps.changed()).await {
@@ -92,7 +92,7 @@ async fn fetch(shared: &Arc<Shared>) -> bool {
         }
         match shared.dir.save_admin_token(&token) {
             Ok(()) => return true,
-            Err(error) => tracing::error!(%error, "the new admin token is not saved"),
+            Err(error) => tracing::error!(%error, "cannot save the new admin token"),
         }
     }
     false

@@ -28,7 +28,8 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which the list of problems is cached while the cluster map is unchanged. Computing the list is
 /// expensive, because it simulates a VM failover for every host.
 const PROBLEM_CACHE_TTL: Duration = Duration::from_secs(5);
-/// Time without quorum after which a node sends notifications on its own.
+/// Time without quorum after which a node evaluates alarms on its own. The first notification follows after
+/// the alarm's hold time and `COLLECT_SECONDS`.
 const NO_QUORUM_GRACE: Duration = Duration::from_secs(20);
 /// Interval between queries for each host's clock and certificate expiry.
 const HOST_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -168,7 +169,7 @@ impl Notifier {
     async fn propose(&self, change: AlarmChange) {
         // Do not retry a failed proposal here, because the next tick produces the same change.
         if let Err(error) = self.shared.control.propose(Command::Alarm(change.into())).await {
-            tracing::debug!(%error, "the book of alarms is not changed yet");
+            tracing::debug!(%error, "cannot update the alarm registry; will retry");
         }
     }
 
@@ -222,7 +223,7 @@ impl Notifier {
     async fn send(&self, target: &Growing<holdfast_alarm::NotificationTarget>, message: &Message) -> bool {
         let sent = send::send(&self.shared, &target.kind, message).await;
         if let Err(why) = &sent {
-            tracing::warn!(target = target.name, why, "a message about alarms is not taken");
+            tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
             let mut untold = self.shared.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
             untold.insert(target.name.clone(), why.clone());
         }
@@ -243,10 +244,11 @@ impl Notifier {
     }
 }
 
-/// Filters `message` to the alarms with severity `least` or higher. Returns `None` if nothing remains to be
+/// Filters `message` to the alarms of at least `min_severity`. Returns `None` if nothing remains to be
 /// sent.
-fn for_target(message: &Message, least: holdfast_alarm::Severity) -> Option<Message> {
-    let alarms: Vec<_> = message.alarms.iter().filter(|alarm| alarm.severity >= least).cloned().collect();
+fn for_target(message: &Message, min_severity: holdfast_alarm::Severity) -> Option<Message> {
+    let alarms: Vec<_> =
+        message.alarms.iter().filter(|alarm| alarm.severity >= min_severity).cloned().collect();
     (!alarms.is_empty() || message.kind == MessageKind::Test).then(|| Message { alarms, ..message.clone() })
 }
 

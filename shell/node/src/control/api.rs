@@ -137,8 +137,10 @@ impl NodeBackend {
                     Command::AtVersion { version: map.version, commands }
                 }
                 Some(_) => {
-                    let what = "it has changed since it was seen; nothing was done";
-                    return Err(ApiError::new(ErrorKind::Changed, what).hint("look at it again, then decide"));
+                    let what = "the object has changed since you read it; the request was not applied";
+                    return Err(
+                        ApiError::new(ErrorKind::Changed, what).hint("review its current state, then retry")
+                    );
                 }
             };
             self.may_propose(&command)?;
@@ -153,8 +155,11 @@ impl NodeBackend {
             let ResultOf::Batch(results) = result else { return Err(unexpected_result()) };
             return Ok(results.into_iter().next().ok_or_else(unexpected_result)??);
         }
-        Err(ApiError::new(ErrorKind::Unavailable, "the cluster changes all the time")
-            .hint("try again in a moment"))
+        Err(ApiError::new(
+            ErrorKind::Unavailable,
+            "the request conflicted repeatedly with other changes to the cluster",
+        )
+        .hint("try again in a moment"))
     }
 
     /// Fails if this node is no longer a member, or if some node may run a version that cannot read
@@ -164,9 +169,11 @@ impl NodeBackend {
         if command.format() <= self.0.map().format {
             return Ok(());
         }
-        let what = "not every node of the cluster has said yet that it runs a version which knows this";
-        Err(ApiError::new(ErrorKind::Unavailable, what)
-            .hint("try again in a moment; if hosts still run an earlier version, upgrade them, and remove those that are gone"))
+        let what = "not all nodes have reported a version that supports this request";
+        Err(ApiError::new(ErrorKind::Unavailable, what).hint(
+            "try again in a moment; upgrade nodes that run an earlier version, and remove \
+                permanently lost nodes",
+        ))
     }
 
     /// Fails with an explanation if this node is no longer a cluster member.
@@ -186,8 +193,8 @@ impl Backend for NodeBackend {
 
 /// Returns the words to append to an audit event if the caller accepted the loss of acknowledged writes, or
 /// else an empty string.
-fn accept_loss_suffix(request: &holdfast_api::nodes::Lose) -> &'static str {
-    if request.accept_loss { ", acknowledged writes or not" } else { "" }
+fn accept_loss_suffix(request: &holdfast_api::nodes::DeclareLost) -> &'static str {
+    if request.accept_loss { ", accepting the loss of acknowledged writes" } else { "" }
 }
 
 /// Returns the default number of copies for a volume: 3, or the number of nodes if that is lower.
@@ -196,17 +203,19 @@ pub(super) fn default_copies(map: &ClusterMap) -> u8 {
 }
 
 pub(super) fn unexpected_result() -> ApiError {
-    ApiError::new(ErrorKind::Internal, "control answered something else than was asked")
+    ApiError::new(ErrorKind::Internal, "unexpected response from the control plane")
 }
 
 pub(super) fn api_error(error: ProposeError) -> ApiError {
     let (kind, next) = match &error {
         ProposeError::Rejected(refused) => return refused.clone().into(),
         ProposeError::Unavailable => {
-            (ErrorKind::Unavailable, "`holdfast status` says which nodes are missing")
+            (ErrorKind::Unavailable, "`holdfast status` shows which nodes are unreachable")
         }
-        ProposeError::Unknown => (ErrorKind::Unknown, "look whether it was made before you repeat it"),
-        ProposeError::TooLong { .. } => (ErrorKind::Invalid, "make it shorter"),
+        ProposeError::Unknown => {
+            (ErrorKind::Unknown, "check whether the change was applied before you retry")
+        }
+        ProposeError::TooLong { .. } => (ErrorKind::Invalid, "reduce the size of the request"),
     };
     ApiError::new(kind, error.to_string()).hint(next)
 }

@@ -14,7 +14,8 @@ use holdfast_engine::Input;
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, SEGMENT_BYTES, SegmentInfo, SegmentKey, VolumeId,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::{Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,10 +43,37 @@ pub(super) struct SegmentCheckResult {
     /// Number of blocks that could not be compared because writes kept changing them.
     #[serde(default)]
     unsettled: u64,
+    #[serde(serialize_with = "serialize_findings")]
     pub(super) findings: Vec<CheckFinding>,
     /// Number of further differing blocks that did not fit into `findings`.
     #[serde(default)]
     pub(super) unlisted: u64,
+}
+
+/// Gives the fields of a report or of findings the names that they have in the cluster map and between nodes,
+/// where other versions read them. The API types accept these names as aliases.
+fn with_stored_names(value: Value) -> Value {
+    let stored = |name: String| match name.as_str() {
+        "busy_blocks" => "unsettled".into(),
+        "omitted_blocks" => "unlisted".into(),
+        "description" => "what".into(),
+        "repaired" => "healed".into(),
+        _ => name,
+    };
+    match value {
+        Value::Array(items) => items.into_iter().map(with_stored_names).collect(),
+        Value::Object(fields) => fields.into_iter().map(|(k, v)| (stored(k), with_stored_names(v))).collect(),
+        other => other,
+    }
+}
+
+fn serialize_findings<S: Serializer>(findings: &[CheckFinding], serializer: S) -> Result<S::Ok, S::Error> {
+    with_stored_names(json!(findings)).serialize(serializer)
+}
+
+/// Converts a report stored in the cluster map to its API form. Returns `None` if `stored` is not a report.
+pub(super) fn api_report(stored: &str) -> Option<Value> {
+    serde_json::from_str::<CheckReport>(stored).ok().map(|report| json!(report))
 }
 
 /// Compares the copies of a segment, pausing for at least `pace` between extents. Returns `None` if this node
@@ -77,8 +105,8 @@ pub(super) async fn check_local(
                 len: BLOCK_BYTES as u64,
                 node: replica.node.0,
                 disk: replica.disk.to_string(),
-                what: what.into(),
-                healed: difference.healed.contains(replica),
+                description: what.into(),
+                repaired: difference.healed.contains(replica),
             });
         }
     }
@@ -90,7 +118,7 @@ pub(super) async fn check_local(
 /// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
 pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> Result<String, String> {
     let (backend, map) = (NodeBackend::new(shared), shared.map());
-    let volume = map.volumes.get(&id).ok_or("the volume was deleted meanwhile")?;
+    let volume = map.volumes.get(&id).ok_or("the volume was deleted during the check")?;
     let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
@@ -114,10 +142,10 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
         }
         segments.pop_front();
         report.bytes += checked.bytes;
-        report.unsettled += checked.unsettled;
-        report.unlisted += checked.unlisted;
+        report.busy_blocks += checked.unsettled;
+        report.omitted_blocks += checked.unlisted;
         let room = MAX_FINDINGS.saturating_sub(report.findings.len()).min(checked.findings.len());
-        report.unlisted += (checked.findings.len() - room) as u64;
+        report.omitted_blocks += (checked.findings.len() - room) as u64;
         report.findings.extend(checked.findings.into_iter().take(room));
         skipped.extend(checked.skipped);
         let done = u64::from(total) - segments.len() as u64;
@@ -127,22 +155,23 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
     }
     let map = shared.map();
     report.skipped = skipped.iter().map(|node| why_skipped(&map, *node)).collect();
-    serde_json::to_string(&report).map_err(|e| e.to_string())
+    Ok(with_stored_names(json!(report)).to_string())
 }
 
 /// Checks one segment on its owner, retrying a few times if the owner changes.
 async fn check_segment(backend: &NodeBackend, info: &SegmentInfo) -> Result<SegmentCheckResult, ApiError> {
     for _ in 0..MAX_OWNER_ATTEMPTS {
         let owner = backend.0.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
-        let owner =
-            owner.ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted meanwhile"))?;
+        let owner = owner
+            .ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted during the check"))?;
         match backend.call_node(owner, &NodeRequest::Check(info.key)).await? {
             NodeAnswer::Checked(Some(checked)) => return Ok(checked),
             _ => sleep(OWNER_RETRY_DELAY).await,
         }
     }
     let what = format!("segment {} has no owner that can check it now", info.key.segment.index);
-    Err(ApiError::new(ErrorKind::Unavailable, what).hint("`holdfast status` says what is missing"))
+    Err(ApiError::new(ErrorKind::Unavailable, what)
+        .hint("`holdfast status` shows which nodes or disks are unavailable"))
 }
 
 /// Returns the nodes in `skipped` that are up. A check waits for these nodes, because their copies should be
@@ -161,7 +190,8 @@ fn why_skipped(map: &ClusterMap, node: NodeId) -> String {
             format!("{who} is stopped; start its daemon and check again")
         }
         NodeState::Up => format!(
-            "the copy on {who} did not answer for {} s; `holdfast node show {}` tells how its disks are, then check again",
+            "the copy on {who} did not answer for {} s; inspect its disks with `holdfast node show {}`, \
+             then check again",
             WAIT_FOR_COPIES.as_secs(),
             entry.name
         ),
@@ -172,6 +202,20 @@ fn why_skipped(map: &ClusterMap, node: NodeId) -> String {
 mod tests {
     use super::*;
     use holdfast_types::{KeyHash, ProcessIncarnation};
+
+    #[test]
+    fn stored_reports_and_replies_to_other_nodes_keep_their_field_names() {
+        let findings = json!([
+            {"segment": 0, "offset": 0, "len": 4096, "node": 1, "disk": "d", "what": "bad", "healed": true}
+        ]);
+        let mut old = json!({"bytes": 9, "skipped": [], "unsettled": 2, "findings": findings, "unlisted": 3});
+        assert_eq!(json!(serde_json::from_value::<SegmentCheckResult>(old.clone()).unwrap()), old);
+        old["volume"] = json!("demo");
+        old["segments"] = json!(1);
+        let report = api_report(&old.to_string()).unwrap();
+        assert_eq!(report["omitted_blocks"], 3);
+        assert_eq!(with_stored_names(report), old);
+    }
 
     fn map(states: &[NodeState]) -> ClusterMap {
         let mut map = ClusterMap::default();

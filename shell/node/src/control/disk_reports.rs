@@ -47,7 +47,7 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
 /// current state.
 async fn try_propose(shared: &Shared, command: Command) {
     if let Err(error) = shared.control.propose(command).await {
-        tracing::debug!(%error, "control does not know how a disk does");
+        tracing::debug!(%error, "cannot report a disk's state to the control plane");
     }
 }
 

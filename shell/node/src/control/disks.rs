@@ -211,7 +211,7 @@ impl LocalDisks {
             boot_nonce: nonce,
         };
         let CommandResult::DiskIncarnation(incarnation) = shared.propose_until_done(command).await? else {
-            anyhow::bail!("control answered something else than an incarnation");
+            anyhow::bail!("unexpected response from the control plane: expected a disk incarnation");
         };
         // After a crash, the disk may already be registered with an earlier nonce. Use the nonce from the
         // map.
@@ -231,7 +231,7 @@ impl LocalDisks {
         // Removal is rejected if copies were already placed on the disk. They are rebuilt elsewhere, and an
         // operator must remove the disk.
         if let Err(error) = shared.propose_until_done(Command::RemoveDisk { disk: disk.id }).await {
-            tracing::warn!(%error, disk = %disk.id, "a disk that was not added to the end is not removed");
+            tracing::warn!(%error, disk = %disk.id, "cannot remove a partially added disk");
         }
     }
 
@@ -266,7 +266,7 @@ impl LocalDisks {
         let expect = openings.expected(report.previous_boot_nonce, known);
         let command = Command::DiskOpened { disk, expect_nonce: expect, new_nonce: identity.boot_nonce };
         let CommandResult::DiskIncarnation(incarnation) = shared.propose_until_done(command).await? else {
-            anyhow::bail!("control answered something else than an incarnation");
+            anyhow::bail!("unexpected response from the control plane: expected a disk incarnation");
         };
         if incarnation == identity.incarnation {
             self.save_nonces(shared, disk, OpenNonces { accepted: identity.boot_nonce, tried: Vec::new() })?;
@@ -303,7 +303,7 @@ async fn report_silent(shared: &Shared, disk: DiskId) {
     let Some(incarnation) = shared.map().disks.get(&disk).map(|d| d.incarnation) else { return };
     let command = Command::DiskSilent { disk, incarnation, silent: true };
     if let Err(error) = shared.propose_until_done(command).await {
-        tracing::warn!(%error, "control does not know that a disk does not answer");
+        tracing::warn!(%error, "cannot report a silent disk to the control plane");
     }
 }
 
@@ -355,10 +355,10 @@ async fn report_open_failure(shared: &Shared, disk: DiskId, error: &anyhow::Erro
 fn describe_open_failure(error: &anyhow::Error) -> String {
     match would_lose_data(error) {
         true => format!(
-            "it has failed, and {error}: it is left as it is, and starts anew when no volume needs what it holds; \
-             `holdfast status` names the volumes and what to do"
+            "the disk has failed, and {error}: it is left unchanged, and is reused as an empty disk once \
+             no volume needs its data; `holdfast status` names the volumes and the next step"
         ),
-        false => format!("{error:#}; it is opened as soon as it can be"),
+        false => format!("{error:#}; the daemon retries automatically"),
     }
 }
 
@@ -380,7 +380,7 @@ pub(super) async fn disk_opened(shared: Arc<Shared>, disk: DiskId, report: OpenR
         if !said && is_unnoted {
             // The nonce could not be saved to `openings.json`. Only warn, because the control plane has
             // accepted the disk and it is in use.
-            tracing::warn!(%disk, "the opening of a disk is not noted down yet: {error:#}");
+            tracing::warn!(%disk, "cannot record yet that a disk was opened: {error:#}");
         } else if !said {
             refuse_disk(&shared, disk, &describe_open_failure(&error)).await;
         }

@@ -56,7 +56,7 @@ impl Events {
         let about =
             about.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).chain(from).collect();
         let (level, who, why) = (EventLevel::Info, caller.who.clone(), String::new());
-        self.log.append(NewEvent { level, who, kind, what, why, about });
+        self.log.append(NewEvent { level, actor: who, kind, message: what, reason: why, subjects: about });
     }
 
     fn append(&self, level: EventLevel, who: &str, kind: &'static str, what: String, why: String) {
@@ -73,7 +73,14 @@ impl Events {
         about: EventAttributes<N>,
     ) {
         let about = about.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).collect();
-        self.log.append(NewEvent { level, who: who.into(), kind, what, why, about });
+        self.log.append(NewEvent {
+            level,
+            actor: who.into(),
+            kind,
+            message: what,
+            reason: why,
+            subjects: about,
+        });
     }
 
     pub fn started(&self, incarnation: ProcessIncarnation) {
@@ -86,12 +93,12 @@ impl Events {
         let (vm, on) = (("vm", name as &dyn Display), ("node", node as &dyn Display));
         match gone {
             Some(gone) => {
-                let why = format!("node {gone}, where it ran, does not answer");
+                let why = format!("it ran on node {gone}, which does not answer");
                 let about = [vm, on, ("gone", gone)];
                 self.append_about(EventLevel::Warning, "control", "vm-started", what, why, about);
             }
             None => {
-                let why = "it is to run".to_owned();
+                let why = "its desired state is running".to_owned();
                 self.append_about(EventLevel::Info, "control", "vm-started", what, why, [vm, on]);
             }
         }
@@ -110,23 +117,22 @@ impl Events {
             VmExitKind::Crashed if why == holdfast_vm::ExitReason::GuestPanicked.to_string() => "panicked",
             VmExitKind::Crashed => "crashed",
         };
-        let what = format!("virtual machine {name} has ended here");
+        let what = format!("virtual machine {name} exited on this node");
         let pid = pid.map(|pid| pid.to_string()).unwrap_or_default();
         let about: EventAttributes<3> = [("vm", &name), ("how", &how), ("pid", &pid)];
         self.append_about(level, "agent", "vm-ended", what, why.into(), about);
     }
     /// Logs that a VM was paused because another host may already be running it.
     pub fn vm_paused(&self, name: &str) {
-        let what = format!("virtual machine {name} is paused here");
-        let why = "this host hears no majority of the others, which may start it elsewhere";
+        let what = format!("virtual machine {name} is paused on this node");
+        let why = "this node cannot reach a majority, so another node may start the VM";
         let about: EventAttributes<1> = [("vm", &name)];
         self.append_about(EventLevel::Warning, "agent", "vm-paused", what, why.into(), about);
     }
     /// Logs that a VM migrated from this node to `to`. `still` is the guest's downtime.
     pub fn vm_migrated(&self, name: &str, to: NodeId, took: Duration, still: Duration) {
-        let what = format!("virtual machine {name} moved to node {to}");
-        let why =
-            format!("in {:.1} s, for {} ms of which it stood still", took.as_secs_f64(), still.as_millis());
+        let what = format!("virtual machine {name} migrated to node {to}");
+        let why = format!("took {:.1} s, with {} ms of downtime", took.as_secs_f64(), still.as_millis());
         let about: EventAttributes<2> = [("vm", &name), ("node", &to)];
         self.append_about(EventLevel::Info, "agent", "vm-migrated", what, why, about);
     }
@@ -148,7 +154,7 @@ impl Events {
         );
     }
     pub fn alarm_ended(&self, alarm: &Alarm) {
-        let (what, word) = (format!("over: {}", alarm.summary), alarm.code.entry().word);
+        let (what, word) = (format!("resolved: {}", alarm.summary), alarm.code.entry().word);
         let about: EventAttributes<2> = [("code", &word), ("subject", &alarm.subject)];
         self.append_about(EventLevel::Info, "alarms", "alarm-ended", what, String::new(), about);
     }
@@ -157,7 +163,7 @@ impl Events {
     }
     /// Logs a clean shutdown of the daemon and flushes the log.
     pub fn stopped(&self) {
-        let (what, why) = ("daemon stops".into(), "asked to".into());
+        let (what, why) = ("daemon stops".into(), "on request".into());
         self.append_about(EventLevel::Info, "node", "node-stopped", what, why, [("why", &"asked")]);
         self.log.flush();
     }
@@ -165,10 +171,10 @@ impl Events {
     pub fn disk_opened(&self, disk: DiskId, report: &OpenReport, regressed: bool) {
         let mut what = format!("disk {disk} opened, {} records replayed", report.records_replayed);
         if report.torn_tail_cut {
-            what += ", a torn write at the journal's end cut off";
+            what += ", discarded a torn write at the end of the journal";
         }
         if let Some(before) = report.grown_from {
-            what += &format!(", its device has grown: {} MiB of it were used before", before >> 20);
+            what += &format!(", its device has grown from {} MiB", before >> 20);
         }
         let (mut level, mut why) = (EventLevel::Info, "");
         if !report.unreadable.is_empty() {
@@ -177,11 +183,12 @@ impl Events {
             what += &format!(", its {blocks} at {bytes} {} could not be read", places.join(", "));
             (level, why) = (
                 EventLevel::Warning,
-                "its power failed while it wrote there, or its medium fails: see the kernel log and `smartctl`",
+                "power failed during a write, or the disk is failing: check the kernel log and `smartctl`",
             );
         }
         if regressed {
-            let why = "it is an older copy of itself; its copies are rebuilt from the others".into();
+            let why =
+                "the disk has reverted to an earlier state; its copies are rebuilt from other disks".into();
             return self.append(EventLevel::Error, "disk", "disk-regressed", what, why);
         }
         self.append(level, "disk", "disk-opened", what, why.into());
@@ -200,12 +207,14 @@ impl Events {
     /// Logs that a disk in `disks.json` is not opened because it was removed from the cluster.
     pub fn disk_skipped(&self, disk: &LocalDisk) {
         let what = format!("disk {} at {} is not opened", disk.id, disk.path.display());
-        let why = "it was removed from the cluster; `disk add --wipe-disk` makes a new one of it".into();
-        self.append(EventLevel::Info, "disk", "disk-left-out", what, why);
+        let why = "it was removed from the cluster; `holdfast disk add PATH --wipe-disk` erases it and \
+            adds it as a new disk"
+            .into();
+        self.append(EventLevel::Info, "disk", "disk-skipped", what, why);
     }
     /// Logs that this node is no longer a cluster member.
     pub fn excluded(&self, cast_out: &Exclusion) {
-        let why = "another node said so".into();
+        let why = "reported by another node".into();
         self.append(EventLevel::Error, "node", cast_out.event, cast_out.why.into(), why);
     }
 
@@ -213,71 +222,79 @@ impl Events {
     pub fn raft_state_lost(&self, damage: Option<&DatabaseDamage>) {
         let why = match damage {
             Some(damage) => {
-                format!("control's database is damaged ({}), kept as {}", damage.what, damage.kept.display())
+                format!(
+                    "the control plane database is damaged ({}), saved as {}",
+                    damage.what,
+                    damage.kept.display()
+                )
             }
-            None => "control's database is not there, or empty".into(),
+            None => "the control plane database is missing or empty".into(),
         };
-        self.append(EventLevel::Error, "control", "control-forgotten", RAFT_STATE_LOST.into(), why);
+        self.append(EventLevel::Error, "control", "control-state-lost", RAFT_STATE_LOST.into(), why);
     }
 
     /// Logs that one of the two files of the control plane's database was damaged, and was repaired from the
     /// other.
     pub fn raft_state_repaired(&self, damage: &DatabaseDamage) {
-        let what =
-            "the record of the control plane was mended from its second file, nothing of it is missing";
-        let why = format!("one file is damaged ({}), kept as {}", damage.what, damage.kept.display());
-        self.append(EventLevel::Warning, "control", "control-mended", what.into(), why);
+        let what = "the control plane database was repaired from its second file; nothing was lost";
+        let why = format!("one file is damaged ({}), saved as {}", damage.what, damage.kept.display());
+        self.append(EventLevel::Warning, "control", "control-state-repaired", what.into(), why);
     }
 
     /// Logs that this node was readmitted after losing its Raft state.
     pub fn readmitted(&self) {
-        let why = "a majority of the others took it out of the group and let it in anew";
-        let what = "this node takes part in control again";
-        self.append(EventLevel::Info, "control", "let-in-again", what.into(), why.into());
+        let why = "a majority of the other nodes readmitted it";
+        let what = "this node has rejoined the control plane";
+        self.append(EventLevel::Info, "control", "node-readmitted", what.into(), why.into());
     }
 
     /// Logs that this node cannot write its Raft state.
     pub fn raft_write_failed(&self, why: &str) {
-        let what =
-            "what control decides cannot be written here; this node goes on with what it knows".to_owned();
-        self.append(EventLevel::Error, "control", "control-unwritten", what, why.to_owned());
+        let what = "cannot write the control plane database; this node continues with its last known state"
+            .to_owned();
+        self.append(EventLevel::Error, "control", "control-write-failed", what, why.to_owned());
     }
 
     /// Logs that this node can write its Raft state again.
     pub fn raft_write_recovered(&self, after: Duration) {
-        let what = format!("what control decides is written here again, after {} ms", after.as_millis());
-        self.append(EventLevel::Info, "control", "control-written", what, String::new());
+        let what = format!("the control plane database is writable again after {} ms", after.as_millis());
+        self.append(EventLevel::Info, "control", "control-write-recovered", what, String::new());
     }
 
     /// Logs that `node` has lost Raft log entries that it had acknowledged.
     pub fn raft_state_reverted(&self, node: NodeId) {
-        let what = format!(
-            "node {node}'s record of the control plane is older than what that node had acknowledged"
-        );
-        let why = "its disk lost what it had been told to flush, or the host or the file was put back to an earlier \
-                   state; what it lacks is sent to it, but what is lost on two nodes at once may be lost for good";
+        let what = format!("node {node} has lost control plane changes that it had acknowledged");
+        let why = "its disk lost flushed writes, or the host or the database was restored to an earlier \
+            state; the changes are sent again, but changes lost on two nodes at once may be unrecoverable";
         self.append(EventLevel::Error, "control", "control-reverted", what, why.into());
     }
 
     /// Logs that `node` is running although the operator declared it lost in `holdfast recover`.
     pub fn superseded_node_running(&self, node: NodeId) {
-        let what = format!("node {node} runs, with a control plane that was given up");
-        let why = "it was taken for lost when control was recovered; stop its daemon, let it follow with the line that \
-                   the event control-recovery has, or wipe it";
-        self.append(EventLevel::Error, "control", "node-taken-for-lost", what, why.into());
+        let what = format!("node {node} is running with an obsolete control plane");
+        let why = "it was declared lost in `holdfast recover`; stop its daemon, then run on its host the \
+            `holdfast recover --follow` command from the control-recovery event; add --discard if it \
+            reports newer state";
+        self.append(EventLevel::Error, "control", "lost-node-running", what, why.into());
     }
 
     /// Logs a step of `holdfast recover`. This node either forms a new control plane, or prepares to join the
     /// control plane that another node formed.
     pub fn recovery(&self, what: String) {
-        self.append(EventLevel::Warning, "operator", "control-recovery", what, "its majority is lost".into());
+        self.append(
+            EventLevel::Warning,
+            "operator",
+            "control-recovery",
+            what,
+            "the control plane lost its majority".into(),
+        );
     }
 
     /// Logs that the scrub has fallen behind and skips `seconds` of its schedule. Segments that were due in
     /// that time are scrubbed in the next period.
     pub fn scrub_behind(&self, seconds: u64) {
-        let what = format!("the scrub leaves out what became due in {} hours", seconds.div_ceil(3600));
-        let why = "this node was away, or owns more than it can read in time".into();
+        let what = format!("the scrub is behind and skips {} hours of its schedule", seconds.div_ceil(3600));
+        let why = "this node was down, or owns more data than it can read in one scrub period".into();
         self.append(EventLevel::Warning, "scrub", "scrub-behind", what, why);
     }
 
@@ -285,36 +302,30 @@ impl Events {
     /// `findings`.
     pub fn scrubbed(&self, volume: &str, findings: &[CheckFinding], unlisted: u64) {
         let Some(first) = findings.first() else { return };
-        let healed = findings.iter().filter(|f| f.healed).count();
+        let healed = findings.iter().filter(|f| f.repaired).count();
         let many = match findings.len() as u64 + unlisted {
-            1 => "1 block of a copy is not as it should be:".to_owned(),
-            n => format!("{n} blocks of copies are not as they should be, the first"),
+            1 => "1 bad block".to_owned(),
+            n => format!("{n} bad blocks, the first"),
         };
         let what = format!(
-            "volume {volume}, segment {}: {many} at byte {} on node {}, disk {}: {}; {healed} healed",
-            first.segment, first.offset, first.node, first.disk, first.what
+            "volume {volume}, segment {}: {many} at byte {} on node {}, disk {}: {}; {healed} repaired",
+            first.segment, first.offset, first.node, first.disk, first.description
         );
         let level =
             if healed == findings.len() && unlisted == 0 { EventLevel::Warning } else { EventLevel::Error };
-        self.append(
-            level,
-            "scrub",
-            "scrub-found",
-            what,
-            "every copy is read and compared now and then".into(),
-        );
+        self.append(level, "scrub", "scrub-errors", what, "found by the periodic scrub".into());
     }
 
     /// Logs `count` refused browser requests. `from` is the source of the last request.
     pub fn browser_refused(&self, stranger: SessionRejection, count: u64, from: Option<IpAddr>) {
         let (what, why) = match stranger {
             SessionRejection::ForgedSession => (
-                "a login to the console was refused that this cluster did not give",
-                "somebody made it up, or it is of before the admin token was replaced",
+                "an invalid console session was refused",
+                "the session is forged, or was created before the admin token was replaced",
             ),
             SessionRejection::CrossOrigin => (
-                "a page of another server tried to use a login to the console",
-                "nothing was done; close that page, and log out where it is not known",
+                "a page from another site tried to use a console session",
+                "the request was refused; close that page, and log out if you do not recognise it",
             ),
         };
         let times = if count == 1 { String::new() } else { format!(", {count} times") };
@@ -339,23 +350,25 @@ impl Events {
             RefusalReason::OtherCluster => "a node of another cluster is configured to reach this address",
             RefusalReason::OtherVersion => "run the same version on every node",
             RefusalReason::OtherNode => {
-                "was a data folder copied from one node to another? Join that host anew"
+                "if a data directory was copied from another node, join that host again with an empty one"
             }
             RefusalReason::NotAMember => {
-                "`holdfast node ls` lists the members; if it is a removed node, stop its daemon and wipe its data folder"
+                "`holdfast node ls` lists the members; if that host's node was removed, stop its daemon"
             }
             RefusalReason::OtherKey => {
-                "somebody made a certificate with the authority's key: every host that was ever a member has it; find \
-                 what runs at that address"
+                "the certificate was issued with the cluster's CA key, which every current or former \
+                 member has; find out what runs at that address"
             }
             RefusalReason::NoCertificate => {
-                "what is there is no node: see which program connects from that address"
+                "the peer is not a node: find out which program connects from that address"
             }
-            RefusalReason::ChapFailed => "compare its user and secret with those of `holdfast chap set`",
-            RefusalReason::ChapNotSet => "set one with `holdfast chap set`",
+            RefusalReason::ChapFailed => {
+                "compare the initiator's user and secret with those given to `holdfast chap set`"
+            }
+            RefusalReason::ChapNotSet => "set a CHAP secret with `holdfast chap set`",
             RefusalReason::TooMany => {
-                "`holdfast node show` lists them: end those that are idle, or give the daemon more open files (LimitNOFILE in its \
-                 unit, `ulimit -Hn` in a shell)"
+                "`holdfast node show` lists the sessions: close idle ones, or raise the daemon's open file \
+                 limit (LimitNOFILE in its unit, `ulimit -Hn` in a shell)"
             }
             RefusalReason::NotHoldfast | RefusalReason::TooSlow | RefusalReason::Closed => "",
         };
@@ -374,7 +387,7 @@ impl Events {
         let who = format!("disk {}", disk.path);
         if free == 0 && disk.free > 0 {
             let why = Code::DiskFull.entry().advice.into();
-            self.append(EventLevel::Error, &who, "disk-full", "full: it takes no new data".into(), why);
+            self.append(EventLevel::Error, &who, "disk-full", "full: it accepts no new data".into(), why);
         } else if disk.is_nearly_full(free) && !disk.is_nearly_full(disk.free) {
             let what = format!("nearly full: {} left", holdfast_api::size::show(free));
             self.append(
@@ -382,39 +395,38 @@ impl Events {
                 &who,
                 "disk-nearly-full",
                 what,
-                "it takes no new volumes".into(),
+                "no new volumes are placed on it".into(),
             );
         } else if free > 0 && disk.free == 0 {
-            let what = format!("has room again: {}", holdfast_api::size::show(free));
-            self.append(EventLevel::Info, &who, "disk-has-room", what, String::new());
+            let what = format!("has free space again: {}", holdfast_api::size::show(free));
+            self.append(EventLevel::Info, &who, "disk-space-recovered", what, String::new());
         }
     }
 
     fn path(&self, news: &PathEvent) {
         match news {
             PathEvent::Lossy(node, packets) => {
-                let what = format!("packets to node {node} get lost: {}", format_packet_loss(*packets));
-                let why = "the kernel had to send them again; a cable, transceiver or port on the way".into();
+                let what = format!("packet loss to node {node}: {}", format_packet_loss(*packets));
+                let why = "the kernel retransmitted packets; check the cables, transceivers and switch ports"
+                    .into();
                 self.append(EventLevel::Warning, "network", "path-lossy", what, why);
             }
             PathEvent::Clean(node) => {
-                let what = format!("packets to node {node} do not get lost any more");
+                let what = format!("packet loss to node {node} has stopped");
                 self.append(EventLevel::Info, "network", "path-clean", what, String::new());
             }
             PathEvent::Changed(PathChange { node, path: Some(PeerPath::Relayed), fault, .. }) => {
-                let what = format!(
-                    "node {node} is not reached directly: what goes there is relayed by another node"
-                );
+                let what = format!("traffic to node {node} is relayed through another node");
                 let why = match fault {
-                    Some(PathFault::Lossy) => "packets get lost on the direct way and not on that one".into(),
-                    Some(PathFault::ReportedByPeer) => format!("node {node} finds fault with the direct way"),
-                    Some(PathFault::Silent) | None => "heartbeats come and go by a third node only".into(),
+                    Some(PathFault::Lossy) => "the direct path loses packets".into(),
+                    Some(PathFault::ReportedByPeer) => format!("node {node} reports a faulty direct path"),
+                    Some(PathFault::Silent) | None => "heartbeats arrive only through a third node".into(),
                 };
                 self.append(EventLevel::Warning, "network", "path-broken", what, why);
             }
             PathEvent::Changed(PathChange { node, .. }) => {
-                let what = format!("node {node} is reached directly again");
-                self.append(EventLevel::Info, "network", "path-whole", what, String::new());
+                let what = format!("traffic to node {node} uses the direct path again");
+                self.append(EventLevel::Info, "network", "path-restored", what, String::new());
             }
         }
     }
@@ -433,24 +445,38 @@ impl Events {
                 let names =
                     |nodes: &[NodeId]| nodes.iter().map(|n| n.to_string()).collect::<Vec<_>>().join(", ");
                 let what = format!("down: [{}], up: [{}], {grants} grants", names(down), names(up));
-                let why = format!("this node leads; took {} ms", took.as_millis());
+                let why = format!("this node is the leader; took {} ms", took.as_millis());
                 self.append(EventLevel::Warning, "control", "directed", what, why);
             }
             DirectorEvent::PassedLeadDeaf => {
-                let what = "this node receives no heartbeats from a majority: it passed the lead on";
-                let why = "the other nodes answer its requests; check that this host's firewall accepts their connections";
-                self.append(EventLevel::Warning, "control", "lead-passed", what.into(), why.into());
+                let what = "this node transferred leadership: it receives no heartbeats from a majority";
+                let why = "the other nodes answer its requests; check that this host's firewall accepts \
+                           their connections";
+                self.append(
+                    EventLevel::Warning,
+                    "control",
+                    "leadership-transferred",
+                    what.into(),
+                    why.into(),
+                );
             }
             DirectorEvent::PassedLeadSlow => {
-                let what = "it takes this node long to write what control decides: it passed the lead on";
-                let why = "the disk of its data folder is slow";
-                self.append(EventLevel::Warning, "control", "lead-passed", what.into(), why.into());
+                let what = "this node transferred leadership: writes to its control plane database are slow";
+                let why = "the disk that holds its data directory is slow";
+                self.append(
+                    EventLevel::Warning,
+                    "control",
+                    "leadership-transferred",
+                    what.into(),
+                    why.into(),
+                );
             }
             DirectorEvent::Raised(format) => {
                 let what = format!(
-                    "the control plane goes on to format {format}: an earlier build cannot take part any more"
+                    "the control plane was upgraded to format {format}: versions without support for it \
+                     can no longer take part"
                 );
-                let why = "every node runs a build that knows it";
+                let why = "every node supports the new format";
                 self.append(EventLevel::Info, "control", "format-raised", what, why.into());
             }
             DirectorEvent::Started(starts) => starts.iter().for_each(|start| self.vm_started(start)),
@@ -458,35 +484,41 @@ impl Events {
                 self.append(EventLevel::Warning, "control", "no-majority", error.to_string(), String::new());
             }
             DirectorEvent::Waiting(waiting) => {
-                let what = format!("{} segments have too few copies in reach", waiting.len());
+                let what = format!("{} segments have too few reachable copies", waiting.len());
                 let volumes: BTreeSet<u64> = waiting.iter().map(|w| w.segment.segment.volume.0).collect();
                 let volumes: Vec<String> =
                     volumes.iter().take(MAX_LISTED_VOLUMES).map(u64::to_string).collect();
                 let volumes = volumes.join(" ");
-                let (why, about) = ("their hosts are away".into(), [("volume", &volumes as &dyn Display)]);
+                let (why, about) =
+                    ("their nodes are unavailable".into(), [("volume", &volumes as &dyn Display)]);
                 self.append_about(EventLevel::Error, "control", "segments-wait", what, why, about);
             }
             DirectorEvent::Replaced(replaced) => {
                 for r in replaced {
                     let what = format!(
-                        "segment {}: its copy on node {}, disk {}, is placed anew on node {}, disk {}",
+                        "segment {}: its copy on node {}, disk {}, is being rebuilt on node {}, disk {}",
                         r.segment.segment, r.from.node, r.from.disk, r.to.node, r.to.disk
                     );
                     let why = match r.reason {
                         ReplacementReason::Failed => "its disk has failed".into(),
-                        ReplacementReason::Missing => "its node runs without its disk".into(),
+                        ReplacementReason::Missing => "its disk is missing".into(),
                         ReplacementReason::Silent => "its disk does not answer".into(),
-                        ReplacementReason::Away => format!("node {} stays away", r.from.node),
+                        ReplacementReason::Away => {
+                            format!("node {} has been unavailable for too long", r.from.node)
+                        }
                         ReplacementReason::NoRoom => "its disk is full, and it was not in sync".into(),
                     };
-                    self.append(EventLevel::Warning, "control", "copy-placed-anew", what, why);
+                    self.append(EventLevel::Warning, "control", "copy-replaced", what, why);
                 }
             }
             DirectorEvent::Unplaced(unplaced) => {
                 let what = match unplaced.as_slice() {
-                    [] => "every lost copy has a place again".to_owned(),
-                    [one] => format!("a lost copy has no place: segment {}", one.segment.segment),
-                    many => format!("{} lost copies have no place", many.len()),
+                    [] => "no lost copy is waiting for a disk any more".to_owned(),
+                    [one] => format!(
+                        "no disk is available to rebuild a lost copy of segment {}",
+                        one.segment.segment
+                    ),
+                    many => format!("no disk is available to rebuild {} lost copies", many.len()),
                 };
                 let why = unplaced_problems(unplaced)
                     .iter()
@@ -494,7 +526,7 @@ impl Events {
                     .collect::<Vec<_>>()
                     .join("; ");
                 let level = if unplaced.is_empty() { EventLevel::Info } else { EventLevel::Error };
-                self.append(level, "control", "copies-without-a-place", what, why);
+                self.append(level, "control", "copies-unplaceable", what, why);
             }
         }
     }
@@ -531,13 +563,14 @@ impl Events {
                 self.append_about(level, &who, "replication", event.to_string(), String::new(), about);
             }
             EngineEvent::Store { disk, event } => {
-                let look = "the kernel's log may say why: look at its cable, controller and power";
-                let wear = "worn out, failing, or too much is asked of it: compare with the other disks, and look at its SMART data";
+                let look = "check the kernel log, and the disk's cable, controller and power";
+                let wear = "the disk is worn out, failing or overloaded: compare it with the other disks, \
+                    and check its SMART data";
                 let (level, kind, why) = match event {
                     StoreEvent::DiskSilent { .. } => (EventLevel::Error, "disk-silent", look),
-                    StoreEvent::DiskAnswers { .. } => (EventLevel::Info, "disk-answers", ""),
+                    StoreEvent::DiskAnswers { .. } => (EventLevel::Info, "disk-responding", ""),
                     StoreEvent::DiskSlow { .. } => (EventLevel::Warning, "disk-slow", wear),
-                    StoreEvent::DiskKeepsUp { .. } => (EventLevel::Info, "disk-keeps-up", ""),
+                    StoreEvent::DiskKeepsUp { .. } => (EventLevel::Info, "disk-speed-recovered", ""),
                     _ => (EventLevel::Error, "store", ""),
                 };
                 let about = [("disk", disk as &dyn Display)];

@@ -61,9 +61,9 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
             // Remove voters before adding any, because a dead voter makes a majority harder to reach.
             for node in &changes.remove {
                 match shared.control.remove_voter(*node).await {
-                    Ok(()) => tracing::info!(node = node.0, "a removed node has no vote any more"),
+                    Ok(()) => tracing::info!(node = node.0, "a removed node has left the control plane"),
                     Err(error) => {
-                        tracing::debug!(node = node.0, %error, "a removed node is in the group still")
+                        tracing::debug!(node = node.0, %error, "a removed node is still a Raft member")
                     }
                 }
             }
@@ -81,7 +81,9 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                             shared.events.superseded_node_running(*node);
                         }
                     }
-                    Err(error) => tracing::debug!(node = node.0, %error, "not in the group yet"),
+                    Err(error) => {
+                        tracing::debug!(node = node.0, %error, "cannot add a node to the control plane yet")
+                    }
                 }
             }
             // Complete an interrupted voter change, which leaves Raft in joint consensus. Do this last,
@@ -89,7 +91,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
             // completing it.
             if shared.control.metrics().joint {
                 let ended = shared.control.end_joint().await;
-                tracing::info!(ended, "a change of the group's voters had been interrupted");
+                tracing::info!(ended, "found an interrupted change of the control plane's voters");
             }
         }
         let other = async {
@@ -185,15 +187,15 @@ pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
 }
 
 /// Message for a node whose Raft group was replaced by running `holdfast recover` on another node.
-const SUPERSEDED: &str = "the control plane that this node is of was given up and made anew on another one: stop \
-                              this daemon, then run here the `holdfast recover --follow` line that was printed there \
-                              (event control-recovery of that node)";
+const SUPERSEDED: &str = "this node's control plane is obsolete, because it was recovered on another node: \
+    stop this daemon, then run on this host the `holdfast recover --follow` command from that node's \
+    control-recovery event";
 /// Message for a node that lost its Raft state.
-pub const RAFT_STATE_LOST: &str = "this node's own record of the control plane was damaged or is gone: it takes no part until the \
-                          others, a majority without it, have let it in again; its disks and their copies are untouched \
-                          (of two nodes: `holdfast recover --help` on the other one)";
-const REMOVED: &str = "this node was removed from the cluster: it serves nothing any more; stop its daemon, and let \
-                           the host join anew with an empty data folder if it is to be used again";
+pub const RAFT_STATE_LOST: &str = "this node's control plane database is damaged or missing: the node is \
+    inactive until other nodes that form a majority readmit it; its disks and their copies are untouched \
+    (in a cluster of two nodes, see `holdfast recover --help` on the other node)";
+const REMOVED: &str = "this node was removed from the cluster and no longer serves requests: stop its \
+    daemon; to reuse the host, join it again with an empty data directory";
 
 #[cfg(test)]
 mod tests {

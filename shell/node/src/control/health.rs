@@ -1,7 +1,7 @@
 //! Collects the cluster's problems as seen from this node, and tracks when each began.
 
 use super::{Shared, group, unix_seconds, view::Connectivity};
-use holdfast_alarm::{Alarm, Code, Noun, Problem, Subject};
+use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_health::{self as health, HealthFacts};
 use holdfast_types::NodeId;
@@ -60,8 +60,8 @@ pub fn problems(
     });
     let untold = shared.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner()).clone();
     problems.extend(untold.into_iter().map(|(target, why)| {
-        let what = format!("{target} does not take messages about alarms: {why}");
-        Problem::new(Code::AlarmsUntold, Subject::new(Noun::Alarm, target), what)
+        let what = format!("cannot notify alarm target {target}: {why}");
+        Problem::new(Code::NotificationsFailing, Subject::new(ObjectType::Alarm, target), what)
     }));
     shared.problems_since.update(&mut problems);
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
@@ -82,7 +82,10 @@ pub fn problems(
 /// Returns true for problems that only the leader detects. Other nodes derive these problems from the active
 /// alarms. If the leader did that too, each alarm would keep itself active forever.
 const fn is_leader_only(code: Code) -> bool {
-    matches!(code, Code::ClockOff | Code::CertificateEnds | Code::DiskFillsUp | Code::AlarmsUntold)
+    matches!(
+        code,
+        Code::ClockSkew | Code::CertificateExpiring | Code::DiskFilling | Code::NotificationsFailing
+    )
 }
 
 fn problem_from_alarm(alarm: &Alarm) -> Problem {

@@ -53,7 +53,7 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
             shared.identity.members().set(known.clone());
             match shared.dir.save_members(&known) {
                 Ok(()) => saved = known,
-                Err(error) => tracing::warn!(%error, "whom this node takes for members is not saved"),
+                Err(error) => tracing::warn!(%error, "cannot save the member list"),
             }
         }
         maps.changed().await.context("consensus has ended")?;

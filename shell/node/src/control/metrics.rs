@@ -80,19 +80,19 @@ fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u
 fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &Shared) -> fmt::Result {
     let open = status.disks.iter().filter(|(_, phase, _)| matches!(phase, DiskPhase::Opened { .. }));
     let left = open.clone().map(|(_, _, usage)| usage.extents_for_new_data).sum();
-    let help = "Extents that new data may still take: at zero a disk is full";
+    let help = "Extents available for new data; a disk is full at zero";
     gauge(e, "extents_for_new_data", help, None, left)?;
     let full = open.filter(|(_, _, usage)| usage.extents_for_new_data == 0).count() as u64;
-    gauge(e, "disks_full", "Disks of this node that take no new data", None, full)?;
+    gauge(e, "disks_full", "Disks on this node that are full", None, full)?;
     // Count unresponsive disks from both the cluster map and the engine. A disk that hangs during opening
     // appears only in the map.
     let map = shared.map();
     let known = map.disks_of(shared.node).filter(|d| d.state == DiskState::Silent).map(|d| d.id);
     let seen = status.disks.iter().filter(|(_, _, usage)| usage.is_silent).map(|(disk, _, _)| *disk);
     let silent = known.chain(seen).collect::<BTreeSet<_>>().len() as u64;
-    gauge(e, "disks_silent", "Disks of this node that owe answers and give none", None, silent)?;
+    gauge(e, "disks_silent", "Disks on this node that do not answer requests", None, silent)?;
     let slow = status.disks.iter().filter(|(_, _, usage)| usage.is_slow).count() as u64;
-    gauge(e, "disks_slow", "Disks of this node that answer, and take too long to", None, slow)?;
+    gauge(e, "disks_slow", "Disks on this node that are slow", None, slow)?;
     let lacks = |o: &OwnerStatus| o.copies.iter().any(|c| c.full && c.role == CopyRole::InSet);
     let without = status.owned.iter().filter(|(_, o)| lacks(o)).count() as u64;
     let help = "Segments owned here that refuse new data because the disk of one of their copies is full";
@@ -102,7 +102,7 @@ fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &S
 /// Encodes the active alarms and their count per severity. All nodes report the same values.
 fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result {
     let active = || map.alarms.iter().flat_map(|book| book.active());
-    let mut metric = e.encode_descriptor("alarm", "An alarm that is so now", None, MetricType::Gauge)?;
+    let mut metric = e.encode_descriptor("alarm", "An active alarm", None, MetricType::Gauge)?;
     for alarm in active() {
         let labels = [
             ("code", alarm.code.entry().word.to_owned()),
@@ -111,7 +111,7 @@ fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result
         ];
         ConstGauge::new(1_i64).encode(metric.encode_family(&labels)?)?;
     }
-    let help = "Alarms that are so now, by severity";
+    let help = "Active alarms, by severity";
     let mut metric = e.encode_descriptor("alarms", help, None, MetricType::Gauge)?;
     for severity in [Severity::Critical, Severity::Warning, Severity::Info] {
         let count = active().filter(|alarm| alarm.severity == severity).count();
@@ -124,7 +124,7 @@ fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result
 /// Encodes refused connections by reason. Zero counts are included, because an alert on an increase needs a
 /// baseline.
 fn encode_refusals(e: &mut DescriptorEncoder<'_>, refusals: &Refusals) -> fmt::Result {
-    let help = "Connections of other hosts that this node refused, by reason";
+    let help = "Incoming connections that this node refused, by reason";
     let mut metric = e.encode_descriptor("connections_refused", help, None, MetricType::Counter)?;
     let seen = refusals.snapshot();
     for reason in RefusalReason::ALL {
@@ -135,10 +135,9 @@ fn encode_refusals(e: &mut DescriptorEncoder<'_>, refusals: &Refusals) -> fmt::R
 }
 
 fn encode_paths(e: &mut DescriptorEncoder<'_>, paths: &Paths) -> fmt::Result {
-    let help = "Other nodes that this one does not reach directly, but through a third";
+    let help = "Nodes that this node reaches through a relay";
     gauge(e, "relayed_nodes", help, None, paths.relayed().len() as u64)?;
-    let help =
-        "Connections between two other nodes that this one carries, because they do not reach one another";
+    let help = "Connections that this node relays between two other nodes";
     gauge(e, "relays", help, None, paths.relays() as u64)
 }
 
@@ -150,9 +149,9 @@ fn encode_packets(e: &mut DescriptorEncoder<'_>, packets: &PacketTotals) -> fmt:
             ConstCounter::new(of(totals)).encode(metric.encode_family(&labels)?)
         })
     };
-    let help = "Packets of heartbeats that were sent to each node, each as often as it was sent";
+    let help = "Heartbeat packets sent to each node, including retransmissions";
     each("heartbeat_packets_sent", help, |(sent, _)| *sent)?;
-    let help = "Of these, packets that got lost on the way";
+    let help = "Heartbeat packets to each node that were lost";
     each("heartbeat_packets_lost", help, |(_, lost)| *lost)
 }
 
@@ -164,10 +163,10 @@ fn encode_scrubbed(e: &mut DescriptorEncoder<'_>, scrubbed: &ScrubCounters) -> f
         "Segments whose copies were read and compared by the scrub",
         read(&scrubbed.segments),
     )?;
-    let help = "Data that the scrub compared, of one copy";
+    let help = "Data compared by the scrub, counting one copy per segment";
     let metric = e.encode_descriptor("scrubbed", help, Some(&Unit::Bytes), MetricType::Counter)?;
     ConstCounter::new(read(&scrubbed.bytes)).encode(metric)?;
-    let help = "Blocks of a copy that the scrub found not to be as they should";
+    let help = "Bad blocks found by the scrub";
     counter(e, "scrub_findings", help, read(&scrubbed.findings))
 }
 
@@ -181,43 +180,26 @@ impl Collector for NodeMetrics {
         let last = self.last.lock().unwrap_or_else(|e| e.into_inner());
         let Some(status) = last.as_ref() else { return Ok(()) };
         let e = &mut encoder;
-        gauge(e, "sessions", "Initiators that are connected", None, status.sessions.len() as u64)?;
+        gauge(e, "sessions", "Connected initiators", None, status.sessions.len() as u64)?;
         let kept = self.shared.map().sessions.values().filter(|s| !s.ended).count() as u64;
-        let help = "Sessions that the cluster keeps, so that what they left under way is fenced before their initiators write again";
+        let help = "Sessions retained so that their outstanding writes are fenced before their initiators \
+            write again";
         gauge(e, "sessions_kept", help, None, kept)?;
-        gauge(
-            e,
-            "requests_waiting",
-            "Requests of initiators that are not answered yet",
-            None,
-            status.waiting as u64,
-        )?;
+        gauge(e, "requests_waiting", "Outstanding initiator requests", None, status.waiting as u64)?;
         let retained = status.owned.iter().map(|(_, o)| o.retained_bytes as u64).sum();
-        let help = "Records kept in memory for copies that are behind or away";
+        let help = "Records kept in memory for copies that are behind or unavailable";
         gauge(e, "retained", help, Some(&Unit::Bytes), retained)?;
-        gauge(
-            e,
-            "segments_owned",
-            "Segments that this node orders the writes of",
-            None,
-            status.owned.len() as u64,
-        )?;
-        gauge(
-            e,
-            "links",
-            "Other nodes that this one has a data connection to",
-            None,
-            status.links.len() as u64,
-        )?;
+        gauge(e, "segments_owned", "Segments owned by this node", None, status.owned.len() as u64)?;
+        gauge(e, "links", "Nodes to which this node has a data connection", None, status.links.len() as u64)?;
         let sum =
             |of: fn(&holdfast_store::Usage) -> u64| status.disks.iter().map(|(_, _, usage)| of(usage)).sum();
         let extent = holdfast_types::EXTENT_BYTES as u64;
         gauge(e, "extents_total", "Extents of 1 MiB on this node's disks", None, sum(|u| u.extents_total))?;
-        gauge(e, "extents_free", "Extents that hold nothing", None, sum(|u| u.extents_free))?;
+        gauge(e, "extents_free", "Unallocated extents", None, sum(|u| u.extents_free))?;
         encode_disks(e, status, &self.shared)?;
         let free: u64 = sum(|u| u.extents_free);
-        gauge(e, "disk_free", "Room on this node's disks", Some(&Unit::Bytes), free * extent)?;
-        gauge(e, "journal_used", "Journal that is in use", Some(&Unit::Bytes), sum(|u| u.journal_used))?;
+        gauge(e, "disk_free", "Free space on this node's disks", Some(&Unit::Bytes), free * extent)?;
+        gauge(e, "journal_used", "Journal space in use", Some(&Unit::Bytes), sum(|u| u.journal_used))?;
         let help = "Committed data in memory that is not in its extents yet";
         gauge(e, "dirty", help, Some(&Unit::Bytes), sum(|u| u.dirty_bytes))?;
         encode_times(e, status)
@@ -231,21 +213,21 @@ fn encode_times(e: &mut DescriptorEncoder<'_>, status: &EngineStatus) -> fmt::Re
     counter(e, "writes", "Records that owners on this node committed", writes.writes)?;
     let help = "Time that records waited at the owner before they were sent and journalled";
     seconds(e, "write_queue", help, writes.queue.as_secs_f64())?;
-    let help = "Time from there until the own copy had the record on stable storage";
+    let help = "Time from sending a record until it was durable on the owner's copy";
     seconds(e, "write_own_journal", help, writes.own_journal.as_secs_f64())?;
-    let help = "Time from there until a write quorum had it on stable storage";
+    let help = "Time from sending a record until it was durable on a write quorum";
     seconds(e, "write_quorum", help, writes.quorum.as_secs_f64())?;
-    let help = "Acknowledgements of records by the other copies that owners on this node write to";
+    let help = "Record acknowledgements that owners on this node received from other copies";
     counter(e, "write_acknowledgements", help, writes.others.records)?;
-    let help = "Time until these came: the network there and back, and the other copy's journal";
+    let help = "Time until other copies acknowledged records: network round trip plus journal write";
     seconds(e, "write_acknowledgement", help, writes.others.time.as_secs_f64())?;
     let help = "Records that copies on this node made durable, whichever node ordered them";
     counter(e, "records", help, records.records)?;
-    let help = "Time from a record's arrival at its copy until it was durable: the wait for the batch before it, and the flush";
+    let help = "Time from a record's arrival at its copy until it was durable, including queueing";
     seconds(e, "record_journal", help, records.time.as_secs_f64())?;
     let journals = || status.disks.iter().map(|(_, _, usage)| usage.journal);
-    let help = "Batches that the journals of this node wrote, each one flush";
+    let help = "Journal batches written on this node, with one flush each";
     counter(e, "journal_batches", help, journals().map(|j| j.batches).sum())?;
-    let help = "Time that the disks took for them";
+    let help = "Time spent writing and flushing journal batches";
     seconds(e, "journal_flush", help, journals().map(|j| j.flush.as_secs_f64()).sum())
 }

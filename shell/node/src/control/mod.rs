@@ -267,7 +267,7 @@ async fn start_up(
         address: shared.config.node_address().to_string(),
     };
     let CommandResult::Incarnation(incarnation) = shared.propose_until_done(command).await? else {
-        anyhow::bail!("control answered something else than a run");
+        anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
     };
     // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
     // stale map, the engine would refuse recently created volumes.
@@ -321,9 +321,9 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
             key: shared.identity.key(),
         },
     };
-    shared.control.bootstrap(command).await.context("the cluster could not be made")?;
+    shared.control.bootstrap(command).await.context("cannot create the cluster")?;
     let hash = holdfast_api::token::from_hex(token_hash).and_then(|h| h.try_into().ok());
-    let hash = TokenHash(hash.context("bootstrap.json: the token's hash is not one")?);
+    let hash = TokenHash(hash.context("bootstrap.json: invalid token hash")?);
     let expires = UnixSeconds(token_expires_ms / 1000);
     shared.propose_until_done(Command::CreateToken { hash, expires }).await?;
     Ok(())
@@ -363,7 +363,11 @@ async fn open_disks(
     let is_unknown = |d: &&Disk| !listed.iter().chain(first).any(|of| of.id == d.id);
     let serves = |d: &&Disk| !matches!(d.state, DiskState::Failed | DiskState::Missing);
     for disk in map.disks_of(shared.node).filter(is_unknown).filter(serves) {
-        let why = format!("{} was not added to the end, or another disk was added at its path", disk.path);
+        let why = format!(
+            "{} is not listed in this node's disks.json: `holdfast disk add` was \
+            interrupted, another disk was added at its path, or disks.json was lost",
+            disk.path
+        );
         refuse_disk(shared, disk.id, &why).await;
     }
     Ok(())
@@ -394,7 +398,7 @@ pub(super) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {
     if let Some(entry) = shared.map().disks.get(&disk) {
         let command = Command::DiskMissing { disk, incarnation: entry.incarnation };
         if let Err(error) = shared.propose_until_done(command).await {
-            tracing::warn!(%error, "control does not know that the disk is missing");
+            tracing::warn!(%error, "cannot report a missing disk to the control plane");
         }
     }
 }
@@ -547,11 +551,13 @@ async fn renew_gateway(shared: Arc<Shared>) {
     let command = Command::GatewayRenewed { node: shared.node, incarnation };
     match shared.propose_until_done(command).await {
         Ok(CommandResult::Incarnation(run)) => {
-            tracing::info!(run = run.0, "this node's gateway has a new number");
+            tracing::info!(run = run.0, "this node's gateway has a new incarnation");
             shared.data.input(Input::GatewayRenewed(run));
         }
-        Ok(_) => tracing::error!("control answered something else than a run"),
-        Err(error) => tracing::error!(%error, "this node's gateway has no number"),
+        Ok(_) => {
+            tracing::error!("unexpected response from the control plane: expected a process incarnation")
+        }
+        Err(error) => tracing::error!(%error, "cannot obtain a new incarnation for this node's gateway"),
     }
 }
 
@@ -559,7 +565,7 @@ async fn disk_failed(shared: Arc<Shared>, disk: DiskId) {
     if let Some(entry) = shared.map().disks.get(&disk) {
         let command = Command::DiskFailed { disk, incarnation: entry.incarnation };
         if let Err(error) = shared.propose_until_done(command).await {
-            tracing::warn!(%error, "control does not know that the disk has failed");
+            tracing::warn!(%error, "cannot report a failed disk to the control plane");
         }
     }
 }

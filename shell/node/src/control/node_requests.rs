@@ -7,8 +7,7 @@ use super::rpc::RpcKind;
 use super::vms::{ProcessReport, guest_agent};
 use super::{Shared, admin, fences, members, sessions, unix_ms, why};
 use bytes::Bytes;
-use holdfast_api::event_log::LogQuery;
-use holdfast_api::events::Event;
+use holdfast_api::event_log::{LogQuery, StoredEvent};
 use holdfast_api::tasks::Progress;
 use holdfast_api::volumes::{ResyncProgress, Session};
 use holdfast_api::{ApiError, ErrorKind};
@@ -78,7 +77,7 @@ pub(super) enum NodeAnswer {
     /// Load statistics for each time step. `None` if the flight recorder cannot be read.
     Stats(Option<Vec<holdfast_recorder::Sums>>),
     /// The requested events. `None` if the event log cannot be read.
-    Events(Option<Vec<Event>>),
+    Events(Option<Vec<StoredEvent>>),
     /// The host's clock in Unix milliseconds, and its certificate expiry in Unix seconds.
     Host {
         clock_ms: u64,
@@ -129,7 +128,7 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
         Ok(NodeRequest::ResetVm { process }) => {
             let reset = match shared.vms.process(process) {
                 Some(process) => process.reset().await.map_err(|e| e.to_string()),
-                None => Err("the machine has no process yet".into()),
+                None => Err("the VM has no process yet".into()),
             };
             NodeAnswer::VmReset(reset.err())
         }
@@ -142,7 +141,8 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
         Ok(NodeRequest::Events(query)) => {
             let log = shared.events.log().clone();
             let read = tokio::task::spawn_blocking(move || log.tail(query)).await;
-            NodeAnswer::Events(read.ok().and_then(Result::ok))
+            let events = read.ok().and_then(Result::ok);
+            NodeAnswer::Events(events.map(|events| events.into_iter().map(StoredEvent).collect()))
         }
         Ok(NodeRequest::Host) => {
             let ends = shared.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());
@@ -243,7 +243,7 @@ impl NodeBackend {
             answer.map_err(|e| ApiError::new(ErrorKind::Unreachable, e.to_string()))?
         };
         serde_json::from_slice(&answer).map_err(|e| {
-            ApiError::new(ErrorKind::Internal, format!("node {node} gave an unusable answer: {e}"))
+            ApiError::new(ErrorKind::Internal, format!("invalid response from node {node}: {e}"))
         })
     }
 

@@ -166,9 +166,11 @@ fn lacks_disks(error: &ProposeError) -> bool {
 }
 
 fn still_preparing_hint(listed: &[PreparingDisk]) -> String {
-    let each = listed.iter().map(|d| format!("{} of node {}", d.path.display(), d.node));
+    let each = listed.iter().map(|d| format!("{} on node {}", d.path.display(), d.node));
     let each = each.collect::<Vec<_>>().join(", ");
-    format!("still being prepared: {each}; try again when `holdfast disk ls` has more")
+    format!(
+        "still being prepared: {each}; try again when `holdfast disk ls` shows that preparation has finished"
+    )
 }
 
 #[cfg(test)]
@@ -181,7 +183,8 @@ mod tests {
             |n, path: &str| PreparingDisk { node: NodeId(n), path: path.into(), pool: "default".into() };
         assert_eq!(
             still_preparing_hint(&[disk(1, "/dev/sdb"), disk(3, "/srv/disk")]),
-            "still being prepared: /dev/sdb of node 1, /srv/disk of node 3; try again when `holdfast disk ls` has more"
+            "still being prepared: /dev/sdb on node 1, /srv/disk on node 3; try again when \
+             `holdfast disk ls` shows that preparation has finished"
         );
     }
 }

@@ -52,7 +52,7 @@ pub async fn run_freed(
             together.drain(..).map(|(segment, disk)| SingleCommand::SegmentFreed { segment, disk });
         // Only warn on failure. Copies whose report is lost are freed again when their disk is next opened.
         if let Err(error) = shared.propose_until_done(Command::Batch(commands.collect())).await {
-            tracing::warn!(%error, "control does not know of copies that were freed");
+            tracing::warn!(%error, "cannot report freed copies to the control plane");
         }
     }
     Ok(())

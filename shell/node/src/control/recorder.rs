@@ -29,7 +29,7 @@ pub fn start(shared: &Shared, notes: Receiver<Vec<RecordData>>) -> Option<Record
     let (heartbeats, map) = (shared.heartbeats.clone(), shared.control.map());
     let node = Node { node: shared.node, heartbeats, map, notes };
     let started = Recorder::start(shared.dir.recorder(), node);
-    started.inspect_err(|error| tracing::warn!(%error, "the flight recorder does not start")).ok()
+    started.inspect_err(|error| tracing::warn!(%error, "cannot start the flight recorder")).ok()
 }
 
 /// Calls `with` on the contents of the recorder's ring file. Returns `None` if the file cannot be read.

@@ -44,7 +44,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut through = match shared.dir.load_scrub() {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
         Err(error) => {
-            tracing::warn!(%error, "it is not known what was scrubbed; from now on it is");
+            tracing::warn!(%error, "cannot load the scrub progress; tracking restarts now");
             unix_seconds()
         }
     };
@@ -85,6 +85,6 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
 /// after a restart.
 fn save_progress(shared: &Shared, through: UnixSeconds) {
     if let Err(error) = shared.dir.save_scrub(ScrubState { through_unix_seconds: through.0 }) {
-        tracing::warn!(%error, "what was scrubbed cannot be kept");
+        tracing::warn!(%error, "cannot save the scrub progress");
     }
 }

@@ -46,7 +46,7 @@ pub async fn stop(shared: &Shared) {
         shared.control.stop().await;
     };
     if timeout(STOP_TIMEOUT, clean).await.is_err() {
-        tracing::warn!("the clean stop took too long; stopping as it is");
+        tracing::warn!("the clean shutdown timed out; stopping anyway");
     }
 }
 

@@ -49,6 +49,7 @@ pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<Node
         owned_segments: owned as u64,
         copies: copies as u64,
         maintenance: map.maintenance.contains_key(&node.id),
+        quarantine_reason: map.quarantine_reason(node.id).map(str::to_owned),
     }
 }
 
@@ -84,7 +85,7 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
             disks: disks().count() as u32,
             size: disks().map(|d| d.size).sum(),
             free: disks().map(|d| d.free).sum(),
-            promised: volumes().map(|v| v.size * u64::from(v.copies)).sum(),
+            provisioned: volumes().map(|v| v.size * u64::from(v.copies)).sum(),
             volumes: volumes().count() as u32,
         }
     };
@@ -95,7 +96,7 @@ fn copy_state(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> CopySt
     let in_set = info.active.set.contains(copy);
     match (in_set, map.reachable(copy)) {
         (true, true) => CopyState::InSync,
-        (true, false) => CopyState::Away,
+        (true, false) => CopyState::Unavailable,
         (false, true) => CopyState::Resyncing,
         (false, false) => CopyState::Behind,
     }
@@ -235,7 +236,7 @@ pub fn cluster_summary(
         control_quorum: alone.is_none(),
         map_version: map.version,
         map_age_ms: alone.and_then(|a| a.age).map(|age| age.as_millis() as u64),
-        silent: alone.map_or_else(Vec::new, |a| a.silent.iter().map(|n| n.0).collect()),
+        unreachable_nodes: alone.map_or_else(Vec::new, |a| a.silent.iter().map(|n| n.0).collect()),
         health: health(&problems),
         problems,
         segments: segment_counts(map),

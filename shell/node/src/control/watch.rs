@@ -9,7 +9,7 @@ use super::{alarms, health, unix_seconds, view, vms::view as vm_view};
 use futures::stream::{self, StreamExt};
 use holdfast_alarm::{Alarm, AlarmRegistry};
 use holdfast_api::backend::Answer;
-use holdfast_api::cluster::Noun;
+use holdfast_api::cluster::ObjectType;
 use holdfast_api::watch::{Objects, Watch, WatchEvent, WatchEventStream, changes};
 use holdfast_cluster::{ClusterMap, UnixSeconds};
 use serde::Serialize;
@@ -63,9 +63,9 @@ struct MapObjectCache {
     objects: Objects,
 }
 
-fn add(to: &mut Objects, noun: Noun, id: impl ToString, object: &impl Serialize) {
+fn add(to: &mut Objects, object_type: ObjectType, id: impl ToString, object: &impl Serialize) {
     // Serialising plain fields cannot fail.
-    to.insert((noun, id.to_string()), serde_json::to_value(object).unwrap_or_default());
+    to.insert((object_type, id.to_string()), serde_json::to_value(object).unwrap_or_default());
 }
 
 impl NodeBackend {
@@ -85,22 +85,22 @@ impl NodeBackend {
         let leader = shared.control.leader();
         add(
             &mut all,
-            Noun::Cluster,
+            ObjectType::Cluster,
             "",
             &view::cluster_summary(&map, leader, alone.as_ref(), shared.node, problems),
         );
         let ((reports, raw), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
         for vm in map.vms.values() {
-            add(&mut all, Noun::Vm, &vm.name, &vm_view::vm(&map, vm, &reports, clock));
+            add(&mut all, ObjectType::Vm, &vm.name, &vm_view::vm(&map, vm, &reports, clock));
         }
         for alarm in map.alarms.iter().flat_map(|book| recent_alarms(book, clock)) {
             let until = map.alarms.as_ref().and_then(|book| book.muted_until(alarm, clock));
-            add(&mut all, Noun::Alarm, alarm.id, &alarms::show(alarm, until));
+            add(&mut all, ObjectType::Alarm, alarm.id, &alarms::show(alarm, until));
         }
         let progress = progress(&raw);
         for task in map.tasks.values() {
             let so_far = progress.get(&task.id.0).copied();
-            add(&mut all, Noun::Task, task.id.0, &vm_view::task(task, so_far));
+            add(&mut all, ObjectType::Task, task.id.0, &vm_view::task(task, so_far));
         }
         Arc::new((all, map.version))
     }
@@ -124,14 +124,16 @@ impl NodeBackend {
 
 fn map_objects(map: &ClusterMap, leader: Option<holdfast_types::NodeId>) -> Objects {
     let mut all = Objects::new();
-    view::nodes(map, leader).iter().for_each(|node| add(&mut all, Noun::Node, node.id, node));
-    view::pools(map).iter().for_each(|pool| add(&mut all, Noun::Pool, &pool.name, pool));
-    map.disks.values().for_each(|disk| add(&mut all, Noun::Disk, disk.id, &view::disk(map, disk)));
-    map.volumes.values().for_each(|v| add(&mut all, Noun::Volume, &v.name, &view::volume(map, v)));
+    view::nodes(map, leader).iter().for_each(|node| add(&mut all, ObjectType::Node, node.id, node));
+    view::pools(map).iter().for_each(|pool| add(&mut all, ObjectType::Pool, &pool.name, pool));
+    map.disks.values().for_each(|disk| add(&mut all, ObjectType::Disk, disk.id, &view::disk(map, disk)));
+    map.volumes.values().for_each(|v| add(&mut all, ObjectType::Volume, &v.name, &view::volume(map, v)));
     map.images
         .values()
-        .for_each(|image| add(&mut all, Noun::Image, &image.name, &vm_view::image(map, image)));
-    map.networks.values().for_each(|n| add(&mut all, Noun::Network, &n.name, &vm_view::network(map, n)));
+        .for_each(|image| add(&mut all, ObjectType::Image, &image.name, &vm_view::image(map, image)));
+    map.networks
+        .values()
+        .for_each(|n| add(&mut all, ObjectType::Network, &n.name, &vm_view::network(map, n)));
     all
 }
 

@@ -14,7 +14,7 @@ use holdfast_api::backend::Answer;
 use holdfast_api::cluster::Health;
 use holdfast_api::event_log::LogQuery;
 use holdfast_api::volumes::Volumes;
-use holdfast_api::why::{Account, Why, WhyQuery};
+use holdfast_api::why::{Explanation, Why, WhyQuery};
 use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -27,7 +27,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A request for a node's recorded history.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum HistoryRequest {
-    /// Requests all events that have machine-readable attributes (`Event::about`).
+    /// Requests all events that have machine-readable attributes (`Event::subjects`).
     Events,
     /// Requests the flight recorder data around the given time.
     Recorded { around_ms: u64 },
@@ -55,11 +55,11 @@ async fn events(shared: &Shared) -> Option<Vec<Event>> {
         at_ms: event.time_ms,
         node: event.node,
         kind: event.kind,
-        what: event.what,
-        why: event.why,
-        about: event.about,
+        message: event.message,
+        reason: event.reason,
+        subjects: event.subjects,
     };
-    Some(events.into_iter().filter(|event| !event.about.is_empty()).map(event).collect())
+    Some(events.into_iter().filter(|event| !event.subjects.is_empty()).map(event).collect())
 }
 
 async fn recorded(shared: &Shared, around_ms: u64) -> Option<RecorderHistory> {
@@ -70,7 +70,7 @@ async fn recorded(shared: &Shared, around_ms: u64) -> Option<RecorderHistory> {
 }
 
 impl NodeBackend {
-    async fn account(&self, text: &str, at_ms: Option<u64>) -> Result<Account, ApiError> {
+    async fn account(&self, text: &str, at_ms: Option<u64>) -> Result<Explanation, ApiError> {
         let object = self.find_object(text).await?;
         let map = view::observed_map(&self.0);
         // Do not query nodes that are down.
@@ -134,7 +134,7 @@ impl NodeBackend {
 }
 
 impl Why for NodeBackend {
-    fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Account> {
+    fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Explanation> {
         Box::pin(async move { self.account(&object, query.at_ms).await })
     }
 }

@@ -33,13 +33,13 @@ pub struct DiskSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DiskSpecError {
     /// The path is empty.
-    #[error("a disk is named as PATH, or PATH:SIZE for a file that is to be made")]
+    #[error("specify a disk as PATH, or as PATH:SIZE to create a file")]
     NoPath,
     /// The text after the colon is not a valid size.
     #[error(transparent)]
     Size(#[from] SizeError),
     /// The size is below `MIN_DISK_BYTES`.
-    #[error("{0} is too small for a disk; the least is 1 GiB")]
+    #[error("{0} is too small for a disk; the minimum is 1 GiB")]
     TooSmall(String),
 }
 
@@ -76,20 +76,21 @@ pub struct DiskRefused {
 #[derive(Debug, Error)]
 pub enum RefusedReason {
     /// The path does not exist and no size was given.
-    #[error("does not exist; name a device, or add the size of the file to make, like {example}:100G")]
+    #[error("does not exist; name a device, or add a size to create a file, like {example}:100G")]
     Missing {
         /// The path, shown in the example of the error message.
         example: String,
     },
     /// The path is neither a block device nor a regular file.
-    #[error("is neither a block device nor a file; name one")]
+    #[error("is neither a block device nor a file; check the path")]
     WrongType,
     /// The disk holds unrecognised data.
-    #[error("holds data already; use another one, or give --wipe-disk to destroy what is on it")]
+    #[error("holds data already; use another disk, or add --wipe-disk to destroy that data")]
     HoldsData,
     /// A Holdfast node has formatted the disk.
     #[error(
-        "holds data already, as disk {} of node {} in cluster {}; use another one, or give --wipe-disk to destroy what is on it",
+        "holds data already, as disk {} of node {} in cluster {}; use another disk, or add --wipe-disk to \
+         destroy that data",
         .0.disk, .0.node, .0.cluster
     )]
     Owned(Box<DiskIdentity>),
@@ -105,7 +106,7 @@ pub enum RefusedReason {
     )]
     UsedSinceSetup,
     /// The file exists with a different size.
-    #[error("exists with {have}, not {want}; leave the size away to use it as it is")]
+    #[error("exists with {have}, not {want}; omit the size to use it as it is")]
     OtherSize {
         /// The actual size.
         have: String,
@@ -113,13 +114,13 @@ pub enum RefusedReason {
         want: String,
     },
     /// The disk is smaller than `MIN_DISK_BYTES`.
-    #[error("has {0}; the least for a disk is 1 GiB")]
+    #[error("has {0}; the minimum for a disk is 1 GiB")]
     TooSmall(String),
     /// The disk could not be created or opened.
     #[error("{0}")]
     Unusable(DiskErrorKind),
     /// The disk could not be read or written.
-    #[error("{0}; check the path, and the kernel's log")]
+    #[error("{0}; check the path and the kernel log")]
     Io(#[from] io::Error),
 }
 

@@ -116,8 +116,8 @@ fn disks_that_cannot_be_used_say_why_and_what_next() {
     // Each disk must be refused with the given message. The last one is larger than the file system, and
     // fails because a disk file's space is reserved in full.
     let cases = [
-        (path("none"), "does not exist; name a device, or add the size"),
-        (path("small"), "the least for a disk is 1 GiB"),
+        (path("none"), "does not exist; name a device, or add a size"),
+        (path("small"), "the minimum for a disk is 1 GiB"),
         (folder.path().display().to_string(), "is neither a block device nor a file"),
         (format!("{}:4096T", path("huge")), "file system has only"),
     ];
@@ -174,7 +174,7 @@ async fn a_host_joins_with_a_token_once() {
     assert_eq!(members.members[&NodeId(2)].key, identity.key());
     let error = join_with(&options(&folder.path().join("three"), &[]), &token).await.unwrap_err();
     assert!(
-        error.to_string().contains("used already, by node 2; make another one with `holdfast token create`"),
+        error.to_string().contains("already used by node 2; create a new token with `holdfast token create`"),
         "{error}"
     );
     task.abort();
@@ -186,9 +186,9 @@ async fn a_failed_join_gives_the_reason_and_leaves_no_node() {
     let good = token_of(&fake).await;
     let free = { std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap() };
     let cases = [
-        (JoinToken { secret: Secret::generate(), ..good }, "not known to the cluster; make another one"),
-        (JoinToken { pin: CaPin([9; 32]), ..good }, "belongs to another cluster"),
-        (JoinToken { address: free, ..good }, "nobody listens there"),
+        (JoinToken { secret: Secret::generate(), ..good }, "not known to the cluster; create a new token"),
+        (JoinToken { pin: CaPin([9; 32]), ..good }, "belong to different clusters"),
+        (JoinToken { address: free, ..good }, "connection refused"),
     ];
     let two = options(&folder.path().join("two"), &[]);
     for (token, says) in cases {

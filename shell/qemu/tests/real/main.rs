@@ -188,7 +188,7 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     assert_eq!(found[0].pid(), pid);
     reach(&found[0], Lifecycle::Running).await;
     reach(&found[1], Lifecycle::Paused(PauseReason::ByUs)).await;
-    assert_eq!(ended(&found[2]).await, ExitReason::Crashed { how: "ended while nobody watched".into() });
+    assert_eq!(ended(&found[2]).await, ExitReason::Crashed { how: "exit status unknown".into() });
     assert_eq!(ended(&found[3]).await, ExitReason::Stopped);
     assert!(processes.adopt().await.unwrap().is_empty(), "each is reported once");
     processes.forget(3).await.unwrap();

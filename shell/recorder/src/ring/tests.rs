@@ -28,7 +28,7 @@ impl File {
 
 fn record(number: u64, length: usize) -> Record {
     let message = KernelMessage { sequence: number, level: 6, text: "x".repeat(length) };
-    Record { at_ms: number, what: RecordData::Kernel(message) }
+    Record { at_ms: number, data: RecordData::Kernel(message) }
 }
 
 /// Returns one sample of `count` records, each with `length` bytes of text.

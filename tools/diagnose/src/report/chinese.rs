@@ -18,7 +18,7 @@ pub fn translate(report: &mut Report) {
     report.facts.iter_mut().map(|f| &mut f.refuted_by).for_each(switch);
     report.contradictions.iter_mut().map(|c| &mut c.text).for_each(switch);
     let missing = report.missing_evidence.iter_mut();
-    missing.flat_map(|m| [&mut m.file, &mut m.decides, &mut m.how]).for_each(switch);
+    missing.flat_map(|m| [&mut m.file, &mut m.would_show, &mut m.how]).for_each(switch);
     let todo = report.recommendations.iter_mut();
     todo.flat_map(|r| [&mut r.urgency, &mut r.owner, &mut r.text]).for_each(switch);
 }

@@ -50,7 +50,7 @@ pub fn render(report: &Report, lang: Lang) -> String {
     let open = open.into_iter();
     screen.section(lang.pick("does not fit", "矛盾"), open);
     let missing =
-        report.missing_evidence.iter().take(3).map(|m| format!("{}: {} ({})", m.file, m.decides, m.how));
+        report.missing_evidence.iter().take(3).map(|m| format!("{}: {} ({})", m.file, m.would_show, m.how));
     screen.section(lang.pick("would decide more", "缺少的证据"), missing);
     // Show non-urgent recommendations only if there are no urgent ones. The detailed report lists all of
     // them.
@@ -203,7 +203,7 @@ impl<'a> Screen<'a> {
             read += &format!("{}{hosts}", lang.pick(" of ", "，"));
         }
         paragraph(&mut self.out, "", 6, &read);
-        if s.unread > 0 {
+        if s.unreadable_files > 0 {
             let list: Vec<String> = report
                 .notices
                 .iter()
@@ -211,10 +211,15 @@ impl<'a> Screen<'a> {
                 .take(2)
                 .map(|n| format!("{}: {}", n.path, n.detail))
                 .collect();
-            let more = s.unread as usize - list.len();
+            let more = s.unreadable_files as usize - list.len();
             let tail = if more > 0 { format!("; +{more}") } else { String::new() };
             let word = lang.pick("files not read whole", "个文件未完整读取");
-            paragraph(&mut self.out, "", 6, &format!("{} {word}: {}{tail}", s.unread, list.join("; ")));
+            paragraph(
+                &mut self.out,
+                "",
+                6,
+                &format!("{} {word}: {}{tail}", s.unreadable_files, list.join("; ")),
+            );
         }
     }
 

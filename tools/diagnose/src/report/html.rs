@@ -35,7 +35,7 @@ mod tests {
                 incident_end: None,
                 since: None,
                 until: None,
-                unread: 0,
+                unreadable_files: 0,
                 files: 0,
                 lines: 0,
                 bytes: 0,

@@ -44,7 +44,7 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
     section(
         out,
         lang.pick("would decide more", "缺少的证据"),
-        report.missing_evidence.iter().map(|m| format!("{}: {} ({})", m.file, m.decides, m.how)),
+        report.missing_evidence.iter().map(|m| format!("{}: {} ({})", m.file, m.would_show, m.how)),
     );
     section(
         out,
@@ -118,7 +118,7 @@ fn render_cause(out: &mut String, cause: &CauseOut, lang: Lang) {
         (lang.pick("explains", "解释"), &cause.explains),
         (lang.pick("supported by", "支持"), &cause.supports),
         (lang.pick("contradicted by", "反对"), &cause.contradicts),
-        (lang.pick("leaves open", "未解释"), &cause.leaves_open),
+        (lang.pick("leaves open", "未解释"), &cause.unexplained),
     ] {
         if !ids.is_empty() {
             let more = if ids.len() > 40 { format!(" (+{})", ids.len() - 40) } else { String::new() };

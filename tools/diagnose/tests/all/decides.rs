@@ -92,7 +92,7 @@ fn a_path_of_a_disk_is_no_host_whose_logs_are_missing() {
          Mar  3 10:00:05 n1 pacemaker-controld[88]:  notice: Peer n2 was terminated (reboot) by n1 on behalf of x: OK\n",
     )]);
     let peers =
-        report.missing_evidence.iter().filter(|m| &*m.decides == "what that host saw at the same time");
+        report.missing_evidence.iter().filter(|m| &*m.would_show == "what that host saw at the same time");
     let logs: Vec<&str> = peers.filter_map(|m| m.file.strip_prefix("the logs of ")).collect();
     assert_eq!(logs, ["n2"]);
 }

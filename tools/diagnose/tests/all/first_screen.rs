@@ -125,7 +125,7 @@ fn in_chinese_nothing_that_the_report_says_of_itself_is_english() {
     for name in ["incident", "split-brain", "insufficient", "crontab-torn", "healthy"] {
         let mut report = story_report(name, 5);
         chinese::translate(&mut report);
-        let missing = report.missing_evidence.iter().flat_map(|m| [&m.file, &m.decides]);
+        let missing = report.missing_evidence.iter().flat_map(|m| [&m.file, &m.would_show]);
         let causes = report.causes.iter();
         let said = causes.clone().flat_map(|c| c.single_points_of_failure.iter().chain([&c.prevented_by]));
         let steps = causes.flat_map(|c| &c.chain).map(|e| &e.mechanism);

@@ -66,11 +66,11 @@ fn commands_based_on_an_outdated_map_version_are_rejected() {
 #[test]
 fn a_task_that_makes_nothing_keeps_its_result() {
     let mut map = cluster(1);
-    let new = NewTask { who: "ops".into(), work: TaskWork::Check(VolumeId(3)), ..NewTask::default() };
+    let new = NewTask { actor: "ops".into(), work: TaskWork::Check(VolumeId(3)), ..NewTask::default() };
     ok(&mut map, Command::BeginTask { task: new.into(), now: NOW });
     let task = TaskId(1);
     ok(&mut map, Command::TaskDone { task, result: "{}".into(), now: NOW });
     ok(&mut map, Command::TaskDone { task, result: "another".into(), now: NOW });
     let task = &map.tasks[&task];
-    assert_eq!((task.who.as_str(), task.result.as_str(), task.ended), ("ops", "{}", Some(NOW)));
+    assert_eq!((task.actor.as_str(), task.result.as_str(), task.ended), ("ops", "{}", Some(NOW)));
 }

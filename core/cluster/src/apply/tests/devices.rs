@@ -88,7 +88,7 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     let change = |change: VmChange| Command::ChangeVm { vm: VmId(1), change: change.into() };
     let memory = |memory_mib| change(VmChange { memory_mib: Some(memory_mib), ..VmChange::default() });
     ok(&mut map, memory(512));
-    assert_eq!((vm(&map).definition.memory_mib, &vm(&map).next), (512, &None), "it does not run");
+    assert_eq!((vm(&map).definition.memory_mib, &vm(&map).pending_config), (512, &None), "it does not run");
     ok(&mut map, start(1, None, 1));
     ok(&mut map, memory(1024));
     ok(&mut map, change(VmChange { cpus: Some(2), priority: Some(3), ..VmChange::default() }));
@@ -98,10 +98,10 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     let first = run_of(&map).process;
     ok(&mut map, start(1, Some(first), 2));
     let definition = &vm(&map).definition;
-    assert_eq!((definition.cpus, definition.memory_mib, &vm(&map).next), (2, 1024, &None));
+    assert_eq!((definition.cpus, definition.memory_mib, &vm(&map).pending_config), (2, 1024, &None));
     ok(&mut map, memory(512));
     ok(&mut map, memory(1024));
-    assert_eq!(vm(&map).next, None, "that is what it has");
+    assert_eq!(vm(&map).pending_config, None, "that is what it has");
     let no_image = change(VmChange { cdroms: Some(vec!["cd".into()]), ..VmChange::default() });
     assert_eq!(refused(&mut map, no_image), "there is no image named 'cd'");
 }

@@ -5,7 +5,7 @@ use super::*;
 
 fn begin(expect: ProcessId, node: u16) -> Command {
     let task = NewTask {
-        what: "move web".into(),
+        description: "move web".into(),
         node: NodeId(1),
         run: ProcessIncarnation(1),
         ..NewTask::default()
@@ -51,11 +51,11 @@ fn error_of(map: &ClusterMap) -> &str {
 fn a_machine_moves_in_three_steps_and_one_process_has_its_disks_at_each() {
     let (mut map, source, target) = moving();
     assert_eq!(disks(&map), (Some(source.process), Some(target.process)));
-    assert_eq!(
-        refused(&mut map, begin(source.process, 3)),
-        "virtual machine web is on its way to another host already"
+    assert_eq!(refused(&mut map, begin(source.process, 3)), "virtual machine web is already migrating");
+    assert!(
+        refused(&mut map, loaded(target.process)).contains("restarted or migrated"),
+        "it has no disks yet"
     );
-    assert!(refused(&mut map, loaded(target.process)).contains("has gone on since"), "it has no disks yet");
     ok(&mut map, switch(target.process));
     assert_eq!(disks(&map), (Some(target.process), None));
     let run = run_of(&map);
@@ -111,7 +111,7 @@ fn a_migration_aborted_before_the_switch_leaves_the_vm_on_the_source() {
         assert_eq!((run_of(&map), map.vms[&VmId(1)].migration), (source, None));
         assert_eq!(disks(&map), (Some(source.process), None));
         assert_ne!(error_of(&map), "");
-        assert!(refused(&mut map, switch(target.process)).contains("has gone on since"));
+        assert!(refused(&mut map, switch(target.process)).contains("restarted or migrated"));
     }
 }
 

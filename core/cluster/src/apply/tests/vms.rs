@@ -10,7 +10,7 @@ fn disk(name: &str) -> NewDisk {
 
 pub(super) fn new_vm(name: &str, disks: &[&str], has_task: bool) -> Command {
     let task = NewTask {
-        what: format!("make {name}"),
+        description: format!("make {name}"),
         node: NodeId(1),
         run: ProcessIncarnation(1),
         ..NewTask::default()
@@ -63,7 +63,7 @@ fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
     ok(&mut map, new_vm("web", &["web", "data"], false));
     ok(&mut map, start(1, None, 1));
     let first = run_of(&map);
-    assert!(refused(&mut map, start(1, None, 2)).contains("has gone on since"));
+    assert!(refused(&mut map, start(1, None, 2)).contains("restarted or migrated"));
     ok(&mut map, start(1, Some(first.process), 2));
     let second = run_of(&map);
     assert!(second.process > first.process && second.generation > first.generation);
@@ -96,7 +96,10 @@ fn crashes_that_follow_each_other_are_counted() {
 fn a_failed_task_deletes_its_unfinished_vm_or_image() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web"], true));
-    assert!(refused(&mut map, start(1, None, 1)).contains("has gone on since"), "its disk is not there yet");
+    assert!(
+        refused(&mut map, start(1, None, 1)).contains("restarted or migrated"),
+        "its disk is not there yet"
+    );
     let image = NewImage {
         name: "tiny".into(),
         disk: disk("image-tiny").into(),
@@ -107,7 +110,7 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
     assert_eq!(ok(&mut map, image()), CommandResult::Task(TaskId(2)));
     assert_eq!(
         refused(&mut map, Command::DeleteImage { name: "tiny".into() }),
-        "image tiny is still being made"
+        "image tiny is still being created"
     );
     for task in [TaskId(1), TaskId(2)] {
         ok(&mut map, Command::EndTask { task, error: "no room".into(), now: NOW });

@@ -28,9 +28,9 @@ pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Opti
         advice: alarm.advice.clone(),
         since_ms: alarm.since.as_millis(),
         ended_ms: alarm.ended.map(UnixSeconds::as_millis),
-        acknowledged: who.map(|who| Acknowledged { who, at_ms: alarm.acknowledged.as_millis() }),
+        acknowledged: who.map(|who| Acknowledged { actor: who, at_ms: alarm.acknowledged.as_millis() }),
         muted_until_ms: muted_until.map(UnixSeconds::as_millis),
-        told_ms: Some(alarm.notified.as_millis()).filter(|at| *at > 0),
+        notified_ms: Some(alarm.notified.as_millis()).filter(|at| *at > 0),
     }
 }
 
@@ -43,7 +43,7 @@ fn target(target: &holdfast_alarm::NotificationTarget) -> AlarmTarget {
         DeliveryMethod::Chat { url } => ("chat", host(url)),
         DeliveryMethod::Alertmanager { url } => ("alertmanager", url.clone()),
     };
-    AlarmTarget { name: target.name.clone(), kind: kind.into(), to, least: target.min_severity }
+    AlarmTarget { name: target.name.clone(), kind: kind.into(), to, min_severity: target.min_severity }
 }
 
 /// Checks the syntax of a target's delivery settings and converts them.
@@ -58,16 +58,16 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
     match via {
         Via::Mail { server, .. } if !begins(&server, ["smtp://", "smtps://"]) => invalid(
             "via.mail.server",
-            format!("{server:?} is no mail server"),
-            "it is like smtp://mail.example.org:587",
+            format!("invalid mail server {server:?}"),
+            "use a URL such as smtp://mail.example.org:587",
         ),
         Via::Mail { from, to, .. }
             if to.is_empty() || !is_plain(&from) || !to.iter().all(|to| is_plain(to)) =>
         {
             invalid(
                 "via.mail.to",
-                "these are no e-mail addresses".into(),
-                "give one to send from, and at least one to send to",
+                "invalid or missing e-mail address".into(),
+                "specify a sender and at least one recipient",
             )
         }
         Via::Mail { server, user, password, from, to } => {
@@ -79,7 +79,7 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
             invalid(
                 "via",
                 "the address does not begin with http:// or https://".into(),
-                "give the whole address",
+                "specify the full URL",
             )
         }
         Via::Webhook { url, secret } => Ok(DeliveryMethod::Webhook { url, secret }),
@@ -123,7 +123,7 @@ impl Alarms for NodeBackend {
         Box::pin(async move {
             let (who, now) = (self.caller().who.clone(), unix_seconds());
             self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;
-            self.audit_with("alarm-acknowledged", format!("alarm {id} was taken up"), [("alarm", &id)]);
+            self.audit_with("alarm-acknowledged", format!("alarm {id} was acknowledged"), [("alarm", &id)]);
             self.one_alarm(id)
         })
     }
@@ -136,7 +136,7 @@ impl Alarms for NodeBackend {
                 subject: mute.subject.clone(),
                 until_ms: mute.until.as_millis(),
                 reason: mute.reason.clone(),
-                who: mute.who.clone(),
+                actor: mute.actor.clone(),
             };
             let now = unix_seconds();
             let all = book.mutes.values().filter(|one| one.until > now).map(|one| mute(one)).collect();
@@ -148,16 +148,14 @@ impl Alarms for NodeBackend {
             let CreateMute { code, subject, seconds, reason } = request;
             let invalid = |field: &str, what: &str| Err(ApiError::new(ErrorKind::Invalid, what).field(field));
             if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
-                return invalid("seconds", "alarms are muted for 1 second to 30 days");
+                return invalid("seconds", "a mute must last between 1 second and 30 days");
             }
             if reason.trim().is_empty() || reason.len() > 500 {
-                return invalid(
-                    "reason",
-                    "say why, in 1 to 500 characters: whoever comes after you reads it",
-                );
+                return invalid("reason", "a mute needs a reason of 1 to 500 characters");
             }
             let (until, who) = (UnixSeconds(unix_seconds().0 + seconds), self.caller().who.clone());
-            let mute = holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), who };
+            let mute =
+                holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
             self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
             let which = code.map_or("all alarms", |code| code.entry().word);
             self.audit("alarms-muted", format!("{which} muted for {seconds} s: {reason}"));
@@ -181,38 +179,39 @@ impl Alarms for NodeBackend {
     fn set_alarm_target(&self, name: String, request: SetTarget) -> Answer<'_, ()> {
         Box::pin(async move {
             if !crate::config::is_valid_name(&name) {
-                let what = format!("{name:?} is no name: those have 1 to 63 of a-z, 0-9 and inner hyphens");
+                let what =
+                    format!("invalid name {name:?}: use 1 to 63 characters from a-z, 0-9 and inner hyphens");
                 return Err(ApiError::new(ErrorKind::Invalid, what).field("name"));
             }
-            let least = request.least.unwrap_or(Severity::Warning);
+            let min_severity = request.min_severity.unwrap_or(Severity::Warning);
             let target = holdfast_alarm::NotificationTarget {
                 name: name.clone(),
                 kind: parse_via(request.via)?,
-                min_severity: least,
+                min_severity,
             };
+            send::check_installed("curl").await?;
             self.propose_alarm_change(AlarmChange::SetTarget(target)).await?;
-            self.audit("alarm-target-set", format!("{name} is told of alarms"));
+            self.audit("alarm-target-set", format!("alarm target {name} was set"));
             Ok(())
         })
     }
     fn delete_alarm_target(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose_alarm_change(AlarmChange::DeleteTarget { name: name.clone() }).await?;
-            self.audit("alarm-target-deleted", format!("{name} is told of alarms no more"));
+            self.audit("alarm-target-deleted", format!("alarm target {name} was removed"));
             Ok(())
         })
     }
     fn test_alarm_target(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             let map = self.newest_map().await;
-            let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found("target of alarms", &name))?;
-            let target =
-                book.targets.get(&name).ok_or_else(|| ApiError::not_found("target of alarms", &name))?;
+            let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found("alarm target", &name))?;
+            let target = book.targets.get(&name).ok_or_else(|| ApiError::not_found("alarm target", &name))?;
             let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
             let sent = send::send(&self.0, &target.kind, &message).await;
             sent.map_err(|why| {
-                ApiError::new(ErrorKind::Refused, format!("{name} did not take the message: {why}"))
-                    .hint("look at its address, and at the way there from each node")
+                ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {why}"))
+                    .hint("check the target's address, and that every node has curl and can reach the target")
             })
         })
     }

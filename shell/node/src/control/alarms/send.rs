@@ -4,6 +4,7 @@
 use super::text;
 use crate::control::Shared;
 use holdfast_alarm::{DeliveryMethod, Message};
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_net::pin::hmac_sha256;
 use std::fs::File;
 use std::io::Write;
@@ -15,10 +16,21 @@ use tokio::process::Command;
 /// Timeout for sending one message, in seconds.
 const SEND_TIMEOUT_SECONDS: &str = "20";
 
+/// Fails if this host cannot run `program`, which notifications depend on.
+pub(super) async fn check_installed(program: &str) -> Result<(), ApiError> {
+    let output = Command::new(program).arg("--version").kill_on_drop(true).output().await;
+    output.map(drop).map_err(|e| {
+        let message = format!("alarm notifications need {program}, which this node cannot run: {e}");
+        let hint = format!("run `apt-get install {program}` on every node: any node may send notifications");
+        ApiError::new(ErrorKind::Refused, message).hint(hint)
+    })
+}
+
 /// Sends a message to one target. Returns the reason if delivery fails.
 pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
     let map = shared.map();
-    let from = text::Sender { cluster: &map.name, node: shared.node.0, api: shared.config.api_address() };
+    let (registry, api) = (map.alarms.clone().unwrap_or_default(), shared.config.api_address());
+    let from = text::Sender { cluster: &map.name, node: shared.node.0, api, registry: &registry };
     let mut config = Config::default();
     let letter = match to {
         DeliveryMethod::Mail { server, user, password, from: sender, to } => {
@@ -74,14 +86,15 @@ async fn run(config: &str) -> Result<(), String> {
     let mut curl = Command::new("curl");
     curl.args(["-fsS", "--connect-timeout", "10", "--max-time", SEND_TIMEOUT_SECONDS, "-K", "-"]);
     curl.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = curl.spawn().map_err(|e| format!("curl does not start: {e}; apt-get install curl"))?;
+    let mut child = curl.spawn().map_err(|e| format!("cannot run curl: {e}; install it on every node"))?;
     if let Some(mut stdin) = child.stdin.take() {
         // Ignore write errors. If curl has already exited, its stderr gives the reason.
         let _ = stdin.write_all(config.as_bytes()).await;
     }
     let output = child.wait_with_output().await.map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stderr);
-    let last = said.lines().last().unwrap_or("it says nothing").trim_start_matches("curl: ");
+    let last =
+        said.lines().last().unwrap_or("curl failed without an error message").trim_start_matches("curl: ");
     if output.status.success() { Ok(()) } else { Err(last.to_owned()) }
 }
 
@@ -101,5 +114,18 @@ impl Config {
     }
     fn post(&mut self, url: &str) {
         self.set("url", url).set("proto", "=http,https").set("header", "Content-Type: application/json");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_missing_program_is_refused_with_advice_for_every_node() {
+        check_installed("true").await.unwrap();
+        let error = check_installed("no-such-curl").await.unwrap_err();
+        assert!(error.message.contains("need no-such-curl"), "{error}");
+        assert!(format!("{error:?}").contains("on every node"), "{error:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Formats alarm messages as e-mail, chat text, JSON and Alertmanager alerts.
 
 use super::answers::alarm;
-use holdfast_alarm::{Alarm, Message, MessageKind, Severity};
+use holdfast_alarm::{Alarm, AlarmRegistry, Message, MessageKind, Severity};
 use holdfast_api::why::format_utc;
 use serde_json::json;
 use std::net::SocketAddr;
@@ -13,6 +13,17 @@ pub(super) struct Sender<'a> {
     pub(super) node: u16,
     /// The node's API address, used for the documentation links in messages.
     pub(super) api: SocketAddr,
+    /// The alarm registry in the cluster map.
+    pub(super) registry: &'a AlarmRegistry,
+}
+
+impl Sender<'_> {
+    /// Returns false for an alarm that this node raised on its own, without quorum. The cluster does not know
+    /// that alarm, and may assign its ID to a different one.
+    fn is_recorded(&self, alarm: &Alarm) -> bool {
+        let recorded = self.registry.alarms.get(&alarm.id);
+        recorded.is_some_and(|recorded| recorded.key() == alarm.key())
+    }
 }
 
 fn severity(severity: Severity) -> &'static str {
@@ -26,14 +37,14 @@ fn severity(severity: Severity) -> &'static str {
 /// Returns a one-line summary of the message.
 fn headline(from: &Sender<'_>, message: &Message) -> String {
     let Some(first) = message.alarms.first() else {
-        return format!("[{}] This is a test: alarms arrive here", from.cluster);
+        return format!("[{}] This is a test notification", from.cluster);
     };
     let more = match message.alarms.len() {
         1 => String::new(),
         n => format!(", and {} more", n - 1),
     };
     let what = match message.kind {
-        MessageKind::Ended => "over".to_owned(),
+        MessageKind::Ended => "resolved".to_owned(),
         MessageKind::Reminder => format!("still {}", severity(first.severity)),
         _ => severity(first.severity).to_owned(),
     };
@@ -51,18 +62,23 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
             text += &format!("  until         {}\n", format_utc(ended.as_millis()));
             continue;
         }
-        text += &format!("  what it means {}\n", entry.impact);
+        text += &format!("  impact        {}\n", entry.impact);
         if !alarm.advice.is_empty() {
             text += &format!("  what to do    {}\n", alarm.advice);
         }
-        text += &format!("  more          https://{}/docs/problems/{}\n", from.api, entry.word);
-        text += &format!("  take it up    holdfast alarm ack {}\n", alarm.id);
+        text += &format!("  details       https://{}/docs/problems/{}\n", from.api, entry.word);
+        if from.is_recorded(alarm) {
+            text += &format!("  acknowledge   holdfast alarm ack {}\n", alarm.id);
+        } else {
+            text += "  note          Without a majority this alarm was not recorded, so it cannot be listed \
+                     or acknowledged. Use `holdfast status`.\n";
+        }
     }
     if !message.effects.is_empty() {
-        text += "\nWhat follows from it, and needs no message of its own:\n";
+        text += "\nResulting alarms (not notified separately):\n";
         message.effects.iter().for_each(|alarm| text += &format!("  {}\n", alarm.summary));
     }
-    text + &format!("\nCluster {}, told by node {}.\n", from.cluster, from.node)
+    text + &format!("\nCluster {}, sent by node {}.\n", from.cluster, from.node)
 }
 
 /// Formats the message as an e-mail (RFC 5322).
@@ -88,7 +104,7 @@ pub(super) fn email(from: &Sender<'_>, message: &Message, sender: &str, to: &[St
 
 /// Formats the message as JSON for a webhook.
 pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
-    let about = match message.kind {
+    let kind = match message.kind {
         MessageKind::Raised => "raised",
         MessageKind::Reminder => "reminder",
         MessageKind::Ended => "ended",
@@ -96,7 +112,7 @@ pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
     };
     let all = |alarms: &[Alarm]| alarms.iter().map(|one| alarm(one, None)).collect::<Vec<_>>();
     json!({
-        "about": about,
+        "kind": kind,
         "cluster": from.cluster,
         "node": from.node,
         "text": plain(from, message),
@@ -145,7 +161,7 @@ pub(super) fn alertmanager(from: &Sender<'_>, message: &Message) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_alarm::{Code, Noun, Subject};
+    use holdfast_alarm::{Code, ObjectType, Subject};
     use holdfast_types::UnixSeconds;
 
     fn message(about: MessageKind) -> Message {
@@ -153,7 +169,7 @@ mod tests {
             id,
             code,
             severity: code.entry().severity,
-            subject: Subject::new(Noun::Node, 2),
+            subject: Subject::new(ObjectType::Node, 2),
             summary: summary.into(),
             advice: code.entry().advice.into(),
             since: UnixSeconds(1_767_323_045),
@@ -171,10 +187,27 @@ mod tests {
         }
     }
 
+    fn registry_with(alarm: Alarm) -> AlarmRegistry {
+        let mut registry = AlarmRegistry::default();
+        registry.alarms.insert(alarm.id, alarm.into());
+        registry
+    }
+
+    #[test]
+    fn an_unrecorded_alarm_has_no_acknowledge_command() {
+        let (api, message) = ("192.0.2.1:7402".parse().unwrap(), message(MessageKind::Raised));
+        let same_id = Alarm { code: Code::DiskFull, ..message.alarms[0].clone() };
+        for registry in [AlarmRegistry::default(), registry_with(same_id)] {
+            let text = plain(&Sender { cluster: "lab", node: 1, api, registry: &registry }, &message);
+            assert!(text.contains("was not recorded") && !text.contains("alarm ack"), "{text}");
+        }
+    }
+
     #[test]
     fn a_letter_says_what_is_wrong_what_it_means_and_what_to_do() {
         let api = "192.0.2.1:7402".parse().unwrap();
-        let from = Sender { cluster: "lab", node: 1, api };
+        let registry = registry_with(message(MessageKind::Raised).alarms.remove(0));
+        let from = Sender { cluster: "lab", node: 1, api, registry: &registry };
         let mut text = email(
             &from,
             &message(MessageKind::Raised),

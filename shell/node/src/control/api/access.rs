@@ -20,7 +20,7 @@ fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
         role: token.role,
         created_ms: token.created.as_millis(),
         expires_ms: token.expires.map(UnixSeconds::as_millis),
-        used_ms: Some(token.used.as_millis()).filter(|at| *at > 0),
+        last_used_ms: Some(token.used.as_millis()).filter(|at| *at > 0),
     }
 }
 
@@ -46,7 +46,7 @@ impl Access for NodeBackend {
                 used: UnixSeconds(0),
             };
             self.propose(Command::CreateApiToken(new.into())).await?;
-            self.audit("api-token-created", format!("API token {name} was made, with the role {role}"));
+            self.audit("api-token-created", format!("API token {name} was created with the role {role}"));
             let map = self.newest_map().await;
             let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(unexpected_result)?;
             Ok(NewApiToken { token: AdminToken { pin, secret }.to_string(), about })
@@ -55,7 +55,7 @@ impl Access for NodeBackend {
     fn delete_api_token(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::DeleteApiToken { name: name.clone() }).await?;
-            self.audit("api-token-deleted", format!("API token {name} is taken no more"));
+            self.audit("api-token-deleted", format!("API token {name} was revoked"));
             self.newest_map().await;
             Ok(())
         })
@@ -76,7 +76,7 @@ impl Access for NodeBackend {
             let saved = shared.dir.save_admin_token(&token);
             saved.map_err(|e| {
                 ApiError::new(ErrorKind::Internal, e.to_string())
-                    .hint("no node has the new token: run it again, on another node")
+                    .hint("no node has saved the new token: repeat the command on another node")
             })
         })
     }

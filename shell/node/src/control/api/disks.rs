@@ -8,7 +8,7 @@ use crate::setup::{DiskRefused, DiskSpec, new_disk_id};
 use holdfast_api::backend::Answer;
 use holdfast_api::disks::{AddDisk, Disk, Disks};
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::nodes::Lose;
+use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, DiskState, segments_needing_disk};
 use holdfast_types::DiskId;
@@ -35,9 +35,9 @@ impl NodeBackend {
             [] => Err(ApiError::not_found("disk", text)),
             [disk] => Ok(disk.clone()),
             _ => {
-                let each = found.iter().map(|d| format!("{} of node {}", d.id, d.node)).collect::<Vec<_>>();
-                let what = format!("{text:?} may be each of {} disks: {}", found.len(), each.join(", "));
-                Err(ApiError::new(ErrorKind::Invalid, what).hint("give more of the id"))
+                let each = found.iter().map(|d| format!("{} on node {}", d.id, d.node)).collect::<Vec<_>>();
+                let what = format!("{text:?} matches {} disks: {}", found.len(), each.join(", "));
+                Err(ApiError::new(ErrorKind::Invalid, what).hint("specify the full disk ID"))
             }
         }
     }
@@ -45,7 +45,7 @@ impl NodeBackend {
     async fn take_disk_out(&self, text: &str) -> Result<(), ApiError> {
         let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(text)?;
         self.propose(Command::RemoveDisk { disk }).await?;
-        self.audit("disk-removed", format!("disk {disk} at {path} of node {node} was removed"));
+        self.audit("disk-removed", format!("disk {disk} at {path} on node {node} was removed"));
         Ok(())
     }
 
@@ -141,12 +141,12 @@ impl Disks for NodeBackend {
     fn add_disk(&self, request: AddDisk) -> Answer<'_, Disk> {
         Box::pin(self.add_local_disk(request))
     }
-    fn lose_disk(&self, disk: String, request: Lose) -> Answer<'_, ()> {
+    fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()> {
         Box::pin(async move {
             let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
             self.propose(Command::DiskLost { disk, accept_loss: request.accept_loss }).await?;
             let what = format!(
-                "disk {disk} at {path} of node {node} is gone for good{}",
+                "disk {disk} at {path} on node {node} was declared lost{}",
                 accept_loss_suffix(&request)
             );
             self.audit("disk-lost", what);

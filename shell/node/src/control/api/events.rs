@@ -38,7 +38,8 @@ impl NodeBackend {
         }))
         .await;
         let silent = told.iter().filter(|(_, events)| events.is_none()).map(|(node, _)| *node).collect();
-        let mut items: Vec<Event> = told.into_iter().filter_map(|(_, events)| events).flatten().collect();
+        let mut items: Vec<Event> =
+            told.into_iter().filter_map(|(_, events)| events).flatten().map(|stored| stored.0).collect();
         let mut next = read_to.clone();
         items.iter().for_each(|event| next.advance(event));
         items.retain(|event| {
@@ -48,15 +49,17 @@ impl NodeBackend {
         items.sort_by_key(|event| (event.time_ms, event.node, event.seq));
         let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
         items.drain(..surplus);
-        Events { items, next: next.to_string(), silent }
+        Events { items, next: next.to_string(), unreachable_nodes: silent }
     }
 }
 
 fn read_to(query: &EventQuery) -> Result<EventCursor, ApiError> {
     let text = query.after.as_deref().unwrap_or_default();
     EventCursor::parse(text).ok_or_else(|| {
-        let what = format!("{text:?} is no place in the events");
-        ApiError::new(ErrorKind::Invalid, what).hint("give what `next` said, like 1.512,2.40").field("after")
+        let what = format!("invalid event cursor {text:?}");
+        ApiError::new(ErrorKind::Invalid, what)
+            .hint("use the `next` value of an earlier response, such as 1.512,2.40")
+            .field("after")
     })
 }
 

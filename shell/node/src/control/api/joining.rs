@@ -16,9 +16,8 @@ use std::collections::BTreeSet;
 impl NodeBackend {
     async fn join_node(&self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
         let shared = &self.0;
-        let bad = |what: &str| {
-            ApiError::new(ErrorKind::Invalid, format!("the join request's {what} is not usable"))
-        };
+        let bad =
+            |what: &str| ApiError::new(ErrorKind::Invalid, format!("the join request's {what} is invalid"));
         let secret = Secret::from_hex(&request.secret).ok_or_else(|| bad("secret"))?;
         let key = token::from_hex(&request.public_key).ok_or_else(|| bad("public key"))?;
         let ip: std::net::IpAddr = request.address.parse().map_err(|_| bad("address"))?;
@@ -77,7 +76,7 @@ impl Joining for NodeBackend {
             self.propose(Command::CreateToken { hash: TokenHash(secret.hash()), expires }).await?;
             let pin = CaPin::from_certificate(self.0.identity.authority());
             let token = JoinToken { address: self.0.config.api_address(), pin, secret }.to_string();
-            self.audit("token-created", "a join token was made".into());
+            self.audit("token-created", "a join token was created".into());
             let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
             Ok(Token { token, expires_ms: expires.as_millis(), command })
         })
@@ -90,7 +89,11 @@ impl Joining for NodeBackend {
 impl Logins for NodeBackend {
     fn set_chap(&self, chap: Option<SetChap>) -> Answer<'_, ()> {
         Box::pin(async move {
-            let what = if chap.is_some() { "iSCSI logins need CHAP" } else { "iSCSI logins need no CHAP" };
+            let what = if chap.is_some() {
+                "iSCSI logins require CHAP"
+            } else {
+                "iSCSI logins no longer require CHAP"
+            };
             let chap = chap.map(|c| Chap { user: c.user, secret: c.secret });
             self.propose(Command::SetChap { chap }).await?;
             self.audit("chap-set", what.into());

@@ -9,7 +9,7 @@ impl WebLogins for NodeBackend {
     fn create_login_link(&self, request: CreateLoginLink) -> Answer<'_, LoginLink> {
         Box::pin(async move {
             let link = self.0.links.create(self.caller(), request, self.0.config.api_address())?;
-            let what = format!("a link to the console was made, with the role {}", link.role);
+            let what = format!("a console login link was created with the role {}", link.role);
             self.audit("login-link-created", what);
             Ok(link)
         })

@@ -5,7 +5,7 @@ use crate::control::node_requests::NodeRequest;
 use crate::control::view;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::nodes::{Lose, Node, NodeDetail, Nodes};
+use holdfast_api::nodes::{DeclareLost, Node, NodeDetail, Nodes};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::Command;
 use holdfast_types::NodeId;
@@ -25,15 +25,24 @@ impl NodeBackend {
         let shared = &self.0;
         let node = self.find_node(text)?;
         let name = shared.map().nodes.get(&node).map(|n| n.name.clone()).unwrap_or_default();
-        self.propose(Command::RemoveNode { node }).await?;
-        let what = format!("node {node} ({name}) was removed, and its disks with it");
+        let removed = self.propose(Command::RemoveNode { node }).await;
+        removed.map_err(|error| match shared.map().volume_needing_node(node) {
+            Some(volume) if error.kind == ErrorKind::Refused => error.hint(format!(
+                "it cannot be removed yet, because no other node can take its copies of volume '{}' \
+                 (copies: {}, each on a different node); first add a host with a disk in pool '{}'",
+                volume.name, volume.copies, volume.pool
+            )),
+            _ => error,
+        })?;
+        let what = format!("node {node} ({name}) and its disks were removed");
         self.audit("node-removed", what);
         if shared.control.has_left(node, VOTER_REMOVAL_TIMEOUT).await {
             return Ok(());
         }
-        let what = format!("node {node} is removed, but its vote in the control plane is not gone yet");
-        Err(ApiError::new(ErrorKind::Unknown, what)
-            .hint("the leader goes on trying; `holdfast status` says so for as long as it is there"))
+        let what = format!("node {node} was removed, but is still a voter in the control plane");
+        Err(ApiError::new(ErrorKind::Unknown, what).hint(
+            "the leader retries automatically; `holdfast status` reports the voter until it is removed",
+        ))
     }
 }
 
@@ -71,11 +80,12 @@ impl Nodes for NodeBackend {
             self.call_node(id, &NodeRequest::Stop).await.map(drop)
         })
     }
-    fn lose_node(&self, node: String, request: Lose) -> Answer<'_, ()> {
+    fn lose_node(&self, node: String, request: DeclareLost) -> Answer<'_, ()> {
         Box::pin(async move {
             let (node, accept_loss) = (self.find_node(&node)?, request.accept_loss);
             self.propose(Command::NodeLost { node, accept_loss }).await?;
-            let what = format!("node {node} is gone for good with its disks{}", accept_loss_suffix(&request));
+            let what =
+                format!("node {node} and its disks were declared lost{}", accept_loss_suffix(&request));
             self.audit("node-lost", what);
             Ok(())
         })

@@ -42,7 +42,7 @@ impl NodeBackend {
     async fn charts(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
         let hours = query.hours.unwrap_or(1);
         if !(1..=MAX_HOURS).contains(&hours) {
-            let what = format!("there are charts of 1 to {MAX_HOURS} hours, not of {hours}");
+            let what = format!("charts cover 1 to {MAX_HOURS} hours, not {hours}");
             return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));
         }
         let map = view::observed_map(&self.0);
@@ -86,7 +86,7 @@ impl NodeBackend {
             _ => Vec::new(),
         };
         charts.extend(io_charts(&sums));
-        Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, silent })
+        Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, unreachable_nodes: silent })
     }
 }
 
@@ -113,26 +113,26 @@ fn line(name: &str, sums: &[Sums], factor: f64, of: impl Fn(&Sums) -> (u64, u64)
 
 fn host_charts(sums: &[Sums]) -> Vec<Chart> {
     let processors = vec![
-        line("at work", sums, 0.1, |s| (s.busy, s.seconds)),
-        line("waiting for disks", sums, 0.1, |s| (s.waiting, s.seconds)),
+        line("busy", sums, 0.1, |s| (s.busy, s.seconds)),
+        line("I/O wait", sums, 0.1, |s| (s.waiting, s.seconds)),
     ];
     let memory = vec![line("free", sums, f64::from(1 << 20), |s| (s.memory_free_mib, s.seconds))];
-    let disks = vec![line("a request", sums, 0.001, |s| (s.disk_us, s.disk_requests))];
+    let disks = vec![line("average", sums, 0.001, |s| (s.disk_us, s.disk_requests))];
     vec![
-        chart("Processors", Unit::Percent, processors),
+        chart("CPU", Unit::Percent, processors),
         chart("Memory", Unit::Bytes, memory),
-        chart("Time that its disks take", Unit::Milliseconds, disks),
+        chart("Disk latency", Unit::Milliseconds, disks),
     ]
 }
 
 fn vm_charts(sums: &[Sums], cpus: u16) -> Vec<Chart> {
     let cpus = u64::from(cpus);
-    let processors = vec![line("at work", sums, 100.0, |s| (s.load.cpu_ms, s.minutes * cpus * MINUTE_MS))];
+    let processors = vec![line("busy", sums, 100.0, |s| (s.load.cpu_ms, s.minutes * cpus * MINUTE_MS))];
     let network = vec![
         line("received", sums, 1.0, |s| (s.load.received_bytes, s.minutes * 60)),
         line("sent", sums, 1.0, |s| (s.load.sent_bytes, s.minutes * 60)),
     ];
-    vec![chart("Processors", Unit::Percent, processors), chart("Network", Unit::BytesPerSecond, network)]
+    vec![chart("CPU", Unit::Percent, processors), chart("Network", Unit::BytesPerSecond, network)]
 }
 
 /// Builds the charts of initiator I/O.
@@ -146,13 +146,13 @@ fn io_charts(sums: &[Sums]) -> Vec<Chart> {
         line("written", sums, 1.0, |s| (s.io.written_bytes, s.minutes * 60)),
     ];
     let time = vec![
-        line("a read", sums, 0.001, |s| (s.io.read_us, s.io.reads)),
-        line("a write", sums, 0.001, |s| (s.io.write_us, s.io.writes)),
+        line("read", sums, 0.001, |s| (s.io.read_us, s.io.reads)),
+        line("write", sums, 0.001, |s| (s.io.write_us, s.io.writes)),
     ];
     vec![
         chart("Reads and writes", Unit::PerSecond, requests),
         chart("Data", Unit::BytesPerSecond, data),
-        chart("Time of a request", Unit::Milliseconds, time),
+        chart("Latency", Unit::Milliseconds, time),
     ]
 }
 

@@ -142,7 +142,7 @@ impl Volumes for NodeBackend {
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
             self.propose_if_match(revision, SingleCommand::ResizeVolume { volume, size: request.size })
                 .await?;
-            self.audit("volume-resized", format!("volume {name} has {} bytes now", request.size));
+            self.audit("volume-resized", format!("volume {name} was resized to {} bytes", request.size));
             let map = self.newest_map().await;
             map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
         })
@@ -166,7 +166,7 @@ impl Volumes for NodeBackend {
         Box::pin(async move {
             let volume = self.find_volume(&name)?.id;
             self.propose(Command::Salvage { volume }).await?;
-            let what = format!("volume {name} goes on with the copies that are left");
+            let what = format!("volume {name} was salvaged from its remaining copies");
             self.audit("volume-salvaged", what);
             Ok(())
         })

@@ -71,8 +71,8 @@ impl NodeBackend {
         fits_a_host(&map, memory)?;
         let uuid = request.uuid.as_deref().map(parse_uuid).transpose()?.unwrap_or_else(new_uuid);
         if let Some(other) = map.vms.values().find(|vm| vm.uuid == uuid) {
-            let what = format!("virtual machine {} has this UUID already", other.name);
-            return Err(ApiError::new(ErrorKind::Conflict, what).hint("leave it out for a new one"));
+            let what = format!("virtual machine {} already has this UUID", other.name);
+            return Err(ApiError::new(ErrorKind::Conflict, what).hint("omit the UUID to generate a new one"));
         }
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
@@ -100,7 +100,7 @@ impl NodeBackend {
             false => None,
         };
         let what = match request.image.as_str() {
-            "" => format!("make the disks of virtual machine {}", request.name),
+            "" => format!("create the disks of virtual machine {}", request.name),
             image => format!("copy image {image} to the disk of virtual machine {}", request.name),
         };
         let new = NewVm {
@@ -126,19 +126,24 @@ impl NodeBackend {
             uefi,
         };
         if !request.overcommit && !has_failover_capacity_for(&map, &new, unix_seconds()) {
-            let what = "not every virtual machine would find a place any more if a host died";
-            return Err(ApiError::new(ErrorKind::Refused, what)
-                .hint("give it less memory, add a host, or accept that with --overcommit; `holdfast ha status` says more"));
+            let what = "with this VM, the cluster could not restart all VMs after a host failure";
+            return Err(ApiError::new(ErrorKind::Refused, what).hint(
+                "give the VM less memory, add a host, or accept the risk with --overcommit; see \
+                    `holdfast ha status`",
+            ));
         }
         self.propose_volume(Command::CreateVm(new.into()), &pool).await?;
-        let of =
-            if request.image.is_empty() { "made".into() } else { format!("made of image {}", request.image) };
+        let of = if request.image.is_empty() {
+            "created".into()
+        } else {
+            format!("created from image {}", request.image)
+        };
         let made = format!("virtual machine {} {of}", request.name);
         self.audit_with("vm-created", made, [("vm", &request.name)]);
         let map = self.newest_map().await;
         // Find the task that creates the VM's disks. Search finished tasks too, because an empty disk is
         // created almost instantly.
-        let task = map.tasks.values().rfind(|task| task.what == what).ok_or_else(unexpected_result)?;
+        let task = map.tasks.values().rfind(|task| task.description == what).ok_or_else(unexpected_result)?;
         Ok(view::task(task, None))
     }
 
@@ -158,8 +163,12 @@ impl NodeBackend {
                 // The VM's host has not reported the exit in time, so record it on the host's behalf. This is
                 // safe, because after `VmEnded` the disks reject all I/O from the process.
                 let why = "deleted by force".to_owned();
-                let ended =
-                    VmExit { ending: VmExitKind::Stopped, why, at: unix_seconds(), ..VmExit::default() };
+                let ended = VmExit {
+                    ending: VmExitKind::Stopped,
+                    reason: why,
+                    at: unix_seconds(),
+                    ..VmExit::default()
+                };
                 self.propose(Command::VmEnded { vm: id, process, ended: ended.into() }).await?;
             }
             sleep(POLL_INTERVAL).await;
@@ -202,7 +211,7 @@ impl NodeBackend {
             }
         };
         self.propose(Command::SetVmDesiredState { vm: vm.id, wanted, now: unix_seconds() }).await?;
-        let what = format!("virtual machine {name} is to be {}", describe_wanted(wanted));
+        let what = format!("virtual machine {name} was requested to {}", describe_wanted(wanted));
         self.audit_with("vm-wanted", what, [("vm", &name), ("wanted", &action.as_str())]);
         let map = self.newest_map().await;
         self.show_vm(&map, &name).await
@@ -217,13 +226,13 @@ impl NodeBackend {
         }
         let to = match request.node {
             None => migration::target(&map, vm).map_err(|why| {
-                let next = "`holdfast vm show` and `holdfast node ls` say more";
+                let next = "see `holdfast vm show` and `holdfast node ls`";
                 refused(format!("no other node can take virtual machine {name}: {why}"), next)
             })?,
             Some(node) => {
                 let to = self.find_node(&node)?;
                 migration::can_take(&map, vm, to).map_err(|why| {
-                    let next = "without --to the best node is chosen";
+                    let next = "omit --to to choose a node automatically";
                     refused(format!("node {to} cannot take virtual machine {name}: {why}"), next)
                 })?;
                 to
@@ -231,7 +240,7 @@ impl NodeBackend {
         };
         let command = migration::command(&map, vm, to, unix_seconds()).ok_or_else(|| does_not_run(name))?;
         let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
-        let what = format!("virtual machine {name} is to move to node {to}");
+        let what = format!("virtual machine {name} was requested to migrate to node {to}");
         self.audit_with("vm-migrates", what, [("vm", &name)]);
         self.show_new_task(id).await
     }
@@ -239,14 +248,14 @@ impl NodeBackend {
 
 const fn describe_wanted(wanted: DesiredState) -> &'static str {
     match wanted {
-        DesiredState::Running => "running",
+        DesiredState::Running => "start",
         DesiredState::ShutDown => "shut down",
-        DesiredState::Stopped => "stopped at once",
+        DesiredState::Stopped => "stop immediately",
     }
 }
 
 pub(super) fn does_not_run(name: &str) -> ApiError {
-    ApiError::new(ErrorKind::Conflict, format!("virtual machine {name} does not run"))
+    ApiError::new(ErrorKind::Conflict, format!("virtual machine {name} is not running"))
         .hint(format!("`holdfast vm start {name}` starts it"))
 }
 
@@ -270,17 +279,16 @@ fn seed(name: &str, uuid: u128, told: Option<&CloudInit>) -> Result<(String, u64
 /// Rejects a VM that no host could run, because it would stay pending forever.
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
     let Some(largest) = map.hosts.values().map(|host| usable_mib(host) << 20).max() else {
-        let what = "no host has said yet whether it can run virtual machines";
+        let what = "no host has reported yet whether it can run virtual machines";
         return Err(ApiError::new(ErrorKind::Unavailable, what)
-            .hint("try again in a moment; while hosts are upgraded, when all of them are"));
+            .hint("try again in a moment; during an upgrade, wait until all nodes are upgraded"));
     };
     if let Some(host) =
         map.hosts.values().next().filter(|_| map.hosts.values().all(|host| !host.lacks.is_empty()))
     {
         let what = format!("no host can run virtual machines: {}", host.lacks);
-        return Err(
-            ApiError::new(ErrorKind::Refused, what).hint("do that on each host, then restart its daemon")
-        );
+        return Err(ApiError::new(ErrorKind::Refused, what)
+            .hint("if software is missing, install it on each host and restart the daemon"));
     }
     if memory > largest {
         let what = format!(
@@ -288,7 +296,7 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
             show(memory),
             show(largest)
         );
-        return Err(ApiError::new(ErrorKind::Refused, what).hint("give it less with --memory"));
+        return Err(ApiError::new(ErrorKind::Refused, what).hint("specify a smaller --memory"));
     }
     Ok(())
 }
@@ -312,8 +320,8 @@ fn size_by_image(map: &ClusterMap, request: &CreateVm) -> Result<u64, ApiError> 
     let size = request.disk_size.unwrap_or(source.size);
     if size < source.size {
         let (given, name, needs) = (show(size), &image.name, show(source.size));
-        let what = format!("a disk of {given} is too small for image {name}, which has {needs}");
-        return Err(ApiError::new(ErrorKind::Invalid, what).hint("give a larger --disk, or none"));
+        let what = format!("a disk of {given} is too small for image {name}, which needs {needs}");
+        return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a larger --disk, or omit it"));
     }
     Ok(size)
 }
@@ -324,15 +332,15 @@ async fn size_by_source(disk: &CreateDisk) -> Result<(u64, String, String), ApiE
     let Some(source) = &disk.source else {
         return match disk.size {
             Some(size) => Ok((size, String::new(), String::new())),
-            None => invalid("a disk has neither a size nor a source".into(), "give one of them"),
+            None => invalid("a disk has neither a size nor a source".into(), "specify a size or a source"),
         };
     };
     let (needs, format) = images::probe_file(source).await?;
     let needs = needs.next_multiple_of(BLOCK_BYTES as u64);
     let size = disk.size.unwrap_or(needs);
     if size < needs {
-        let what = format!("a disk of {} is too small for {source}, which has {}", show(size), show(needs));
-        return invalid(what, "give a larger size, or none");
+        let what = format!("a disk of {} is too small for {source}, which needs {}", show(size), show(needs));
+        return invalid(what, "specify a larger size, or omit it");
     }
     Ok((size, source.clone(), format))
 }
@@ -341,7 +349,7 @@ async fn size_by_source(disk: &CreateDisk) -> Result<(u64, String, String), ApiE
 async fn uefi_bytes() -> Result<u64, ApiError> {
     let file = tokio::fs::metadata(UEFI_VARIABLES).await;
     file.map(|file| volume_bytes(file.len())).map_err(|_| {
-        let what = "this host has no UEFI for virtual machines";
+        let what = "this host has no UEFI firmware for virtual machines";
         ApiError::new(ErrorKind::Refused, what)
             .hint("apt-get install ovmf on each host, then restart its daemon")
     })
@@ -352,8 +360,8 @@ fn parse_uuid(text: &str) -> Result<u128, ApiError> {
     let digits = text.replace('-', "");
     let uuid = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32);
     uuid.ok_or_else(|| {
-        ApiError::new(ErrorKind::Invalid, format!("{text:?} is no UUID"))
-            .hint("it is like 123e4567-e89b-42d3-a456-426614174000")
+        ApiError::new(ErrorKind::Invalid, format!("invalid UUID {text:?}"))
+            .hint("use the form 123e4567-e89b-42d3-a456-426614174000")
     })
 }
 

@@ -6,6 +6,7 @@
 use super::Shared;
 use crate::config::Boot;
 use crate::control::unix_seconds;
+use holdfast_cluster::HostCapabilities;
 
 /// Number of unexpected reboots within `RESET_WINDOW_SECONDS` at which a host stops receiving VMs.
 const RESET_LIMIT: usize = 3;
@@ -31,14 +32,14 @@ pub(crate) fn record_clean_stop(shared: &Shared) {
 fn load(shared: &Shared) -> Vec<Boot> {
     let boots = shared.dir.load_boots();
     boots.unwrap_or_else(|error| {
-        tracing::warn!(%error, "earlier boots of this host are not known");
+        tracing::warn!(%error, "cannot load this host's boot history");
         Vec::new()
     })
 }
 
 fn save(shared: &Shared, boots: &[Boot]) {
     if let Err(error) = shared.dir.save_boots(boots) {
-        tracing::warn!(%error, "this boot of the host cannot be noted");
+        tracing::warn!(%error, "cannot save this host's boot history");
     }
 }
 
@@ -63,8 +64,10 @@ pub(super) fn quarantine_reason(resets: &[u64], now: u64) -> Option<String> {
     let recent = resets.iter().filter(|at| now < **at + RESET_WINDOW_SECONDS).count();
     (recent >= RESET_LIMIT).then(|| {
         let minutes = RESET_WINDOW_SECONDS / 60;
+        let prefix = HostCapabilities::QUARANTINE_PREFIX;
         format!(
-            "it was reset {recent} times within {minutes} minutes, and gets none until it has run that long"
+            "{prefix} {recent} times within {minutes} minutes; it accepts VMs again {minutes} minutes after \
+             the first reset"
         )
     })
 }
@@ -84,8 +87,13 @@ mod tests {
         assert_eq!((resets(&boots), quarantine_reason(&resets(&boots), 1700)), (vec![1300, 1600], None));
         boots = boots_with(boots, "d", 1900);
         let why = quarantine_reason(&resets(&boots), 1900).expect("the third");
-        assert_eq!(why, "it was reset 3 times within 30 minutes, and gets none until it has run that long");
-        assert_eq!(quarantine_reason(&resets(&boots), 1300 + 1800), None, "it ran long enough");
+        assert_eq!(
+            why,
+            "it was reset 3 times within 30 minutes; it accepts VMs again \
+             30 minutes after the first reset"
+        );
+        assert_eq!(quarantine_reason(&resets(&boots), 1300 + 1799), Some(why));
+        assert_eq!(quarantine_reason(&resets(&boots), 1300 + 1800), None, "the first reset has expired");
         boots.last_mut().unwrap().ended_well = true;
         boots = boots_with(boots, "e", 2000);
         assert_eq!(resets(&boots), [1600, 1900], "a reboot that somebody asked for does not count");

@@ -22,11 +22,11 @@ pub(super) async fn open(
 ) -> Result<Console, ApiError> {
     let unreachable = |what: String| {
         ApiError::new(ErrorKind::Unreachable, what)
-            .hint("try again in a moment: its machine may be about to start")
+            .hint("try again in a moment: the VM may still be starting")
     };
     if run.node == shared.node {
         let process = shared.vms.process(run.process);
-        let process = process.ok_or_else(|| unreachable("the machine has no process yet".into()))?;
+        let process = process.ok_or_else(|| unreachable("the VM has no process yet".into()))?;
         let console = open_local(&process, which).await;
         return console.map_err(|e| unreachable(format!("the {which} does not answer: {e}")));
     }
@@ -34,7 +34,10 @@ pub(super) async fn open(
     let address = address.ok_or_else(|| ApiError::not_found("node", &run.node.to_string()))?;
     let reached = remote::connect(shared, (run.node, address), which, run.process).await;
     let stream = reached.map_err(|e| unreachable(e.to_string()))?;
-    Ok(Box::new(stream.ok_or_else(|| unreachable(format!("node {} has no such {which} now", run.node)))?))
+    Ok(Box::new(
+        stream
+            .ok_or_else(|| unreachable(format!("the VM's {which} is not available on node {}", run.node)))?,
+    ))
 }
 
 async fn open_local(process: &Process, which: Purpose) -> io::Result<Console> {

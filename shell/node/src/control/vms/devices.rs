@@ -40,12 +40,12 @@ pub(super) fn find_detached(vm: &holdfast_cluster::Vm, has: &Launch) -> Option<V
 pub(super) async fn hotplug(processes: &Processes, process: &Process, change: &DeviceChange) {
     match timeout(HOTPLUG_TIMEOUT, processes.change_device(process, change)).await {
         Ok(Ok(true)) => {}
-        Ok(Ok(false)) => tracing::debug!(?change, "a guest has not let a device go yet"),
+        Ok(Ok(false)) => tracing::debug!(?change, "a guest has not released a device yet"),
         // QEMU is waiting for an unresponsive volume. Return, so that a stop request is not blocked.
-        Err(_) => tracing::debug!(?change, "a device does not come yet"),
+        Err(_) => tracing::debug!(?change, "cannot attach a device yet"),
         Ok(Err(error)) => {
             let vm = &process.launch().name;
-            tracing::warn!(vm, %error, ?change, "a device of a virtual machine does not change");
+            tracing::warn!(vm, %error, ?change, "cannot change a VM's device");
         }
     }
 }
@@ -53,7 +53,7 @@ pub(super) async fn hotplug(processes: &Processes, process: &Process, change: &D
 /// Reports to the control plane that a guest has released a device.
 pub(super) async fn report_detached(shared: &Shared, vm: VmId, device: VmDevice, process: ProcessId) {
     if let Err(error) = shared.propose_until_done(Command::VmDeviceGone { vm, device, process }).await {
-        tracing::warn!(process = process.0, %error, "control does not take that a device is gone");
+        tracing::warn!(process = process.0, %error, "cannot report a detached device to the control plane");
     }
     // Wait until the local map shows that the device is gone. With a stale map, the agent would report it
     // again.
@@ -86,8 +86,8 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
         text.split([':', '-']).map(|byte| u8::from_str_radix(byte, 16).ok()).collect::<Option<Vec<_>>>();
     // Reject multicast addresses, which have the lowest bit of the first byte set.
     bytes.and_then(|bytes| <[u8; 6]>::try_from(bytes).ok()).filter(|mac| mac[0] & 1 == 0).ok_or_else(|| {
-        let what = format!("{text:?} is no hardware address of an interface");
-        ApiError::new(ErrorKind::Invalid, what).hint("it is like 52:54:00:12:34:56")
+        let what = format!("invalid MAC address {text:?}");
+        ApiError::new(ErrorKind::Invalid, what).hint("use the form 52:54:00:12:34:56")
     })
 }
 
@@ -126,13 +126,13 @@ impl NodeBackend {
         let known = map.volume_named(&volume).map(|volume| volume.id);
         let size = match (known, request.size) {
             (Some(_), Some(_)) => {
-                let what = format!("volume {volume} is there already, with a size of its own");
+                let what = format!("volume {volume} already exists, so a size cannot be specified");
                 return Err(ApiError::new(ErrorKind::Conflict, what)
-                    .hint("leave out the size to use it, or choose another name"));
+                    .hint("omit the size to attach the existing volume, or choose another name"));
             }
             (None, None) => {
-                let what = format!("there is no volume {volume}, and no size for a new one");
-                return Err(ApiError::new(ErrorKind::Invalid, what).hint("give a --size"));
+                let what = format!("volume {volume} does not exist");
+                return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify --size to create it"));
             }
             (_, size) => size.unwrap_or_default(),
         };
@@ -141,7 +141,7 @@ impl NodeBackend {
         let new = NewDisk { name: volume.clone(), size, copies, pool: pool.clone(), ..NewDisk::default() };
         let disk = AddedDisk { volume: known, new, created: unix_seconds() };
         self.propose_volume(Command::AddVmDisk { vm, disk: disk.into() }, &pool).await?;
-        self.audit_and_show(name, format!("has disk {volume}")).await
+        self.audit_and_show(name, format!("now has disk {volume}")).await
     }
 
     /// Detaches a device and waits for the guest. Returns false if the guest does not release the device in
@@ -160,7 +160,7 @@ impl NodeBackend {
         let id = map.volume_named(volume).map(|volume| volume.id);
         let id = id.ok_or_else(|| ApiError::not_found("volume", volume))?;
         let is_gone = self.detach_device(name, VmDevice::Disk(id)).await?;
-        let vm = self.audit_and_show(name, format!("is to have disk {volume} no more")).await?;
+        let vm = self.audit_and_show(name, format!("was requested to detach disk {volume}")).await?;
         if !is_gone {
             return Err(not_released(name, &format!("disk {volume}")));
         }
@@ -173,15 +173,15 @@ impl NodeBackend {
 
     async fn remove_interface_of_vm(&self, name: &str, mac: &str) -> Result<Vm, ApiError> {
         let is_gone = self.detach_device(name, VmDevice::Interface(parse_mac(mac)?)).await?;
-        let vm = self.audit_and_show(name, format!("is to have interface {mac} no more")).await?;
+        let vm = self.audit_and_show(name, format!("was requested to detach interface {mac}")).await?;
         if is_gone { Ok(vm) } else { Err(not_released(name, &format!("interface {mac}"))) }
     }
 }
 
 /// Returns the error for a device that the guest has not released. Detaching needs the guest's cooperation.
 fn not_released(name: &str, what: &str) -> ApiError {
-    ApiError::new(ErrorKind::Conflict, format!("the guest of {name} has not let {what} go yet"))
-        .hint("it goes once the guest lets it, or with the end of the machine's process")
+    ApiError::new(ErrorKind::Conflict, format!("the guest of {name} has not released {what} yet"))
+        .hint("the device is detached when the guest releases it or the VM stops")
 }
 
 /// Returns the first unused volume name for an additional disk of `vm`. For a VM named `web`, tries `web-2`,
@@ -206,7 +206,7 @@ impl VmDevices for NodeBackend {
             let map = self.newest_map().await;
             let (vm, interface) = (self.find_vm(&map, &name)?.id, interface(&request)?);
             self.propose(Command::AddVmInterface { vm, interface: interface.into() }).await?;
-            self.audit_and_show(&name, format!("has an interface on network {}", request.network)).await
+            self.audit_and_show(&name, format!("has a new interface on network {}", request.network)).await
         })
     }
     fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm> {

@@ -41,9 +41,8 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
     let mut command = curl(url);
     // Print the headers of all responses, including redirects, before the body.
     command.args(["-D", "-"]);
-    let mut child = command
-        .spawn()
-        .map_err(|e| failed(format!("curl does not start: {e}")).hint("apt-get install curl"))?;
+    let mut child =
+        command.spawn().map_err(|e| failed(format!("cannot run curl: {e}")).hint("apt-get install curl"))?;
     let mut said = Vec::new();
     if let Some(stdout) = child.stdout.take() {
         stdout.take(most + (64 << 10)).read_to_end(&mut said).await.map_err(|e| failed(e.to_string()))?;
@@ -53,7 +52,7 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
         let end = content
             .windows(4)
             .position(|w| w == b"\r\n\r\n")
-            .ok_or_else(|| failed("a broken answer".into()))?;
+            .ok_or_else(|| failed("invalid response".into()))?;
         let head = String::from_utf8_lossy(&content[..end]).to_ascii_lowercase();
         length =
             head.lines().find_map(|l| l.strip_prefix("content-length:")).and_then(|n| n.trim().parse().ok());
@@ -61,7 +60,7 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
     }
     if content.is_empty() {
         return Err(
-            failed(last_stderr_line(&mut child).await).hint("check the address, and this host's way there")
+            failed(last_stderr_line(&mut child).await).hint("check the URL, and that this host can reach it")
         );
     }
     Ok((content[..content.len().min(most as usize)].to_vec(), length))
@@ -73,9 +72,9 @@ pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
     detect_format(&head, length).ok_or_else(|| {
         ApiError::new(
             ErrorKind::Invalid,
-            format!("{url} is no image that can be taken from a URL: those are qcow2 or raw, not packed"),
+            format!("cannot import {url}: an image from a URL must be a plain qcow2 or raw file"),
         )
-        .hint("fetch it, unpack it if need be, and add the file")
+        .hint("download it, unpack it if necessary, and add the local file")
     })
 }
 
@@ -107,7 +106,7 @@ pub(super) async fn published_checksum(list: &str, source: &str) -> Result<Strin
     let (text, _) = fetch_prefix(list, LIST_BYTES).await?;
     let file = source.rsplit('/').next().unwrap_or_default();
     find_checksum(&String::from_utf8_lossy(&text), file)
-        .ok_or_else(|| ApiError::new(ErrorKind::Refused, format!("{list} has no checksum of {file}")))
+        .ok_or_else(|| ApiError::new(ErrorKind::Refused, format!("{list} has no checksum for {file}")))
 }
 
 fn find_checksum(list: &str, file: &str) -> Option<String> {
@@ -169,7 +168,7 @@ pub(super) async fn verify(file: &Path, checksum: &str) -> Result<(), String> {
     let found = said.trim_start_matches('\\').split_whitespace().next().unwrap_or_default();
     match found == wanted {
         true => Ok(()),
-        false => Err(format!("it is not what was published: its {kind} is {found}, and not {wanted}")),
+        false => Err(format!("checksum mismatch: the image's {kind} is {found}, expected {wanted}")),
     }
 }
 

@@ -24,7 +24,7 @@ const MAX_THAW_ATTEMPTS: usize = 60;
 
 /// Freezes a local guest's file systems for at most `time`. Returns the number of frozen file systems.
 pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> Result<u64, String> {
-    let process = shared.vms.process(process).ok_or("the machine has no process yet")?;
+    let process = shared.vms.process(process).ok_or("the VM has no process yet")?;
     let frozen = process.freeze().await.map_err(|e| e.to_string())?;
     let time = Duration::from_nanos(time.0).min(MAX_FREEZE);
     let number = process.launch().process;
@@ -43,7 +43,7 @@ pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> R
 
 /// Thaws a local guest's file systems. Returns the number of thawed file systems.
 pub(crate) async fn thaw(shared: &Shared, process: ProcessId) -> Result<u64, String> {
-    let process = shared.vms.process(process).ok_or("the machine has no process yet")?;
+    let process = shared.vms.process(process).ok_or("the VM has no process yet")?;
     process.thaw().await.map_err(|e| e.to_string())
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn thaw_with_retries(process: Arc<Process>) {
             Ok(_) | Err(None | Qemu(_)) => return,
             Err(error) => {
                 let vm = &process.launch().name;
-                tracing::warn!(vm, %error, "the file systems of a guest may stand still");
+                tracing::warn!(vm, %error, "cannot thaw a guest's file systems; they may still be frozen");
                 sleep(THAW_RETRY_DELAY).await;
             }
         }
@@ -77,8 +77,8 @@ impl NodeBackend {
         let asked = match request {
             Some(FreezeVm { seconds }) if !(1..=MAX_FREEZE.as_secs()).contains(&seconds) => {
                 let what =
-                    format!("file systems stand still for 1 to {} s, not {seconds}", MAX_FREEZE.as_secs());
-                return Err(ApiError::new(ErrorKind::Invalid, what).hint("choose another time"));
+                    format!("file systems can be frozen for 1 to {} s, not {seconds}", MAX_FREEZE.as_secs());
+                return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a duration in that range"));
             }
             Some(FreezeVm { seconds }) => NodeRequest::FreezeVm { process: process.process, seconds },
             None => NodeRequest::ThawVm { process: process.process },

@@ -19,7 +19,7 @@ fn status(map: &ClusterMap) -> HaStatus {
     }
     HaStatus {
         disarmed_until_ms: Some(map.disarmed_until.as_millis()).filter(|_| map.disarmed_until > now),
-        without_a_place: losses,
+        unprotected_vms: losses,
     }
 }
 

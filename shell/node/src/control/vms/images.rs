@@ -80,7 +80,7 @@ impl NodeBackend {
         let volume = format!("image-{}", request.name);
         let size = virtual_size.next_multiple_of(BLOCK_BYTES as u64);
         let copies = default_copies(&map);
-        let what = format!("make image {} of {source}", request.name);
+        let what = format!("create image {} from {source}", request.name);
         let new = NewImage {
             name: request.name.clone(),
             disk: NewDisk { name: volume, size, copies, pool: pool.clone(), ..NewDisk::default() }.into(),
@@ -94,7 +94,7 @@ impl NodeBackend {
         let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
             return Err(unexpected_result());
         };
-        self.audit("image-added", format!("image {} made of {source}", request.name));
+        self.audit("image-added", format!("image {} created from {source}", request.name));
         self.show_new_task(id).await
     }
 }
@@ -104,7 +104,7 @@ async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError
     let published = || {
         catalogue::find(&request.name).ok_or_else(|| {
             let hint = format!(
-                "`holdfast image ls` lists what there is; fetched by name are {}",
+                "`holdfast image ls` lists the cluster's images; these can be downloaded by name: {}",
                 catalogue::names()
             );
             ApiError::not_found("image", &request.name).hint(hint)
@@ -116,7 +116,9 @@ async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError
     };
     let checksum = match (&request.checksum, list) {
         (Some(checksum), _) => fetch::normalise_checksum(checksum.clone()).ok_or_else(|| {
-            let what = format!("{checksum:?} is no checksum: sha256: and 64 digits, or sha512: and 128");
+            let what = format!(
+                "invalid checksum {checksum:?}: expected sha256: with 64 hex digits, or sha512: with 128"
+            );
             ApiError::new(ErrorKind::Invalid, what)
         })?,
         (None, Some(list)) => fetch::published_checksum(&list, &source).await?,
@@ -133,39 +135,40 @@ pub(super) async fn probe_file(path: &str) -> Result<(u64, String), ApiError> {
     }
     if let Err(error) = tokio::fs::File::open(path).await {
         return Err(invalid(format!("{path}: {error}"))
-            .hint("the file has to be on the host of the node that is asked"));
+            .hint("the file must be on the host of the node that receives the request"));
     }
     let mut command = tokio::process::Command::new(PROGRAM);
     let output = command.args(["info", "--output=json", "--", path]).kill_on_drop(true).output().await;
     let output = output.map_err(|e| not_installed(&e))?;
     if !output.status.success() {
-        return Err(
-            invalid(last_line(&output.stderr)).hint("the file may be damaged, or not there to its end")
-        );
+        return Err(invalid(last_line(&output.stderr)).hint("the file may be damaged or truncated"));
     }
-    let info: Info = serde_json::from_slice(&output.stdout)
-        .map_err(|e| ApiError::new(ErrorKind::Internal, format!("{PROGRAM} says something unknown: {e}")))?;
+    let info: Info = serde_json::from_slice(&output.stdout).map_err(|e| {
+        ApiError::new(ErrorKind::Internal, format!("cannot parse the output of {PROGRAM}: {e}"))
+    })?;
     if !FORMATS.contains(&info.format.as_str()) {
-        let what = format!("{path} is {}; images are made of {}", info.format, FORMATS.join(", "));
+        let what =
+            format!("{path} has the format {}; supported formats are {}", info.format, FORMATS.join(", "));
         return Err(invalid(what));
     }
     let (virtual_size, format) = (info.virtual_size, info.format.clone());
     match info.other_file(path) {
-        Some(other) => Err(invalid(format!("{path} is only a part: the rest is in {other}"))
-            .hint(format!("make it whole first: {PROGRAM} convert -O qcow2 {path} whole.qcow2"))),
+        Some(other) => Err(invalid(format!("{path} depends on another file: {other}")).hint(format!(
+            "convert it to a single file first: {PROGRAM} convert -O qcow2 {path} whole.qcow2"
+        ))),
         None if virtual_size == 0 => Err(invalid(format!("{path} is empty"))),
         None => Ok((virtual_size, format)),
     }
 }
 
 fn not_installed(error: &io::Error) -> ApiError {
-    ApiError::new(ErrorKind::Refused, format!("{PROGRAM} does not start on this host: {error}"))
+    ApiError::new(ErrorKind::Refused, format!("cannot run {PROGRAM} on this host: {error}"))
         .hint("apt-get install qemu-utils")
 }
 
 fn last_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
-    text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it said nothing").to_owned()
+    text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").to_owned()
 }
 
 /// Returns the last non-empty line that the child wrote to stderr.
@@ -228,7 +231,7 @@ fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
 /// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the
 /// task is cancelled or one of the volumes is deleted.
 pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
-    let all = volumes_to_fill(shared, map, task).ok_or("what it was to copy does not exist any more")?;
+    let all = volumes_to_fill(shared, map, task).ok_or("the volume or image to copy no longer exists")?;
     let copy = async {
         for (volume, content) in &all {
             match content {

@@ -4,7 +4,7 @@
 use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
-use holdfast_api::maintenance::{Maintain, Maintenance, Maintenances, VmRelocation};
+use holdfast_api::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
 use holdfast_cluster::{ClusterMap, Command, Vm};
 use holdfast_director::migration::{PlannedMigration, evacuation};
 use holdfast_types::NodeId;
@@ -12,7 +12,7 @@ use holdfast_types::NodeId;
 /// Converts a planned migration to its API representation: the target node, or the reason why the VM stays.
 pub(super) fn leaving(leaves: PlannedMigration) -> VmRelocation {
     let to = leaves.to.as_ref().ok().map(|to| to.0);
-    VmRelocation { vm: leaves.name, to, task: None, why: leaves.to.err() }
+    VmRelocation { vm: leaves.name, to, task: None, reason: leaves.to.err() }
 }
 
 fn maintenance(map: &ClusterMap, node: NodeId) -> Maintenance {
@@ -22,7 +22,7 @@ fn maintenance(map: &ClusterMap, node: NodeId) -> Maintenance {
             vm: vm.name.clone(),
             to: Some(target.node.0),
             task: Some(target.task.0),
-            why: None,
+            reason: None,
         })
     };
     let waits = evacuation(map, node, unix_seconds()).into_iter().map(leaving);
@@ -30,7 +30,7 @@ fn maintenance(map: &ClusterMap, node: NodeId) -> Maintenance {
         node: node.0,
         since_ms: map.maintenance.get(&node).map(|since| since.as_millis()),
         vms: map.vms.values().filter_map(|vm| on_its_way(vm)).chain(waits).collect(),
-        is_needed: map.is_needed(node),
+        stop_blocks_writes: map.is_needed(node),
     }
 }
 
@@ -38,13 +38,13 @@ impl Maintenances for NodeBackend {
     fn maintenance(&self, node: String) -> Answer<'_, Maintenance> {
         Box::pin(async move { Ok(maintenance(&view::observed_map(&self.0), self.find_node(&node)?)) })
     }
-    fn maintain(&self, node: String, request: Maintain) -> Answer<'_, Maintenance> {
+    fn maintain(&self, node: String, request: SetMaintenance) -> Answer<'_, Maintenance> {
         Box::pin(async move {
             let node = self.find_node(&node)?;
             self.propose(Command::SetMaintenance { node, on: request.on, now: unix_seconds() }).await?;
             let what = match request.on {
-                true => format!("node {node} is in maintenance: its virtual machines move to others"),
-                false => format!("node {node} is in maintenance no more"),
+                true => format!("node {node} is in maintenance: its virtual machines are being evacuated"),
+                false => format!("node {node} is no longer in maintenance"),
             };
             self.audit_with("maintenance", what, [("node", &node), ("on", &request.on)]);
             Ok(maintenance(&*self.newest_map().await, node))

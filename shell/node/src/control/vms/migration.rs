@@ -57,7 +57,7 @@ pub(super) fn find_by_task(map: &ClusterMap, task: TaskId) -> Option<OutgoingMig
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
 pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Result<(), String> {
-    let process = shared.vms.process(leaves.source).ok_or("the machine has no process here yet")?;
+    let process = shared.vms.process(leaves.source).ok_or("the VM has no process on this node yet")?;
     // Thaw any frozen guest file systems before migrating, because the timer that ends a freeze exists only
     // on this host.
     let _ = timeout(THAW_TIMEOUT, process.thaw()).await;
@@ -67,7 +67,7 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
     let began = Instant::now();
     let sent = tokio::select! {
         sent = precopy(shared, leaves, &process, &mut carriers) => sent,
-        () = wait_until_ended(shared, leaves) => Err("it was given up".to_owned()),
+        () = wait_until_ended(shared, leaves) => Err("the migration was aborted".to_owned()),
     };
     let still_since = Instant::now();
     let switched = match sent {
@@ -85,7 +85,7 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
     };
     if !has_gone(&shared.map()) {
         return Err(format!(
-            "node {} had not the whole memory: the machine goes on here",
+            "node {} did not receive all memory: the VM stays on the source node",
             leaves.target.node
         ));
     }
@@ -130,7 +130,7 @@ async fn precopy(
         match process.migration_progress().await.map_err(|e| e.to_string())? {
             MemoryTransfer::PreSwitchover => return Ok(()),
             MemoryTransfer::Failed(why) => return Err(why),
-            MemoryTransfer::Done => return Err("QEMU did not wait for its disks to change hands".into()),
+            MemoryTransfer::Done => return Err("QEMU did not wait for the disk handover".into()),
             MemoryTransfer::Copying { done, total } => {
                 let progress = Progress { done_bytes: done, total_bytes: total };
                 shared.vms.set_progress(leaves.target.task, progress);
@@ -144,14 +144,16 @@ async fn precopy(
 /// Connects to the target process, waiting until it has started.
 async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStream, String> {
     let address = shared.map().nodes.get(&target.node).and_then(|n| n.address.parse().ok());
-    let address = address.ok_or_else(|| format!("there is no node {} any more", target.node))?;
+    let address = address.ok_or_else(|| format!("node {} no longer exists", target.node))?;
     let reached = remote::connect(shared, (target.node, address), Purpose::Memory, target.process).await;
-    reached.map_err(|e| e.to_string())?.ok_or_else(|| format!("node {} does not take it", target.node))
+    reached
+        .map_err(|e| e.to_string())?
+        .ok_or_else(|| format!("node {} did not accept the migration", target.node))
 }
 
 /// Passes the ownership of the paused guest's disks to the target process, then sends the remaining memory.
 async fn switch(shared: &Arc<Shared>, leaves: &OutgoingMigration, process: &Process) -> Result<(), String> {
-    let late = |_| "its disks did not change hands in time".to_owned();
+    let late = |_| "the disk handover timed out".to_owned();
     timeout(SWITCHOVER_TIMEOUT, transfer_disks(shared, leaves)).await.map_err(late)??;
     process.switch_over().await.map_err(|e| e.to_string())
 }
@@ -162,7 +164,8 @@ async fn transfer_disks(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Res
     shared.propose_until_done(command).await.map_err(|e| e.to_string())?;
     let map = shared.wait_for_newest_map().await;
     let vm = map.vms.get(&leaves.vm);
-    let run = vm.and_then(|vm| vm.run).filter(|run| run.process == process).ok_or("it was given up")?;
+    let run =
+        vm.and_then(|vm| vm.run).filter(|run| run.process == process).ok_or("the migration was aborted")?;
     let disks = vm.into_iter().flat_map(|vm| vm.definition.volumes());
     let segments: Vec<SegmentKey> = disks.flat_map(|disk| map.segments_of(disk)).map(|s| s.key).collect();
     let fence = FenceTarget { gateway: run.generation.fence(), session: SessionId(0) };
@@ -180,7 +183,7 @@ pub(crate) async fn receive(shared: Arc<Shared>, mut stream: NodeStream) {
     };
     match process.receive_memory().await {
         Ok(memory) => remote::proxy(stream, memory).await,
-        Err(error) => tracing::warn!(process = number, %error, "QEMU does not take a guest"),
+        Err(error) => tracing::warn!(process = number, %error, "QEMU cannot receive a migrating VM"),
     }
 }
 
@@ -201,7 +204,7 @@ async fn wait_for_incoming_process(shared: &Shared, process: ProcessId) -> Arc<P
 pub(super) async fn report_loaded(shared: &Shared, vm: VmId, process: ProcessId) {
     let command = Command::VmLoaded { vm, process, now: unix_seconds() };
     if let Err(error) = shared.propose_until_done(command).await {
-        tracing::warn!(process = process.0, %error, "control does not take that a machine has come");
+        tracing::warn!(process = process.0, %error, "cannot report a completed migration to the control plane");
     }
     // Wait until the local map shows the completed migration. With a stale map, the agent would report it
     // again.

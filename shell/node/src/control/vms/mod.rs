@@ -51,7 +51,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_secs(2);
 /// while they boot.
 const REQUEST_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Exit reason for a VM whose host has no record of its process, as after a power cut.
-pub const PROCESS_LOST: &str = "its host has none of it any more";
+pub const PROCESS_LOST: &str = "its process no longer exists on its host";
 /// Slot of the first CD-ROM, after the slots of the SATA disks.
 const FIRST_CDROM: u8 = MAX_VM_SATA_DISKS as u8;
 /// Timeout for a guest to report its network addresses. Addresses that arrive too late appear in a later
@@ -171,12 +171,12 @@ impl ProcessState {
             Lifecycle::Stopping(_) | Lifecycle::Ended(_) => ProcessState::Ending,
             Lifecycle::Paused(why) => ProcessState::Paused(
                 match why {
-                    Why::ByUs => "its host was cut off from the others, or it has just moved",
-                    Why::IoError => "a disk failed a request, which is repeated when the machine goes on",
-                    Why::Incoming => "its memory comes from another host",
-                    Why::Outgoing => "its memory goes to another host",
-                    Why::Asleep => "its guest sleeps",
-                    Why::Other => "QEMU is busy with it",
+                    Why::ByUs => "its node lost contact with the majority, or the VM has just migrated",
+                    Why::IoError => "a disk request failed; it is retried when the VM resumes",
+                    Why::Incoming => "migrating from another node",
+                    Why::Outgoing => "migrating to another node",
+                    Why::Asleep => "the guest is suspended",
+                    Why::Other => "paused by QEMU",
                 }
                 .to_owned(),
             ),
@@ -193,7 +193,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
             Ok(processes) => break processes,
             // Retry instead of stopping the daemon, because the node can serve storage without running VMs.
             Err(error) => {
-                tracing::error!(%error, "the folder of virtual machines cannot be used; this host runs none");
+                tracing::error!(%error, "cannot use the VM directory; this host cannot run VMs");
                 tokio::time::sleep(DIRECTORY_RETRY_DELAY).await;
             }
         }
@@ -211,7 +211,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         if map.format >= Format::VMS && known.is_none_or(|known| **known != facts) {
             let command = Command::SetHostCapabilities { node: shared.node, facts: facts.into() };
             if let Err(error) = shared.control.propose(command).await {
-                tracing::debug!(%error, "control does not know yet what this host has for virtual machines");
+                tracing::debug!(%error, "cannot report this host's VM resources to the control plane yet");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
@@ -425,11 +425,18 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
         Action::Start(launch) => {
             let name = launch.name.clone();
             if wait_if_host_shutting_down(shared).await {
-                report_exit(shared, vm, number, &name, VmExitKind::Stopped, "its host goes down".into())
-                    .await;
+                report_exit(
+                    shared,
+                    vm,
+                    number,
+                    &name,
+                    VmExitKind::Stopped,
+                    "its host is shutting down".into(),
+                )
+                .await;
                 return;
             }
-            tracing::info!(vm = name, process = number, "a virtual machine starts");
+            tracing::info!(vm = name, process = number, "starting a VM");
             match processes.start(*launch).await {
                 Ok(process) => watch_process(shared, &process),
                 Err(error) => {
@@ -440,7 +447,7 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
         Action::ShutDown(process) => {
             let name = &process.launch().name;
             if let Err(error) = process.shutdown().await {
-                tracing::warn!(vm = name, %error, "a guest cannot be asked to shut down");
+                tracing::warn!(vm = name, %error, "cannot ask a guest to shut down");
             }
         }
         Action::Stop(process) => {
@@ -457,7 +464,7 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
                     Err(_) => return,
                     Ok(Err(error)) => {
                         let vm = &launch.name;
-                        return tracing::warn!(vm, %error, "a guest does not see that its disk has grown");
+                        return tracing::warn!(vm, %error, "cannot notify a guest that its disk has grown");
                     }
                 }
             }
@@ -532,7 +539,7 @@ async fn wait_if_host_shutting_down(shared: &Shared) -> bool {
 async fn forget(shared: &Shared, processes: &Processes, number: u64) {
     shared.vms.sizes.lock().unwrap_or_else(|e| e.into_inner()).remove(&number);
     if let Err(error) = processes.forget(number).await {
-        tracing::warn!(process = number, %error, "what is left of a process stays");
+        tracing::warn!(process = number, %error, "cannot clean up after a VM process");
     }
 }
 
@@ -553,7 +560,7 @@ async fn report_exit(
         let pid = shared.vms.process(ProcessId(process)).and_then(|process| process.pid());
         shared.events.vm_ended(name, ending, &why, pid);
     }
-    let ended = VmExit { ending, why, node: shared.node, at: unix_seconds(), crashes: 0 };
+    let ended = VmExit { ending, reason: why, node: shared.node, at: unix_seconds(), crashes: 0 };
     let command = Command::VmEnded { vm, process: ProcessId(process), ended: ended.into() };
     match shared.propose_until_done(command).await {
         Ok(_) => {
@@ -563,7 +570,7 @@ async fn report_exit(
             true
         }
         Err(error) => {
-            tracing::warn!(vm = name, %error, "control does not take that a machine has ended");
+            tracing::warn!(vm = name, %error, "cannot report a VM's exit to the control plane");
             false
         }
     }

@@ -30,7 +30,7 @@ pub async fn maintain_bridges(shared: Arc<Shared>) -> anyhow::Result<()> {
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "the bridges of this host cannot be kept");
+                tracing::warn!(%error, "cannot configure this host's bridges");
                 false
             }
         };
@@ -62,11 +62,16 @@ fn command(request: AddNetwork) -> Result<Command, ApiError> {
     let invalid = |what: &str, next: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(next));
     let (bridge, uplink) = match (bridge, uplink) {
         (Some(_), None) if vlan.is_some() => {
-            return invalid("a bridge that is there already has no VLAN here", "use --uplink with --vlan");
+            return invalid("a VLAN cannot be set for an existing bridge", "use --uplink with --vlan");
         }
         (Some(bridge), None) => (bridge, None),
         (None, Some(device)) => (String::new(), Some(Uplink { device, vlan })),
-        _ => return invalid("a network is either a bridge or has an uplink", "use --bridge or --uplink"),
+        _ => {
+            return invalid(
+                "a network needs either an existing bridge or an uplink, but not both",
+                "use --bridge or --uplink",
+            );
+        }
     };
     let network = holdfast_cluster::Network { name, bridge, uplink, created: unix_seconds() };
     Ok(Command::CreateNetwork(network.into()))

@@ -31,10 +31,10 @@ impl NodeBackend {
     /// Builds a task that is assigned to this node's current daemon incarnation.
     pub(in crate::control) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
         let run = map.nodes.get(&self.0.node).map(|n| n.incarnation).unwrap_or_default();
-        // Leave `who` empty until the map's format shows that all nodes support it. Older versions do not
+        // Leave `actor` empty until the map's format shows that all nodes support it. Older versions do not
         // know the field, and all nodes must compute the same map.
         let who = if map.format >= Format::ACCESS { self.caller().who.clone() } else { String::new() };
-        NewTask { what, node: self.0.node, run, who, ..NewTask::default() }
+        NewTask { description: what, node: self.0.node, run, actor: who, ..NewTask::default() }
     }
 
     /// Returns the API representation of a task that was just created.
@@ -89,7 +89,7 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
         }
     };
     if let Err(error) = shared.propose_until_done(command).await {
-        tracing::warn!(%error, task = task.0, "control does not take that a task has ended");
+        tracing::warn!(%error, task = task.0, "cannot report a finished task to the control plane");
     }
     // Wait until the local map shows that the task has ended. With a stale map, `start_assigned` would start
     // it again.

@@ -6,7 +6,7 @@ use holdfast_api::images::Image;
 use holdfast_api::networks::{MissingBridge, Network};
 use holdfast_api::tasks::{Progress, Task, TaskState};
 use holdfast_api::vms::{
-    BootDevice, DiskBus, InterfaceModel, Vm, VmDisk, VmEnded, VmInterface, VmNext, VmState,
+    BootDevice, DiskBus, InterfaceModel, Vm, VmDisk, VmEnded, VmInterface, VmPendingConfig, VmState,
 };
 use holdfast_cluster::{
     BootFrom, ClusterMap, DesiredState, Interface, NodeState, USER_NETWORK, UnixSeconds, VmExitKind,
@@ -28,7 +28,7 @@ pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports,
             volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
             size: volume.map_or(0, |v| v.size),
             bus: if disk.sata { DiskBus::Sata } else { DiskBus::Virtio },
-            leaves: disk.detaching,
+            detaching: disk.detaching,
         }
     };
     let writer = vm.definition.disks.first().and_then(|disk| map.writers.get(&disk.volume));
@@ -55,26 +55,26 @@ pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports,
             .iter()
             .map(|i| interface(i, guest_interfaces(vm, reports)))
             .collect(),
-        next: vm.next.as_ref().map(|next| VmNext {
+        pending_config: vm.pending_config.as_ref().map(|next| VmPendingConfig {
             cpus: next.cpus,
             memory: u64::from(next.memory_mib) << 20,
             cdroms: next.cdroms.clone(),
             boot: boot(&next.boot),
         }),
         task: vm.creation_task.map(|task| task.0),
-        migrates_to: vm
+        migration_target: vm
             .migration
             .filter(|_| vm.run.is_some_and(|run| !run.loading_memory))
             .map(|target| target.node.0),
         ended: vm.ended.as_ref().map(|ended| VmEnded {
-            how: match ended.ending {
+            cause: match ended.ending {
                 VmExitKind::Stopped => "stopped",
                 VmExitKind::ShutDown => "shut-down",
                 VmExitKind::Crashed => "crashed",
                 VmExitKind::Refused => "refused",
             }
             .into(),
-            why: ended.why.clone(),
+            reason: ended.reason.clone(),
             node: ended.node.0,
             at_ms: ended.at.as_millis(),
         }),
@@ -85,7 +85,7 @@ pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports,
 
 /// Returns a revision string that changes whenever the VM's settings change.
 pub(crate) fn revision(vm: &holdfast_cluster::Vm) -> String {
-    crate::control::view::revision(&(&*vm.definition, &vm.next, vm.priority, vm.pinned))
+    crate::control::view::revision(&(&*vm.definition, &vm.pending_config, vm.priority, vm.pinned))
 }
 
 /// Returns the interfaces that the VM's guest has reported.
@@ -105,7 +105,7 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
         mac,
         network: network.into(),
         model,
-        leaves: interface.detaching,
+        detaching: interface.detaching,
     }
 }
 
@@ -127,31 +127,36 @@ fn state(
     clock: UnixSeconds,
 ) -> (VmState, Option<String>) {
     if let Some(task) = vm.creation_task {
-        return (VmState::Creating, Some(format!("task {} makes its disks", task.0)));
+        return (VmState::Creating, Some(format!("task {} is creating its disks", task.0)));
     }
     let Some(run) = vm.run else {
         return match (vm.wanted, place(map, vm, clock)) {
             (DesiredState::Stopped | DesiredState::ShutDown, _) => (VmState::Stopped, None),
             (DesiredState::Running, Ok(node)) => {
-                (VmState::Waiting, Some(format!("it is about to start on node {node}")))
+                (VmState::Pending, Some(format!("{} on node {node}", Vm::ABOUT_TO_START)))
             }
-            (DesiredState::Running, Err(waits)) => (VmState::Waiting, Some(waits.to_string())),
+            (DesiredState::Running, Err(waits)) => (VmState::Pending, Some(waits.to_string())),
         };
     };
     let node = run.node;
     if map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive()) {
         let next = match (map.nodes.get(&node).map(|n| n.state), vm.pinned) {
             _ if vm.wanted != DesiredState::Running => {
-                "it is not to run any more, and counts as stopped soon"
+                "the VM was requested to stop, and will be marked as stopped"
             }
-            (_, true) => "it stays there, and goes on with it",
-            (Some(NodeState::Stopped), _) => "its daemon was stopped: the machine goes on when it is back",
-            _ => "the machine is started on another node soon",
+            (_, true) => "the VM has no high availability and waits for that node",
+            (Some(NodeState::Stopped), _) => {
+                "its daemon was stopped; the VM continues when the daemon is back"
+            }
+            _ => {
+                "the VM will restart on another node if the control plane has a majority and a node has \
+                capacity"
+            }
         };
         return (VmState::Unknown, Some(format!("node {node} does not answer: {next}")));
     }
     let Some(Some(processes)) = reports.get(&node) else {
-        return (VmState::Unknown, Some(format!("node {node} does not say what its machines do")));
+        return (VmState::Unknown, Some(format!("node {node} does not report the state of its VMs")));
     };
     let process =
         processes.iter().find(|process| process.process == run.process.0).map(|process| &process.state);
@@ -159,7 +164,7 @@ fn state(
         Some(_) if vm.wanted != DesiredState::Running => (VmState::ShuttingDown, None),
         None | Some(ProcessState::Starting) => (VmState::Starting, None),
         Some(ProcessState::Running) => {
-            (VmState::Running, vm.migration.map(|target| format!("it moves to node {}", target.node)))
+            (VmState::Running, vm.migration.map(|target| format!("migrating to node {}", target.node)))
         }
         Some(ProcessState::Paused(why)) => (VmState::Paused, Some(why.clone())),
         Some(ProcessState::Ending) => (VmState::ShuttingDown, None),
@@ -205,16 +210,16 @@ pub(crate) fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) ->
     };
     Task {
         id: task.id.0,
-        what: task.what.clone(),
+        description: task.description.clone(),
         node: task.node.0,
         state,
         progress,
         error: Some(task.error.clone()).filter(|error| !error.is_empty()),
-        began_ms: task.began.as_millis(),
+        started_ms: task.started.as_millis(),
         ended_ms: task.ended.map(|at| at.as_millis()),
-        who: Some(task.who.clone()).filter(|who| !who.is_empty()),
-        result: serde_json::from_str(&task.result).ok(),
+        actor: Some(task.actor.clone()).filter(|who| !who.is_empty()),
+        result: crate::control::check::api_report(&task.result),
     }
 }
 
-const _: () = assert!(TAKEOVER_AFTER.0 <= 60_000_000_000, "soon is said of a time that one waits for");
+const _: () = assert!(TAKEOVER_AFTER.0 <= 60_000_000_000, "the takeover must be short enough to wait for");
