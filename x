@@ -569,6 +569,20 @@ keep_what_failed() {
     while mountpoint -q "$at"; do umount -l "$at"; done
 }
 
+# Runs the simulator with seeds that no earlier run has used. HOLDFAST_NEW_SEEDS_SECONDS=0 turns this off.
+try_new_seeds() {
+    local seconds=${HOLDFAST_NEW_SEEDS_SECONDS:-120} report status=0
+    [ "$seconds" != 0 ] || return 0
+    say "" "Simulating new seeds for $seconds s"
+    report=$("$(target_dir)/debug/holdfast-sim" --mixed --seed "$(date +%s)000" --seconds "$seconds") || status=1
+    grep -E '^(FAILED|[0-9]+ runs)' <<<"$report" | cut -c -200
+    [ $status != 0 ] || return 0
+    sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$report" >>bin/sim/tests/failed_seeds.txt
+    say "The seeds were added to bin/sim/tests/failed_seeds.txt. To see a trace:" \
+        "  cargo run -p holdfast-sim -- --mixed --verbose --seed N"
+    return 1
+}
+
 run_tests() {
     [ $# = 0 ] || bad "test takes no arguments; cargo test -p PACKAGE runs a part"
     local log failed=0 passed broken skipped flaky all=() rest=()
@@ -590,6 +604,7 @@ run_tests() {
             -- --show-output "${rest[@]}" 2>&1 | tee "$log" || failed=1
     fi
     keep_what_failed
+    try_new_seeds || failed=1
     read -r passed broken skipped < <(totals_of "$log")
     flaky=$(sed 's/\x1b\[[0-9;]*m//g' "$log" | grep -E '^ *FLAKY ' | sort -u || true)
     rm -f "$log"

@@ -251,7 +251,7 @@ impl World {
     }
 
     /// Wipes a disk that its store rejected, as an operator would. The data is rebuilt from other copies.
-    pub(crate) fn wipe(&mut self, node: NodeId, disk: DiskId) {
+    pub fn wipe(&mut self, node: NodeId, disk: DiskId) {
         let nonce = self.rng.draw().max(1);
         let Some(expect) = self.control.map.disks.get(&disk).map(|d| d.incarnation) else { return };
         self.call(

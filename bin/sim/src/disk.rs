@@ -8,6 +8,7 @@ use holdfast_store::DiskIdentity;
 use holdfast_store::testing::{Cut, Rng, SimDisk};
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, NodeId};
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// Magic bytes at the start of an extent page.
 const PAGE_MAGIC: &[u8] = b"HFEXTENT";
@@ -134,11 +135,23 @@ impl Disk {
         Some(block)
     }
 
+    /// Like [`Disk::lose_block`], but picks the block from a byte range.
+    pub fn lose_block_in(&mut self, bytes: Range<u64>, rng: &mut Rng) -> Option<u64> {
+        let used = self.disk.used_blocks(bytes);
+        let block = *used.get(rng.below(used.len() as u64) as usize)?;
+        self.disk.faults.reads.insert(block);
+        Some(block)
+    }
+
+    /// Makes writes that start in this byte range fail with ENOSPC.
+    pub fn refuse_writes(&mut self, bytes: Range<u64>) {
+        self.disk.faults.no_space = bytes;
+    }
+
     /// Picks a random non-zero block. Half of the picks are restricted to the metadata pages of extents,
     /// because a uniform choice rarely hits them.
     fn some_block(&self, rng: &mut Rng) -> Option<u64> {
-        let blocks = self.disk.size() / BLOCK_BYTES as u64;
-        let mut used: Vec<u64> = (0..blocks).filter(|n| self.disk.peek(*n).iter().any(|b| *b != 0)).collect();
+        let mut used = self.disk.used_blocks(0..self.size());
         let pages: Vec<u64> =
             used.iter().copied().filter(|n| self.disk.peek(*n).starts_with(PAGE_MAGIC)).collect();
         if !pages.is_empty() && rng.one_in(2) {

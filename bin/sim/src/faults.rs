@@ -43,6 +43,8 @@ pub enum Healing {
     ResumeDisk(DiskId),
     /// The slow disk returns to normal speed.
     RestoreDiskSpeed(DiskId),
+    /// The file system under the disk has free space again.
+    FreeSpace(DiskId),
     /// The path between two nodes is restored.
     RestorePath(NodeId, NodeId),
     /// The control plane regains its majority and replies reliably.
@@ -58,6 +60,11 @@ pub struct Faults {
     pub victim: Option<NodeId>,
     /// Number of blocks damaged so far.
     pub damaged: u64,
+    /// Blocks that were destroyed on the only in-sync copy, by their index within the extent. Only requests
+    /// for these blocks may fail.
+    pub destroyed: BTreeSet<u32>,
+    /// Number of bursts during which a node was down.
+    pub bursts: u64,
     /// True once a disk has hung or been slow, or a daemon has been paused. Reports of silent or slow disks
     /// are then no longer errors. Pauses count because, to a resumed daemon, its disk appears to have hung.
     pub delayed_io: bool,
@@ -110,7 +117,7 @@ impl World {
         self.faults.victim.unwrap_or(any)
     }
 
-    fn any_disk(&mut self) -> DiskId {
+    pub(crate) fn any_disk(&mut self) -> DiskId {
         let node = self.any_node();
         self.any_disk_of(node)
     }
@@ -181,6 +188,10 @@ impl World {
             FaultKind::Fail => self.fail_some_disk(),
             FaultKind::Add => self.add_disk()?,
             FaultKind::Vms => self.reassign_vm(),
+            FaultKind::Away => self.leave_during_burst(lasts),
+            FaultKind::NoSpace => self.fill_file_systems(lasts),
+            FaultKind::Blackout => self.black_out(),
+            FaultKind::LastCopy => self.damage_last_copy(lasts),
             // There is nothing to inject here: with this fault enabled, `step_client` aborts requests at
             // random.
             FaultKind::Abort => {}
@@ -284,6 +295,7 @@ impl World {
             Healing::Resume(node) => self.resume(node),
             Healing::ResumeDisk(disk) => self.resume_disk(disk),
             Healing::RestoreDiskSpeed(disk) => self.disk(disk).slow = false,
+            Healing::FreeSpace(disk) => self.disk(disk).refuse_writes(0..0),
             Healing::RestorePath(a, b) => self.restore_path(a, b),
             Healing::Control => {
                 self.control.unavailable = false;
@@ -306,6 +318,7 @@ impl World {
                 self.resume_disk(disk);
                 self.disk(disk).slow = false;
                 self.disk(disk).fail(false, false);
+                self.heal(Healing::FreeSpace(disk));
             }
             if self.nodes[&node].stopping {
                 // Finish the planned stop immediately. Otherwise the daemon would exit during the final

@@ -3,7 +3,9 @@
 
 use crate::failure::{Checker, Failure};
 use crate::nbd::Verb;
+use crate::node::Process;
 use crate::world::World;
+use holdfast_cluster::ClusterMap;
 use holdfast_engine::Input;
 use holdfast_replication::{CheckReport, DifferenceKind};
 use holdfast_types::{Duration, NodeId, SegmentKey};
@@ -18,6 +20,8 @@ const WRITTEN_BACK_WITHIN: Duration = Duration::from_secs(2);
 /// Time to wait for the relocation of a copy whose disk is too full for it. It exceeds the control plane's
 /// delay before such a move.
 const RELOCATED_WITHIN: Duration = Duration::from_secs(12);
+/// Number of final reads in flight per client. They must fit into the iSCSI command window.
+const READS_AT_ONCE: usize = 64;
 /// Timeout for comparing all copies of a segment.
 const CHECKED_WITHIN: Duration = Duration::from_secs(60);
 /// Number of attempts to compare a segment before a skipped copy counts as a failure.
@@ -50,21 +54,41 @@ impl World {
         }
         self.read_everything()?;
         self.check_history()?;
-        self.compare_copies()
+        self.compare_copies()?;
+        // The reads and the comparison may have found more damage.
+        self.run_until_healthy()
+    }
+
+    /// Waits until every segment is healthy according to the copies themselves, not only the cluster map.
+    fn run_until_healthy(&mut self) -> Result<(), Failure> {
+        let is_sound = |process: &Process, map: &ClusterMap| {
+            process.engine.status().replicas.iter().all(|(key, disk, copy)| {
+                let is_in_set = map
+                    .segments
+                    .get(&key.segment)
+                    .is_some_and(|s| s.active.set.iter().any(|r| r.disk == *disk));
+                !is_in_set || copy.incomplete_since.is_none() && !copy.halted
+            })
+        };
+        self.run_until(COMPLETE_WITHIN, "every segment is healthy", |w| {
+            w.all_placeable_copies_in_set()
+                && w.nodes.values().flat_map(|n| &n.process).all(|p| is_sound(p, &w.control.map))
+        })
     }
 
     /// Reads every cell through every client's gateway.
     fn read_everything(&mut self) -> Result<(), Failure> {
-        for client in 0..self.clients.len() {
-            if !self.has_volume(&self.clients[client]) {
-                continue;
-            }
-            for cell in 0..self.layout.len() {
-                self.request(client, Verb::Read, cell, 1, true);
-            }
-        }
         let idle = |w: &World| w.clients.iter().all(|c| c.outstanding() == 0 || !w.has_volume(c));
-        self.run_until(ANSWERED_WITHIN, "every last read is answered", idle)
+        let cells: Vec<usize> = (0..self.layout.len()).collect();
+        for cells in cells.chunks(READS_AT_ONCE) {
+            for client in 0..self.clients.len() {
+                if self.has_volume(&self.clients[client]) {
+                    cells.iter().for_each(|cell| self.request(client, Verb::Read, *cell, 1, true));
+                }
+            }
+            self.run_until(ANSWERED_WITHIN, "every last read is answered", idle)?;
+        }
+        Ok(())
     }
 
     /// Checks that the history so far is linearizable.

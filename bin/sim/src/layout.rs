@@ -3,6 +3,9 @@
 
 use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SECTOR_BYTES, SEGMENT_BYTES};
 
+/// The extents that [`Layout::wide`] adds. They outnumber the pages of a simulated disk.
+const WIDE_EXTENTS: std::ops::Range<u64> = 16..144;
+
 /// The offset and size of each cell. Cells form groups of adjacent, equally sized cells.
 #[derive(Clone, Debug)]
 pub struct Layout {
@@ -28,6 +31,14 @@ impl Default for Layout {
 }
 
 impl Layout {
+    /// Adds two cells in each of many extents of the first segment.
+    pub(crate) fn wide() -> Self {
+        let mut layout = Self::default();
+        let starts = WIDE_EXTENTS.map(|extent| extent * EXTENT_BYTES as u64);
+        layout.cells.extend(starts.flat_map(|at| [at, at + BLOCK_BYTES as u64]).map(|at| (at, BLOCK_BYTES)));
+        layout
+    }
+
     /// Returns a cell's offset and size in bytes.
     pub(crate) fn cell(&self, cell: usize) -> (u64, usize) {
         self.cells[cell]

@@ -16,6 +16,7 @@
 pub mod client;
 pub mod control;
 pub mod disk;
+mod double_faults;
 pub mod event;
 pub mod failure;
 pub mod faults;

@@ -1,7 +1,7 @@
 //! Runs the simulator.
 //!
 //! ```text
-//! cargo run -p holdfast-sim -- --seed N [--steps M] [--nodes 1|3|5] [--disks 1..4] [--faults crash,partition,pause,hang,slow,bitflip,control,disconnect,gone,move,stop,volumes,lost,fail,unreadable,add,abort,vms|none]
+//! cargo run -p holdfast-sim -- --seed N [--steps M] [--nodes 1|3|5] [--disks 1..4] [--faults crash,partition,pause,hang,slow,bitflip,control,disconnect,gone,move,stop,volumes,lost,fail,unreadable,add,abort,vms,away,nospace,blackout,lastcopy|none]
 //! cargo run -p holdfast-sim -- --seeds A..B ...
 //! ```
 //!
@@ -9,12 +9,16 @@
 //! - `--disks-lie` makes disks acknowledge before they flush, which must fail the run.
 //! - `--small-disks` uses disks that occasionally fill up.
 //! - `--discards` makes clients also zero whole extents and segments.
+//! - `--wide` makes clients use more extents than a disk has pages.
+//! - `--mixed` derives the cluster, the workload and the faults from each seed.
+//! - `--seconds N` runs consecutive seeds for this long.
 //!
 //! The exit status is 1 if a run failed and 2 for an invalid command line.
 #![forbid(unsafe_code)]
 
 use holdfast_sim::{Options, options, run_seed};
 use std::process::ExitCode;
+use std::time::Instant;
 
 fn main() -> ExitCode {
     let line = match options::parse(std::env::args().skip(1)) {
@@ -25,16 +29,22 @@ fn main() -> ExitCode {
         }
     };
     let (mut failed, mut total) = (0_u64, 0_u64);
-    for seed in line.options.seed..line.end {
+    let started = Instant::now();
+    let has_time = |_: &u64| line.seconds.is_none_or(|limit| started.elapsed().as_secs() < limit);
+    for seed in (line.options.seed..line.end).take_while(has_time) {
         total += 1;
-        match run_seed(&Options { seed, ..line.options.clone() }) {
+        let options = match line.mixed {
+            true => Options { verbose: line.options.verbose, ..Options::mixed(seed) },
+            false => Options { seed, ..line.options.clone() },
+        };
+        match run_seed(&options) {
             Ok(summary) => println!("seed {seed}: {summary}"),
             Err(report) => {
                 failed += 1;
                 if !line.options.verbose {
                     report.trace.iter().for_each(|line| println!("{line}"));
                 }
-                println!("FAILED {report}");
+                println!("{options:?}\nFAILED {report}");
             }
         }
     }

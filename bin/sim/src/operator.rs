@@ -115,6 +115,7 @@ impl World {
             FaultKind::Fail,
             FaultKind::BitFlip,
             FaultKind::Unreadable,
+            FaultKind::Blackout,
         ]);
         let most = self.options.nodes.min(3) as u8;
         let copies = if fragile { most } else { 1 + self.rng.below(most.into()) as u8 };

@@ -1,5 +1,6 @@
 //! Simulator options and their command-line syntax.
 
+use holdfast_store::testing::Rng;
 use std::collections::BTreeSet;
 use thiserror::Error;
 
@@ -44,10 +45,18 @@ pub enum FaultKind {
     Abort,
     /// A VM is assigned to a new process, even if the old one is still running.
     Vms,
+    /// A node is down during a burst of requests, so that its copies cannot catch up from the log.
+    Away,
+    /// The file system under one disk, or under all disks, is full for a while.
+    NoSpace,
+    /// All nodes lose power, once per run. A node never returns, and another has a damaged extent page.
+    Blackout,
+    /// A data block becomes unreadable on the only in-sync copy. The main volume then has two copies.
+    LastCopy,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 18] = [
+    pub const ALL: [FaultKind; 22] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -66,6 +75,10 @@ impl FaultKind {
         FaultKind::Add,
         FaultKind::Abort,
         FaultKind::Vms,
+        FaultKind::Away,
+        FaultKind::NoSpace,
+        FaultKind::Blackout,
+        FaultKind::LastCopy,
     ];
 
     /// Returns the name used in `--faults`.
@@ -89,6 +102,10 @@ impl FaultKind {
             FaultKind::Add => "add",
             FaultKind::Abort => "abort",
             FaultKind::Vms => "vms",
+            FaultKind::Away => "away",
+            FaultKind::NoSpace => "nospace",
+            FaultKind::Blackout => "blackout",
+            FaultKind::LastCopy => "lastcopy",
         }
     }
 }
@@ -112,6 +129,8 @@ pub struct Options {
     pub small_disks: bool,
     /// True if clients also zero long ranges, covering whole extents and segments.
     pub discards: bool,
+    /// True if clients use more extents than a disk has pages, so that stores must forget tombstones.
+    pub wide: bool,
     /// True to print the trace during the run.
     pub verbose: bool,
 }
@@ -120,6 +139,37 @@ impl Options {
     /// Returns true if any of these fault kinds is enabled.
     pub fn has_any(&self, kinds: &[FaultKind]) -> bool {
         kinds.iter().any(|kind| self.faults.contains(kind))
+    }
+
+    /// Returns true if writes may fail with "no space".
+    pub(crate) fn may_lack_space(&self) -> bool {
+        self.small_disks || self.wide || self.faults.contains(&FaultKind::NoSpace)
+    }
+
+    /// Derives the cluster, the workload and the faults from the seed. Small random sets of faults find
+    /// more than all faults together, which rarely let the cluster reach a deep state (Groce et al., "Swarm
+    /// Testing", 2012).
+    pub fn mixed(seed: u64) -> Self {
+        use FaultKind::{BitFlip, Blackout, Fail, Gone, LastCopy, Lost, Unreadable};
+        // These faults destroy data. Combining two groups could legitimately lose a write.
+        const DESTRUCTIVE: [&[FaultKind]; 6] =
+            [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
+        let mut rng = Rng(seed);
+        let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
+        let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
+        faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[FaultKind::Crash]));
+        let wide = rng.one_in(3);
+        Self {
+            seed,
+            steps: 300 + rng.below(600),
+            nodes: if rng.one_in(3) { 5 } else { 3 },
+            disks: if rng.one_in(4) { 2 } else { 1 },
+            faults,
+            small_disks: !wide && rng.one_in(5),
+            discards: wide || rng.one_in(2),
+            wide,
+            ..Self::default()
+        }
     }
 }
 
@@ -136,6 +186,7 @@ impl Default for Options {
             disks_lie: false,
             small_disks: false,
             discards: false,
+            wide: false,
             verbose: false,
         }
     }
@@ -148,6 +199,10 @@ pub struct CommandLine {
     pub options: Options,
     /// Exclusive end of the seed range.
     pub end: u64,
+    /// True if each seed chooses its own cluster and faults ([`Options::mixed`]).
+    pub mixed: bool,
+    /// Real time after which no further run starts.
+    pub seconds: Option<u64>,
 }
 
 /// An invalid command line.
@@ -167,7 +222,7 @@ pub enum UsageError {
 /// Parses the command-line arguments, excluding the program name.
 pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine, UsageError> {
     let mut options = Options::default();
-    let mut end = None;
+    let (mut end, mut mixed, mut seconds) = (None, false, None);
     let mut arguments = arguments.into_iter();
     while let Some(option) = arguments.next() {
         match option.as_str() {
@@ -175,6 +230,12 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
             "--disks-lie" => options.disks_lie = true,
             "--small-disks" => options.small_disks = true,
             "--discards" => options.discards = true,
+            "--wide" => options.wide = true,
+            "--mixed" => mixed = true,
+            "--seconds" => {
+                let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
+                seconds = Some(value.parse().map_err(|_| UsageError::BadValue { option, value })?);
+            }
             "--seed" | "--steps" | "--nodes" | "--disks" | "--faults" | "--seeds" => {
                 let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
                 set(&mut options, &mut end, &option, &value).ok_or(UsageError::BadValue { option, value })?;
@@ -182,8 +243,8 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
             _ => return Err(UsageError::Unknown(option)),
         }
     }
-    let end = end.unwrap_or(options.seed.saturating_add(1));
-    Ok(CommandLine { options, end })
+    let end = end.unwrap_or(if seconds.is_some() { u64::MAX } else { options.seed.saturating_add(1) });
+    Ok(CommandLine { options, end, mixed, seconds })
 }
 
 fn set(options: &mut Options, end: &mut Option<u64>, option: &str, value: &str) -> Option<()> {

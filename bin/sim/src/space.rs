@@ -2,6 +2,7 @@
 //! fit on no disk at the end of a run. This uses the real disk usage, not the control plane's view.
 
 use crate::disk::node_of;
+use crate::options::FaultKind;
 use crate::world::World;
 use holdfast_cluster::{Command, DiskState};
 use holdfast_engine::route::disks::DiskPhase;
@@ -13,18 +14,29 @@ use std::sync::Arc;
 /// disks fill up. It also bounds a segment's data, because every copy in the in-sync set S must hold all of
 /// it.
 const SMALL_DISK_EXTENTS: u32 = 4;
-/// Bytes reported to the control plane for each extent of a simulated disk. The value is inflated, so that an
-/// empty disk of `SMALL_DISK_EXTENTS` appears to fit exactly one segment. This holds even if the last report
-/// is slightly out of date.
-pub(crate) const CLAIMED_EXTENT_BYTES: u64 = SEGMENT_BYTES / 3;
+/// Size of a whole segment in extents when `--wide` is set. Clients can then fill any disk with one segment.
+const WIDE_SEGMENT_EXTENTS: u32 = 64;
 /// Interval between disk status reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl World {
+    /// Returns the number of free extents that is enough for any segment of this run.
+    fn segment_extents(&self) -> u64 {
+        if self.options.wide { WIDE_SEGMENT_EXTENTS } else { SMALL_DISK_EXTENTS }.into()
+    }
+
+    /// Returns the bytes reported to the control plane for each extent. The value is inflated, so that
+    /// `segment_extents` appear to fit exactly one segment, even if the last report is slightly out of date.
+    pub(crate) fn claimed_extent_bytes(&self) -> u64 {
+        SEGMENT_BYTES / (self.segment_extents() - 1)
+    }
+
     /// Returns a node's disk capacity in extents, or `None` unless small disks are enabled. With an odd seed,
     /// node 5 gets twice the capacity, so that it can take over a copy from a full disk.
     pub(crate) fn extents_of_small_disk(&self, node: u16) -> Option<u32> {
-        let roomy = node == 5 && !self.options.seed.is_multiple_of(2);
+        // A sole in-sync copy on the larger disk could outgrow `segment_extents`.
+        let may_be_sole = self.options.has_any(&[FaultKind::LastCopy, FaultKind::Volumes]);
+        let roomy = node == 5 && !may_be_sole && !self.options.seed.is_multiple_of(2);
         let extents = if roomy { 2 * SMALL_DISK_EXTENTS } else { SMALL_DISK_EXTENTS };
         self.options.small_disks.then_some(extents)
     }
@@ -51,7 +63,7 @@ impl World {
                 let result = self.control.apply(Command::DiskSlow { disk, incarnation, slow });
                 self.note(|| format!("control: disk {disk} is slow: {slow} -> {result:?}"));
             }
-            let free = usage.extents_for_new_data * CLAIMED_EXTENT_BYTES;
+            let free = usage.extents_for_new_data * self.claimed_extent_bytes();
             let Some(size) = known(self).filter(|d| d.serves() && d.should_report_free(free)).map(|d| d.size)
             else {
                 continue;
@@ -107,7 +119,7 @@ impl World {
             *disk != copy.disk
                 && info.members.iter().all(|m| m == copy || m.node != node_of(*disk))
                 && !self.lost_copies(*disk)
-                && spare(*disk).is_none_or(|spare| spare >= u64::from(SMALL_DISK_EXTENTS))
+                && spare(*disk).is_none_or(|spare| spare >= self.segment_extents())
         };
         !fits && !self.nodes.values().flat_map(|n| n.disks.keys()).any(takes_whole)
     }

@@ -26,6 +26,8 @@ const SLACK_BYTES: usize = 4 << 20;
 pub struct Watch {
     /// Requests that clients may still send.
     pub requests_left: u64,
+    /// Requests that clients still send without pausing.
+    pub burst_left: u64,
     /// Requests that were answered.
     pub answered: u64,
     /// Writes that were refused because a disk was full.
@@ -107,6 +109,8 @@ impl World {
                     ReplicationEvent::Diverged { .. } | ReplicationEvent::Regressed { .. } if !damaged => {
                         return fail(Checker::NoError, event.to_string());
                     }
+                    ReplicationEvent::Unreadable { block }
+                        if self.faults.destroyed.contains(&block.in_extent()) => {}
                     ReplicationEvent::Unreadable { .. } => return fail(Checker::NoError, event.to_string()),
                     ReplicationEvent::StoreRefused { .. } if !self.faults.declared_lost.is_empty() => {}
                     ReplicationEvent::BadBlock { .. } | ReplicationEvent::StoreRefused { .. } if !damaged => {
@@ -122,6 +126,11 @@ impl World {
                 let known = self.control.map.disks.get(disk).map(|d| d.incarnation);
                 let failed = known.map(|incarnation| Command::DiskFailed { disk: *disk, incarnation });
                 failed.into_iter().for_each(|command| self.call(node, command, OnReply::Nothing));
+            }
+            EngineEvent::Store {
+                event: StoreEvent::BackingFull | StoreEvent::BackingSpaceAvailable, ..
+            } => {
+                self.note(|| format!("node {node}: {event:?}"));
             }
             EngineEvent::Store { event, .. } => {
                 self.note(|| format!("node {node}: {event:?}"));

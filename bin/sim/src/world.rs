@@ -14,7 +14,6 @@ use crate::net::Net;
 use crate::node::{Clock, MAX_DRIFT_PPM, Node, Process};
 use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
-use crate::space::CLAIMED_EXTENT_BYTES;
 use crate::watch::Watch;
 use holdfast_cluster::{ClusterMap, Command, NewNode, UnixSeconds};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
@@ -81,7 +80,7 @@ impl World {
             net: Net::default(),
             control: Control::default(),
             clients: Vec::new(),
-            layout: Layout::default(),
+            layout: if options.wide { Layout::wide() } else { Layout::default() },
             history: History::default(),
             faults: Faults::default(),
             trace: Trace::new(options.verbose),
@@ -124,7 +123,7 @@ impl World {
             let node = NodeId(n);
             let small = self.extents_of_small_disk(n).and_then(holding);
             let disk_bytes = small.unwrap_or(DISK_BYTES);
-            let size = u64::from(extents(&disk_bytes)) * CLAIMED_EXTENT_BYTES;
+            let size = u64::from(extents(&disk_bytes)) * self.claimed_extent_bytes();
             let (name, address) = (format!("node{n}"), format!("10.0.0.{n}:1"));
             let admitted = NewNode { name, address, key: KeyHash::default() };
             commands.push(match n {
@@ -204,7 +203,14 @@ impl World {
         self.run_until(SET_UP_WITHIN, "every disk is formatted", formatted)?;
         let spare = self.options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
         let five = self.options.nodes == 5 && !spare && self.rng.one_in(2);
-        let copies = if five { 5 } else { self.options.nodes.min(3) as u8 };
+        let most = if self.options.has_any(&[FaultKind::LastCopy]) {
+            2
+        } else if five {
+            5
+        } else {
+            3
+        };
+        let copies = self.options.nodes.min(most) as u8;
         let (name, pool) = (VOLUME.to_owned(), POOL.to_owned());
         let volume =
             Command::CreateVolume { name, size: VOLUME_BYTES, copies, pool, created: UnixSeconds(0) };
@@ -257,7 +263,7 @@ impl World {
         self.nodes.get_mut(&node).expect("every node is there from the start")
     }
 
-    pub(crate) fn disk(&mut self, disk: DiskId) -> &mut Disk {
+    pub fn disk(&mut self, disk: DiskId) -> &mut Disk {
         // Disks are never removed.
         self.node(node_of(disk)).disks.get_mut(&disk).expect("every disk is there from the start")
     }

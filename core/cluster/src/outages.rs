@@ -12,6 +12,10 @@ use crate::{ClusterMap, DiskState};
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
+/// Time after which a resync no longer counts against the limit on concurrent rebuilds. A copy that cannot
+/// finish therefore delays other rebuilds by at most this long.
+const RESYNC_OVERDUE_AFTER: Duration = Duration::from_secs(120);
+
 /// A copy together with the key of its segment.
 pub type CopyKey = (SegmentKey, ReplicaRef);
 
@@ -25,13 +29,15 @@ pub struct ExpiredOutages {
     pub disks: BTreeSet<DiskId>,
     /// Copies that are outside the in-sync set S and on full disks.
     pub copies: BTreeSet<CopyKey>,
+    /// Copies whose resync is taking unusually long.
+    pub resyncs: BTreeSet<CopyKey>,
 }
 
 impl ExpiredOutages {
     /// Treats `nodes`, all silent disks and all copies waiting for space as already expired. Used to predict
     /// which copies could not be placed if nothing changes.
     pub fn without_grace_period(map: &ClusterMap, nodes: BTreeSet<NodeId>) -> Self {
-        Self { nodes, disks: silent_disks(map).collect(), copies: waiting_for_space(map) }
+        Self { nodes, disks: silent_disks(map).collect(), copies: waiting_for_space(map), ..Self::default() }
     }
 }
 
@@ -41,6 +47,7 @@ pub struct OutageTracker {
     nodes: BTreeMap<NodeId, Time>,
     disks: BTreeMap<DiskId, Time>,
     copies: BTreeMap<CopyKey, Time>,
+    resyncs: BTreeMap<CopyKey, Time>,
 }
 
 impl OutageTracker {
@@ -57,6 +64,8 @@ impl OutageTracker {
         let copies =
             waiting_for_space(map).into_iter().map(|of| (of, since(&of).copied().unwrap_or(now))).collect();
         (self.nodes, self.disks, self.copies) = (nodes, disks, copies);
+        self.resyncs =
+            resyncing(map).map(|copy| (copy, self.resyncs.get(&copy).copied().unwrap_or(now))).collect();
     }
 
     /// Returns the outages that have lasted at least `after`.
@@ -66,8 +75,25 @@ impl OutageTracker {
             nodes: self.nodes.iter().filter(|(_, since)| late(since)).map(|(node, _)| *node).collect(),
             disks: self.disks.iter().filter(|(_, since)| late(since)).map(|(disk, _)| *disk).collect(),
             copies: self.copies.iter().filter(|(_, since)| late(since)).map(|(copy, _)| *copy).collect(),
+            resyncs: self
+                .resyncs
+                .iter()
+                .filter(|(_, since)| now.since(**since) >= RESYNC_OVERDUE_AFTER)
+                .map(|(copy, _)| *copy)
+                .collect(),
         }
     }
+}
+
+/// Returns the reachable copies that are not yet in their in-sync set S, except those on full disks.
+pub(crate) fn resyncing(map: &ClusterMap) -> impl Iterator<Item = CopyKey> {
+    let has_space = |copy: &ReplicaRef| map.disks.get(&copy.disk).is_some_and(|d| d.state == DiskState::Ok);
+    map.segments.values().flat_map(move |info| {
+        let learns = move |copy: &&ReplicaRef| {
+            !info.active.set.contains(copy) && map.reachable(copy) && has_space(copy)
+        };
+        info.members.iter().filter(learns).map(|copy| (info.key, *copy))
+    })
 }
 
 fn silent_disks(map: &ClusterMap) -> impl Iterator<Item = DiskId> {

@@ -16,6 +16,7 @@
 //! To prevent rebuild storms, drops and concurrent rebuilds are limited across the cluster. Copies on down
 //! nodes are not replaced while more than a third of the nodes are down, which suggests a wider outage.
 
+use crate::outages::resyncing;
 use crate::{ClusterMap, DiskState, ExpiredOutages, NodeState, SingleCommand, candidates::candidates};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use holdfast_placement::{Candidate, replacement};
@@ -82,7 +83,8 @@ pub enum ReplacementReason {
 pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> ReplacementPlan {
     let mut plan = ReplacementPlan::default();
     let waits = too_many_nodes_down(map);
-    let mut room = MAX_REBUILDS.saturating_sub(in_flight(map));
+    let running = resyncing(map).filter(|copy| !given_up.resyncs.contains(copy)).count();
+    let mut room = MAX_REBUILDS.saturating_sub(running);
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
     let mut building = building(map);
     for info in map.segments.values().filter(|info| is_served(map, info)) {
@@ -161,16 +163,6 @@ fn is_freeing_space(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> b
 fn too_many_nodes_down(map: &ClusterMap) -> bool {
     let ran = || map.nodes.values().filter(|n| n.incarnation.0 > 0);
     ran().filter(|n| !n.state.is_responsive()).count() * 3 > ran().count()
-}
-
-/// Counts the resyncs in progress across the cluster: reachable copies that are not yet in their in-sync set
-/// S. Copies on full disks do not count.
-fn in_flight(map: &ClusterMap) -> usize {
-    let learns = |info: &SegmentInfo, r: &ReplicaRef| {
-        let has_room = map.disks.get(&r.disk).is_some_and(|d| d.state == DiskState::Ok);
-        !info.active.set.contains(r) && map.reachable(r) && has_room
-    };
-    map.segments.values().map(|info| info.members.iter().filter(|r| learns(info, r)).count()).sum()
 }
 
 /// Returns true if the segment's granted owner is up and has activated the grant.

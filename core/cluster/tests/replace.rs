@@ -177,6 +177,11 @@ fn only_a_few_copies_are_under_way_at_a_time() {
         assert_eq!(propose(&mut map, r.command), DONE);
     }
     assert!(plan_replacements(&map, &away).replacements.is_empty(), "four are being resynced");
+    let mut tracker = OutageTracker::default();
+    for (seconds, started) in [(0, 0), (119, 0), (120, 4)] {
+        let plan = plan_replacements(&map, &expired_at(&mut tracker, seconds, &map));
+        assert_eq!(plan.replacements.len(), started, "resyncs that do not finish stop counting");
+    }
     // When one resync completes, the next replacement may start.
     let learning = map
         .segments

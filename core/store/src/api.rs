@@ -241,6 +241,10 @@ pub enum StoreEvent {
         /// The time for which the disk was reported as slow.
         after: Duration,
     },
+    /// The file system or thin pool under the disk is full. The store retries its writes and refuses new data.
+    BackingFull,
+    /// All writes that lacked space have succeeded.
+    BackingSpaceAvailable,
     /// The disk has failed permanently, for all its segments.
     DiskFailed {
         activity: DiskActivity,
@@ -290,6 +294,10 @@ impl fmt::Display for StoreEvent {
             StoreEvent::DiskKeepsUp { after } => {
                 write!(f, "is no longer slow, after {} s", after.0 / 1_000_000_000)
             }
+            StoreEvent::BackingFull => {
+                f.write_str("cannot be written: the file system or thin pool under it is full")
+            }
+            StoreEvent::BackingSpaceAvailable => f.write_str("can be written again: there is space under it"),
             StoreEvent::DiskFailed { activity, fault } => {
                 write!(f, "failed permanently while {activity}: ")?;
                 match fault {

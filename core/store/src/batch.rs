@@ -169,6 +169,15 @@ impl Journal {
     fn release(&mut self, hold: Option<u64>) {
         hold.map(|h| self.holds.remove(&h));
     }
+    /// Releases the holds of the queued state entries of a dropped copy, which will never be written. Returns
+    /// the oldest batch that they held.
+    pub(crate) fn cancel_states(&mut self, of: SegmentKey) -> Option<u64> {
+        let held = |urgent: &Urgent| match urgent {
+            Urgent::State { key, hold: Some(hold), .. } if *key == of => self.holds.remove(hold),
+            _ => None,
+        };
+        self.urgent.iter().filter_map(held).min()
+    }
     /// Returns the sequence number of the batch in flight.
     pub(crate) fn writing(&self) -> Option<u64> {
         self.in_flight.as_ref().map(|b| b.place.sequence)
@@ -313,7 +322,10 @@ impl Disk {
             builder.data_blocks,
         ));
         self.ring.take(place, len);
-        self.ring.add_direct_bytes(builder.direct_bytes);
+        // Count at least one block for each record. Dozens of discards fit into a block, and the retained log
+        // would otherwise hold millions of them in memory.
+        let least = builder.records.len() as u64 * BLOCK;
+        self.ring.add_direct_bytes(builder.direct_bytes.max(least.saturating_sub(len)));
         self.journal.in_flight = Some(InFlight {
             place,
             data_offset: place.offset + header.len() as u64,

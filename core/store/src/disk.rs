@@ -7,6 +7,7 @@
 use crate::api::{DiskActivity, StoreConfig, StoreEvent, StoreOutput, Usage};
 use crate::batch::{Completion, Journal, Queued, QueuedEntry};
 use crate::format::superblock::Superblock;
+use crate::no_space::WriteRetries;
 use crate::pace::LatencyMonitor;
 use crate::pages::PageCache;
 use crate::read::{Job, JobKind};
@@ -104,6 +105,7 @@ pub(crate) struct Disk {
     /// In-flight disk requests. The flag is true for reads.
     pub purposes: BTreeMap<DiskToken, (Purpose, bool)>,
     pub silence: SilenceDetector,
+    pub retries: WriteRetries,
     pub pace: LatencyMonitor,
     pub next_token: u64,
     pub jobs: BTreeMap<u64, Job>,
@@ -150,6 +152,7 @@ impl Disk {
         self.next_token += 1;
         let is_read = matches!(kind, DiskOrderKind::Read { .. });
         self.silence.submitted(is_read);
+        self.retries.submitted(token, &kind);
         self.purposes.insert(token, (purpose, is_read));
         out.push(StoreOutput::Disk(DiskOrder { token, kind }));
     }
@@ -193,12 +196,7 @@ impl Disk {
             StoreOrder::Reset { base, sealed } => self.reset(key, token, base, sealed),
             StoreOrder::Complete { dedup: repeats } => self.complete(key, token, repeats),
             StoreOrder::Changed { since } => {
-                let extents = self.changed(key, since);
-                out.push(StoreOutput::Done {
-                    segment: key,
-                    token,
-                    outcome: StoreOutcome::Changed { extents },
-                });
+                out.push(StoreOutput::Done { segment: key, token, outcome: self.changed(key, since) });
             }
             StoreOrder::InstallImage { blocks } => self.install(key, token, blocks, out),
             StoreOrder::ReserveSpace { extent, after } => {
@@ -242,6 +240,10 @@ impl Disk {
 
     /// Handles the completion of a disk I/O request.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) {
+        if self.retries.will_retry(now, &done, out) {
+            self.silence.completed(now, false, out);
+            return;
+        }
         let Some((purpose, is_read)) = self.purposes.remove(&done.token) else { return };
         if self.failed {
             return;
@@ -289,6 +291,7 @@ impl Disk {
         }
         self.failed = true;
         self.silence = SilenceDetector::default();
+        self.retries = WriteRetries::default();
         out.push(StoreOutput::Event(StoreEvent::DiskFailed { activity, fault }));
         for (key, token) in self.journal.waiting_orders() {
             refuse(key, token, StoreRefusal::Failed, out);
@@ -396,8 +399,8 @@ pub(crate) fn refuse(
 }
 
 /// Returns the image blocks whose data does not match their checksum.
-pub(crate) fn bad_image_blocks(blocks: &[ImageBlock]) -> Vec<BlockIndex> {
+pub(crate) fn bad_image_blocks<'a>(blocks: impl IntoIterator<Item = &'a ImageBlock>) -> Vec<BlockIndex> {
     let is_bad =
         |b: &&ImageBlock| b.data.as_ref().is_some_and(|d| d.len() != BLOCK_BYTES || crc32c(d) != b.crc);
-    blocks.iter().filter(is_bad).map(|b| b.block).collect()
+    blocks.into_iter().filter(is_bad).map(|b| b.block).collect()
 }

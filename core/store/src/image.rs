@@ -8,20 +8,21 @@ use crate::overlay::{Content, OverlayBlock};
 use crate::read::JobKind;
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{
-    BlockRange, ExtentIndex, ImageBlock, Lsn, OrderToken, SEGMENT_EXTENTS, SegmentKey, StoreOutcome,
+    BlockRange, EXTENT_BLOCKS, ExtentIndex, ImageBlock, Lsn, OrderToken, SEGMENT_EXTENTS, SegmentKey,
+    StoreOutcome, StoreRefusal,
 };
 
 impl Disk {
     /// Returns the extents that changed after `since`.
-    pub(crate) fn changed(&self, key: SegmentKey, since: Lsn) -> Vec<ExtentIndex> {
-        let Some(s) = self.segments.get(&key) else { return Vec::new() };
+    pub(crate) fn changed(&self, key: SegmentKey, since: Lsn) -> StoreOutcome {
+        let Some(s) = self.segments.get(&key) else { return StoreOutcome::Refused(StoreRefusal::Unknown) };
         let of_pages = s.extents.iter().filter(|(_, e)| e.newest > since).map(|(i, _)| *i);
         let of_overlay = s.overlay.extents.iter().filter(|(_, e)| e.newest() > since).map(|(i, _)| *i);
-        let mut changed: BTreeSet<u32> = of_pages.chain(of_overlay).collect();
-        if s.floor > since {
-            changed.extend((0..SEGMENT_EXTENTS).filter(|i| !s.extents.contains_key(i)));
-        }
-        changed.into_iter().map(ExtentIndex).collect()
+        let changed: BTreeSet<u32> = of_pages.chain(of_overlay).collect();
+        let is_full = |i: &u32| s.extents.get(i).is_some_and(|e| e.present == EXTENT_BLOCKS);
+        let unknown = (0..SEGMENT_EXTENTS).filter(|i| s.floor > since && !changed.contains(i) && !is_full(i));
+        let maybe_discarded = unknown.map(ExtentIndex).collect();
+        StoreOutcome::Changed { extents: changed.into_iter().map(ExtentIndex).collect(), maybe_discarded }
     }
 
     /// Installs blocks that another copy sent during a resync. The request completes when their extents have
@@ -37,7 +38,7 @@ impl Disk {
             blocks.iter().all(|b| BlockRange::new(b.block, 1).in_segment()),
             "an image lies in its segment"
         );
-        let bad = bad_image_blocks(&blocks);
+        let bad = bad_image_blocks(blocks.iter().filter(|b| !b.is_lost()));
         if !bad.is_empty() {
             let outcome = StoreOutcome::BadBlocks { blocks: bad };
             return out.push(StoreOutput::Done { segment: key, token, outcome });
@@ -48,7 +49,10 @@ impl Disk {
             blocks.iter().filter(|b| b.data.is_some()).map(|b| b.block.extent().0).collect();
         let fresh = with_data.iter().filter(|e| s.needs_location(**e)).count() as u64;
         let placeless = with_data.iter().any(|e| !s.has_location(*e));
-        if fresh > self.spare_extents() || (placeless && self.has_unbacked_promises()) {
+        if self.retries.is_backing_full()
+            || fresh > self.spare_extents()
+            || (placeless && self.has_unbacked_promises())
+        {
             let refusal = self.refuse_for_space();
             return refuse(key, token, refusal, out);
         }

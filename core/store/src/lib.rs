@@ -7,7 +7,7 @@
 //!   cut.
 //! - Only committed records are written in place.
 //! - Every block that the store returns has passed its checksum.
-//! - A failed write or flush fails the disk permanently.
+//! - A failed write or flush fails the disk permanently, unless the write only lacked space (`no_space.rs`).
 //!
 //! The store does not decide what to replicate or repair.
 //!
@@ -29,6 +29,7 @@ mod image;
 pub mod layout;
 mod log;
 mod lost;
+mod no_space;
 mod overlay;
 mod pace;
 mod pages;
@@ -178,10 +179,14 @@ impl Store {
     pub fn timer(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let disk = match &mut self.phase {
             Phase::Open(disk) => disk,
-            Phase::Opening(recovery) => return recovery.silence.timer(now, out),
+            Phase::Opening(recovery) => {
+                recovery.retries.timer(now, out);
+                return recovery.silence.timer(now, out);
+            }
             Phase::Refused => return,
         };
         disk.silence.timer(now, out);
+        (0..disk.retries.timer(now, out)).for_each(|_| disk.silence.submitted(false));
         let writes_back = disk.idle_until().is_some_and(|t| t <= now);
         let probes = disk.probe_at().is_some_and(|t| t <= now);
         let goes_on = disk.throttled_until().is_some_and(|t| t <= now);
@@ -196,13 +201,21 @@ impl Store {
     pub fn next_timer(&self) -> Option<Time> {
         let disk = match &self.phase {
             Phase::Open(disk) => disk,
-            Phase::Opening(recovery) => return recovery.silence.next_timer(),
+            Phase::Opening(recovery) => {
+                return recovery.silence.next_timer().into_iter().chain(recovery.retries.next_timer()).min();
+            }
             Phase::Refused => return None,
         };
-        [disk.idle_until(), disk.throttled_until(), disk.probe_at(), disk.silence.next_timer()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            disk.idle_until(),
+            disk.throttled_until(),
+            disk.probe_at(),
+            disk.silence.next_timer(),
+            disk.retries.next_timer(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Creates an empty copy of a segment unless one exists. The copy becomes durable together with its first
@@ -235,6 +248,11 @@ impl Store {
     /// Returns true if the disk is open and has not failed.
     pub fn is_open(&self) -> bool {
         self.disk().is_some_and(|d| !d.failed)
+    }
+
+    /// Returns true if the open disk has stopped completing its outstanding requests.
+    pub fn is_silent(&self) -> bool {
+        self.disk().is_some_and(|d| d.silence.is_silent())
     }
 
     /// Returns the disk's identity, or `None` if it is not known.
@@ -270,8 +288,9 @@ impl Store {
         }
     }
 
-    /// Returns true if all data committed before the call to [`Store::checkpoint`] has been written back.
+    /// Returns true if all data committed before the call to [`Store::checkpoint`] has been written back,
+    /// or cannot be. The journal holds the data in either case.
     pub fn is_checkpointed(&self) -> bool {
-        self.disk().is_none_or(|d| d.failed || d.checkpoint.is_empty())
+        self.disk().is_none_or(|d| d.failed || d.retries.is_backing_full() || d.checkpoint.is_empty())
     }
 }

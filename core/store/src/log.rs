@@ -208,6 +208,8 @@ impl Disk {
     pub(crate) fn complete(&mut self, key: SegmentKey, token: OrderToken, repeats: DedupState) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         s.incomplete_since = None;
+        // A resync does not deliver every tombstone.
+        s.floor = s.floor.max(s.commit);
         let since_base = core::mem::replace(&mut s.repeats, repeats);
         merge_dedup_state(&mut s.repeats, since_base);
         s.state_queued = true;
@@ -237,7 +239,7 @@ impl Disk {
         };
         let (commit, settled) = (s.commit, s.settled);
         let mut oldest = s.oldest_batch();
-        oldest = [oldest, s.state_batch].into_iter().flatten().min();
+        oldest = [oldest, s.state_batch, self.journal.cancel_states(key)].into_iter().flatten().min();
         let gone: Vec<LogEntry> = s.log.drain(..).collect();
         let life = s.life;
         let mut shadows: Vec<u32> =

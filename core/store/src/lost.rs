@@ -34,7 +34,10 @@ impl Disk {
         let PageSummary { key, life, extent, sequence, .. } = *lost;
         let Some(s) = self.segments.get(&key).filter(|s| s.life == life) else { return };
         let is_replaced = found.iter().any(|f| f.belongs_to(key, life, extent) && f.sequence() > sequence);
-        if is_replaced || (!lost.has_blocks && lost.newest <= s.floor) {
+        // The other slot may still hold the version from before the discard.
+        let has_blocks =
+            lost.has_blocks || found.iter().any(|f| f.belongs_to(key, life, extent) && f.has_blocks());
+        if is_replaced || (!has_blocks && lost.newest <= s.floor) {
             return;
         }
         found.retain(|f| !f.belongs_to(key, life, extent));

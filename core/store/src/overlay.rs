@@ -4,7 +4,8 @@
 
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
-use holdfast_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, Lsn};
+use holdfast_checksum::crc32c;
+use holdfast_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, LOST_BLOCK, Lsn};
 
 /// The location of a block's data before writeback.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +31,14 @@ pub(crate) struct OverlayBlock {
     pub image: bool,
     /// Disk offset at which the block is already stored, if its write bypassed the journal (`shadow.rs`).
     pub direct: Option<u64>,
+}
+
+impl OverlayBlock {
+    /// Returns true if another copy sent a placeholder because it could not read the block.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.image
+            && matches!(&self.content, Content::Memory(data) if data[..] == LOST_BLOCK && crc32c(data) != self.crc)
+    }
 }
 
 /// The overlay of one extent.
@@ -66,10 +75,10 @@ impl Overlay {
         let part = self.extents.entry(extent.0).or_default();
         let newest =
             part.blocks.get(&index).map_or(Lsn(0), |b| b.lsn).max(part.zeroed_at.unwrap_or_default());
-        if block.lsn < newest {
+        if block.lsn < newest || block.lsn == newest && block.is_lost() {
             return false;
         }
-        if let Some(same) = part.blocks.get_mut(&index).filter(|b| b.lsn == block.lsn) {
+        if let Some(same) = part.blocks.get_mut(&index).filter(|b| b.lsn == block.lsn && !b.is_lost()) {
             // Merge the two states: they have the same LSN, so they come from the same record. `image` stays
             // true only if neither came from the log. Prefer incoming data in memory, which has been
             // verified, to data in the journal, which may be damaged.

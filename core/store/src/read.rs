@@ -59,9 +59,9 @@ impl JobKind {
     pub(crate) fn status(range: BlockRange) -> Self {
         JobKind::Status { range, present: BTreeMap::new() }
     }
-    /// Returns true for an owner's read or status query, which an incomplete copy cannot serve.
+    /// Returns true for an owner's read, status query or image, which an incomplete copy cannot serve.
     fn is_owner_read(&self) -> bool {
-        matches!(self, JobKind::Read { .. } | JobKind::Status { .. })
+        matches!(self, JobKind::Read { .. } | JobKind::Status { .. } | JobKind::Image { .. })
     }
 }
 
@@ -206,7 +206,7 @@ impl Disk {
                 return;
             }
             JobKind::Image { since, .. } if job.slots.is_empty() => {
-                let floor = if entry.is_none() { segment.floor } else { Lsn(0) };
+                let floor = segment.floor.min(segment.commit);
                 job.at = segment.commit;
                 job.slots = slots_above(segment, page, extent, *since, floor);
             }
@@ -237,7 +237,9 @@ impl Disk {
                 continue;
             }
             match runs.last_mut() {
-                Some((start, run)) if *start + run.len() as u64 * BLOCK == at => run.push(i),
+                Some((start, run)) if !slot.reads_alone && *start + run.len() as u64 * BLOCK == at => {
+                    run.push(i)
+                }
                 _ => runs.push((at, vec![i])),
             }
         }
@@ -331,6 +333,8 @@ impl Disk {
             self.record_read(id, index, result);
             return self.job_step(id, out);
         }
+        // A single bad sector fails a whole read, so read its blocks again one by one.
+        let splits = result.is_err() && slots.len() > 1;
         let data = result.unwrap_or_default();
         let mut again = BTreeSet::new();
         for (n, i) in slots.into_iter().enumerate() {
@@ -341,7 +345,8 @@ impl Disk {
             if block.is_some() && sum == slot.crc {
                 slot.state = SlotState::Piece { read, at: n * BLOCK_BYTES, all: data.clone() };
             } else {
-                slot.failed = Some((slot.lsn, offset, sum));
+                slot.reads_alone |= splits;
+                slot.failed = (!splits).then_some((slot.lsn, offset, sum));
                 slot.state = SlotState::Pending;
                 again.insert(slot.block.extent());
             }
@@ -378,9 +383,8 @@ impl Disk {
             JobKind::Digest { .. } => StoreOutcome::Digest { at: job.at, blocks: digests(&job.slots) },
             // Refuse the owner's read instead of listing bad blocks. The copy has lost an extent page, so it
             // does not even know whether these blocks were ever written.
-            _ if of_owner && lost_part && job.slots.iter().any(is_bad) => {
-                StoreOutcome::Refused(StoreRefusal::Incomplete)
-            }
+            _ if of_owner && lost_part => StoreOutcome::Refused(StoreRefusal::Incomplete),
+            JobKind::Image { .. } => StoreOutcome::Image { at: job.at, blocks: image(job.slots) },
             _ if job.slots.iter().any(is_bad) => {
                 let bad = job.slots.iter().filter(|s| is_bad(s));
                 StoreOutcome::BadBlocks { blocks: bad.map(|s| s.block).collect() }
@@ -388,7 +392,6 @@ impl Disk {
             JobKind::Heal { placed, .. } => StoreOutcome::Healed { replaced: placed },
             JobKind::Read { .. } => StoreOutcome::Read { data: pieces(job.slots) },
             JobKind::Status { range, present } => StoreOutcome::Status { runs: runs(range, &present) },
-            JobKind::Image { .. } => StoreOutcome::Image { at: job.at, blocks: image(job.slots) },
         };
         if let Some(token) = token {
             out.push(StoreOutput::Done { segment: key, token, outcome });

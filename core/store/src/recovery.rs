@@ -24,6 +24,7 @@ use crate::disk::Disk;
 use crate::format::journal::{Batch, BatchHeader, decode_batch, encode_batch, is_intact};
 use crate::format::superblock::{self, Superblock, SuperblockError};
 use crate::layout::{BLOCK, PAGE_BYTES, layout};
+use crate::no_space::WriteRetries;
 use crate::replay::{FoundPage, FoundPages, Replay};
 use crate::ring::{BatchPosition, Ring};
 use crate::select::ROUND_EXTENTS;
@@ -107,6 +108,7 @@ pub(crate) struct Recovery {
     reads: RecoveryReads,
     page_reads: RecoveryReads,
     pub(crate) silence: SilenceDetector,
+    pub(crate) retries: WriteRetries,
     superblock: Option<Superblock>,
     previous_boot_nonce: u64,
     expected: BatchPosition,
@@ -179,6 +181,7 @@ impl Recovery {
             reads: RecoveryReads::new(1),
             page_reads: RecoveryReads::new(MAX_UNREADABLE_PAGES),
             silence: SilenceDetector::default(),
+            retries: WriteRetries::default(),
             superblock: None,
             previous_boot_nonce: 0,
             expected: BatchPosition { sequence: 0, offset: 0 },
@@ -205,6 +208,7 @@ impl Recovery {
         self.token += 1;
         self.is_read = matches!(kind, DiskOrderKind::Read { .. });
         self.silence.submitted(self.is_read);
+        self.retries.submitted(DiskToken(self.token), &kind);
         out.push(StoreOutput::Disk(DiskOrder { token: DiskToken(self.token), kind }));
     }
     fn read(&mut self, offset: u64, len: u64, out: &mut Vec<StoreOutput>) {
@@ -224,7 +228,7 @@ impl Recovery {
 
     /// Handles the completion of the disk request in flight.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) -> Progress {
-        if done.token != DiskToken(self.token) {
+        if done.token != DiskToken(self.token) || self.retries.will_retry(now, &done, out) {
             return Progress::Pending;
         }
         self.silence.completed(now, self.is_read, out);

@@ -7,6 +7,7 @@ use crate::format::journal::{Entry, SegmentState};
 use crate::format::page::{Page, PageSummary};
 use crate::format::superblock::Superblock;
 use crate::log::journal_cost;
+use crate::no_space::WriteRetries;
 use crate::pace::LatencyMonitor;
 use crate::pages::PageCache;
 use crate::ring::{BatchPosition, Ring};
@@ -41,6 +42,9 @@ impl FoundPage {
     }
     pub(crate) fn belongs_to(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
         (self.key, self.life, self.extent) == (key, life, extent.0)
+    }
+    pub(crate) fn has_blocks(&self) -> bool {
+        self.entry.present > 0
     }
     pub(crate) fn sequence(&self) -> u64 {
         self.entry.sequence
@@ -204,6 +208,7 @@ impl Disk {
             cache: PageCache::new(config.page_cache_bytes),
             purposes: BTreeMap::new(),
             silence: SilenceDetector::default(),
+            retries: WriteRetries::default(),
             pace: LatencyMonitor::new(Time(0)),
             next_token: last_token + 1,
             jobs: BTreeMap::new(),

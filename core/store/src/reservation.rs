@@ -5,7 +5,7 @@
 //! A few extents form an emergency reserve that is never promised to new data or images. The reserve serves
 //! records whose reservation was lost through a restart or the loss of their owner.
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Purpose};
 use crate::log::journal_cost;
 use crate::segment::{LogEntry, Reservation, Segment, written_extents};
 use crate::writeback::Round;
@@ -128,7 +128,7 @@ impl Disk {
     /// Returns the refusal for a request that lacks space. If extents can be freed soon, starts freeing them
     /// and returns `Later`; otherwise returns `Full`.
     pub(crate) fn refuse_for_space(&mut self) -> StoreRefusal {
-        if !self.will_free_extents() {
+        if self.retries.is_backing_full() || !self.will_free_extents() {
             return StoreRefusal::Full;
         }
         (self.writeback_due, self.space_wanted) = (true, true);
@@ -174,6 +174,9 @@ impl Disk {
 
     /// Returns the number of available extents that new data may use, which excludes the emergency reserve.
     pub(crate) fn spare_extents(&self) -> u64 {
+        if self.retries.is_backing_full() {
+            return 0;
+        }
         self.available_extents().saturating_sub(self.reserve())
     }
 
@@ -186,6 +189,11 @@ impl Disk {
     /// On `Full`, the caller must call [`Disk::refuse_for_space`], which may turn the refusal into `Later`.
     pub(crate) fn fits(&self, key: SegmentKey, records: &[Record]) -> Result<u64, StoreRefusal> {
         let Some(s) = self.segments.get(&key) else { return Err(StoreRefusal::Unknown) };
+        // Refuse records that would only queue up, so that the owner learns why this copy lags.
+        let is_batch = |token| matches!(self.purposes.get(token), Some((Purpose::Batch, _)));
+        if self.retries.refused().any(|token| self.journal.blocked || is_batch(token)) {
+            return Err(StoreRefusal::Full);
+        }
         let placeless: BTreeSet<u32> =
             records.iter().flat_map(written_extents).map(|e| e.0).filter(|e| !s.has_location(*e)).collect();
         if !placeless.is_empty() && self.has_unbacked_promises() {

@@ -75,6 +75,8 @@ pub(crate) struct Segment {
     /// A commit position known to be durable.
     pub marked: Lsn,
     pub incomplete_since: Option<Lsn>,
+    /// Upper bound on the LSNs of the discards for which this copy has no tombstone. Any absent block may have
+    /// been discarded as late as this (docs/decisions/0049).
     pub floor: Lsn,
     pub repeats: DedupState,
     pub log: VecDeque<LogEntry>,
@@ -230,7 +232,7 @@ impl Segment {
 
     /// Adds tombstones to the overlay for a record that zeroes `range`.
     ///
-    /// A complete copy skips extents in which it has no content, because no other copy had any there either.
+    /// A complete copy skips extents in which it has no content, and only raises its `floor`.
     /// An incomplete copy skips none, because a resync may still deliver older data.
     fn overlay_zero(&mut self, lsn: Lsn, range: BlockRange) {
         for (extent, part) in by_extent(range) {
@@ -238,6 +240,7 @@ impl Segment {
                 || self.extents.contains_key(&extent.0)
                 || self.overlay.extent(extent).is_some();
             if !known {
+                self.floor = self.floor.max(lsn);
                 continue;
             }
             if part.count == EXTENT_BLOCKS {

@@ -4,7 +4,7 @@ use crate::api::StoreOutput;
 use crate::batch::Urgent;
 use crate::disk::Disk;
 use crate::overlay::OverlayBlock;
-use crate::segment::Segment;
+use crate::segment::{ExtentEntry, Segment};
 use crate::writeback::{Round, RoundExtent, Stage};
 use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec::Vec};
 use holdfast_types::{ExtentIndex, SegmentKey, Time};
@@ -65,7 +65,13 @@ impl Disk {
         let erased = self.fold_tombstones();
         self.round = Some(Round {
             states: erased.keys().map(|key| (*key, next)).collect(),
-            erased: erased.into_values().flatten().chain(core::mem::take(&mut self.lost_pages)).collect(),
+            outdated_slots: erased.values().flatten().map(|e| (e.page, !e.slot)).collect(),
+            erased: erased
+                .into_values()
+                .flatten()
+                .map(|e| e.page)
+                .chain(core::mem::take(&mut self.lost_pages))
+                .collect(),
             dropped: Vec::new(),
             stage: Stage::LoadingPages,
             extents,
@@ -168,14 +174,14 @@ impl Disk {
         extents.iter().filter(needs).map(|e| e.key).collect()
     }
 
-    /// Removes pages that hold only tombstones when free pages run short, and returns their numbers by
+    /// Removes pages that hold only tombstones when free pages run short, and returns their entries by
     /// segment. The segment's `floor` is raised to their newest LSN and stands in for them.
     ///
     /// An incomplete copy needs its tombstones to reject outdated resync data. Its pages are therefore
     /// removed only if new data would otherwise get no page. If the copy then accepts outdated data, the
     /// comparison at the end of the resync detects it.
-    fn fold_tombstones(&mut self) -> BTreeMap<SegmentKey, Vec<u32>> {
-        let mut folded: BTreeMap<SegmentKey, Vec<u32>> = BTreeMap::new();
+    fn fold_tombstones(&mut self) -> BTreeMap<SegmentKey, Vec<ExtentEntry>> {
+        let mut folded: BTreeMap<SegmentKey, Vec<ExtentEntry>> = BTreeMap::new();
         let spare = self.pages.total() - self.extents.total();
         if self.pages.free() >= self.extents.free() + spare / 2 {
             return folded;
@@ -196,7 +202,7 @@ impl Disk {
                 if folds {
                     left -= 1;
                     *floor = (*floor).max(e.newest);
-                    folded.entry(*key).or_default().push(e.page);
+                    folded.entry(*key).or_default().push(*e);
                 }
                 !folds
             });
@@ -205,7 +211,7 @@ impl Disk {
                 self.journal.urgent.push_back(Urgent::State { key: *key, life, hold: None });
             }
         }
-        folded.values().flatten().for_each(|page| self.cache.remove(*page));
+        folded.values().flatten().for_each(|entry| self.cache.remove(entry.page));
         folded
     }
 }

@@ -63,6 +63,10 @@ impl Disk {
     pub(crate) fn place_directly(&mut self, key: SegmentKey, record: &Record, fresh: u64) -> Option<u64> {
         let RecordBody::Write(w) = &record.body else { return None };
         let (extent, start) = (w.range.start.extent(), w.range.start.in_extent());
+        if self.retries.is_backing_full() {
+            // A direct write would block the journal, which may still be writable.
+            return None;
+        }
         if w.range.count < self.config.direct_from_blocks || start + w.range.count > EXTENT_BLOCKS {
             return None;
         }

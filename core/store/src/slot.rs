@@ -9,7 +9,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, BlockRange, EXTENT_BLOCKS, ExtentIndex, ImageBlock,
-    Lsn,
+    LOST_BLOCK, Lsn,
 };
 
 /// Shared zeros that reads return for absent blocks.
@@ -23,6 +23,8 @@ pub(crate) struct Slot {
     pub state: SlotState,
     /// LSN, disk offset and actual checksum of a read that failed verification.
     pub failed: Option<(Lsn, u64, u32)>,
+    /// True if the block must not share a disk read with the block before it.
+    pub reads_alone: bool,
 }
 
 #[derive(Debug)]
@@ -51,7 +53,7 @@ pub(crate) enum Source {
     Absent,
     Memory(Bytes),
     At(u64),
-    /// The page marks the block as present, but the extent has no location.
+    /// The block is present, but it arrived as a placeholder or its extent has no location.
     Lost,
 }
 
@@ -68,6 +70,7 @@ pub(crate) fn view(
     {
         let source = match block.map(|b| &b.content) {
             None | Some(Content::Absent) => Source::Absent,
+            _ if block.is_some_and(|b| b.is_lost()) => Source::Lost,
             Some(Content::Memory(data)) => Source::Memory(data.clone()),
             Some(Content::Journal(at)) => Source::At(*at),
         };
@@ -82,12 +85,12 @@ pub(crate) fn view(
 
 impl Slot {
     pub(crate) fn new(block: BlockIndex) -> Self {
-        Self { block, lsn: Lsn(0), crc: 0, state: SlotState::Pending, failed: None }
+        Self { block, lsn: Lsn(0), crc: 0, state: SlotState::Pending, failed: None, reads_alone: false }
     }
 
     pub(crate) fn take(&mut self, view: View) {
         // For an absent block, keep the slot's LSN if it is higher. `slots_above` sets it to the segment's
-        // `floor` if the extent has no page.
+        // `floor`.
         self.lsn = view.lsn.max(if matches!(view.source, Source::Absent) { self.lsn } else { Lsn(0) });
         self.crc = view.crc;
         self.state = match view.source {
@@ -102,8 +105,7 @@ impl Slot {
     }
 }
 
-/// Returns a slot for each block whose LSN is above `since`. Blocks of an extent without a page have the LSN
-/// `floor`.
+/// Returns a slot for each block whose LSN is above `since`. Absent blocks have at least the LSN `floor`.
 pub(crate) fn slots_above(
     segment: &Segment,
     page: Option<&Page>,
@@ -112,7 +114,10 @@ pub(crate) fn slots_above(
     floor: Lsn,
 ) -> Vec<Slot> {
     let blocks = BlockRange::new(extent.first_block(), EXTENT_BLOCKS).blocks();
-    let lsn = |b: BlockIndex| view(segment, page, None, extent, b.in_extent()).lsn.max(floor);
+    let lsn = |b: BlockIndex| match view(segment, page, None, extent, b.in_extent()) {
+        View { lsn, source: Source::Absent, .. } => lsn.max(floor),
+        View { lsn, .. } => lsn,
+    };
     blocks.filter(|b| lsn(*b) > since).map(|block| Slot { lsn: lsn(block), ..Slot::new(block) }).collect()
 }
 
@@ -152,6 +157,7 @@ pub(crate) fn image(slots: Vec<Slot>) -> Vec<ImageBlock> {
         let data = match s.state {
             SlotState::Data(data) => Some(data),
             SlotState::Piece { at, all, .. } => Some(all.slice(at..at + BLOCK_BYTES)),
+            SlotState::Bad(_) => Some(Bytes::from_static(&LOST_BLOCK)),
             _ => None,
         };
         ImageBlock { block: s.block, lsn: s.lsn, crc: s.crc, data }

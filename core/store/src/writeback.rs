@@ -118,6 +118,9 @@ pub(crate) struct Round {
     pub states: BTreeMap<SegmentKey, u64>,
     /// Pages to erase: damaged pages, and pages with only tombstones that `fold_tombstones` removed.
     pub erased: Vec<u32>,
+    /// The older slots of the tombstone pages in `erased`. They are erased one flush earlier, so that a power
+    /// cut cannot leave only the version from before the discard.
+    pub outdated_slots: Vec<(u32, bool)>,
     /// The jobs that wait for an extent of the round.
     pub waiters: BTreeMap<(SegmentKey, u32), Vec<u64>>,
     /// Disk extents of copies that were dropped during the round. They are freed only afterwards, so that
@@ -202,8 +205,7 @@ impl Disk {
         }
     }
 
-    /// Advances the writeback round after journal batch `batch` has stored a segment's state entry. The round
-    /// stops waiting for that segment, unless it needs the entry from a later batch.
+    /// Notifies the round that a segment's commit position is durable.
     pub(crate) fn round_mark_durable(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
         if let Some(round) = &mut self.round {
             round.marks.remove(&key);
@@ -438,6 +440,12 @@ impl Disk {
             self.superblock.page_limit = limit;
             self.superblock_wanted = true;
         }
+        for (page, slot) in &round.outdated_slots {
+            writes.push((
+                self.superblock.layout.page_offset(*page, *slot),
+                vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])],
+            ));
+        }
         round.wrote_data = !writes.is_empty();
         for (offset, data) in writes {
             let kind = DiskOrderKind::Write { offset, data, durable: false };
@@ -531,7 +539,12 @@ impl Disk {
                 b.lsn == lsn && (heal || !b.heal)
             })
         });
-        let Some(number) = e.page_number else { return };
+        let Some(number) = e.page_number else {
+            // No page was spare for these tombstones. The next state entry stores the floor before it trims
+            // their records.
+            s.floor = s.floor.max(page.newest());
+            return;
+        };
         let is_pending = s.claims(extent.0);
         let entry = ExtentEntry {
             page: number,

@@ -23,7 +23,6 @@ fn a_flipped_bit_is_found_told_and_healed() {
     rig.disk.flip_bit(at + 77, 2);
     let bad = StoreOutcome::BadBlocks { blocks: vec![BlockIndex(3)] };
     assert_eq!(rig.run(key(0), read(0, 8)), bad);
-    assert_eq!(rig.run(key(0), StoreOrder::ReadImage { extent: ExtentIndex(0), since: Lsn(0) }), bad);
     let StoreOutcome::Digest { blocks, .. } = rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) })
     else {
         panic!("no digest")
@@ -462,4 +461,21 @@ fn a_superblock_that_is_lost_costs_nothing() {
             );
         }
     }
+}
+
+#[test]
+fn a_bad_sector_is_one_damaged_block_also_on_a_copy_made_from_it() {
+    let (mut source, mut copy) = (rig(), rig());
+    put(&mut source, write(1, 1, 0, 8));
+    source.idle();
+    source.disk.faults.reads.insert(place(&source, 3) / BLOCK_BYTES as u64);
+    let image = source.run(key(0), StoreOrder::ReadImage { extent: ExtentIndex(0), since: Lsn(0) });
+    let StoreOutcome::Image { blocks, .. } = image else { panic!("{image:?}") };
+    let install = copy.order(key(0), StoreOrder::InstallImage { blocks });
+    let bad = StoreOutcome::BadBlocks { blocks: vec![BlockIndex(3)] };
+    assert_eq!(copy.run(key(0), read(0, 8)), bad, "before writeback");
+    assert_eq!(copy.outcomes[&install], StoreOutcome::Installed);
+    copy.restart(Cut::LoseAll);
+    assert_eq!(copy.run(key(0), read(0, 8)), bad);
+    assert_eq!(joined(copy.run(key(0), read(4, 4))), content(4, 4, 1));
 }

@@ -79,7 +79,7 @@ pub enum StoreOrder {
     /// Outcome: `Changed`.
     Changed { since: Lsn },
     /// Reads and verifies an image of `extent`: its committed blocks whose LSN is above `since`. Outcome:
-    /// `Image` or `BadBlocks`.
+    /// `Image`, in which damaged blocks are placeholders ([`ImageBlock::is_lost`]).
     ReadImage { extent: ExtentIndex, since: Lsn },
     /// Writes blocks that a resync has copied from the owner. Skips each block that is not newer than the
     /// stored version. Outcome: `Installed`, once the blocks are durable.
@@ -133,7 +133,11 @@ pub enum StoreOutcome {
     /// Consecutive records. Empty if the first requested record has been trimmed.
     Log { records: Vec<Record> },
     /// The changed extents, in ascending order.
-    Changed { extents: Vec<ExtentIndex> },
+    Changed {
+        extents: Vec<ExtentIndex>,
+        /// Further extents in which blocks may have been discarded. The store no longer knows which.
+        maybe_discarded: Vec<ExtentIndex>,
+    },
     Image {
         /// The committed LSN at which the image was taken.
         at: Lsn,
@@ -197,6 +201,24 @@ pub struct ImageBlock {
     pub crc: u32,
     /// Content of the block. `None` is a tombstone for an absent block.
     pub data: Option<Bytes>,
+}
+
+/// The content that stands in for a damaged block in an image. It is stored with the checksum of the original
+/// content, so reads fail on the new copy as they do on the old one.
+pub static LOST_BLOCK: [u8; crate::BLOCK_BYTES] = {
+    let (text, mut block, mut at) = (b"holdfast: lost block\n", [0; crate::BLOCK_BYTES], 0);
+    while at < block.len() {
+        block[at] = text[at % text.len()];
+        at += 1;
+    }
+    block
+};
+
+impl ImageBlock {
+    /// Returns true if the content is the placeholder [`LOST_BLOCK`], which need not match `crc`.
+    pub fn is_lost(&self) -> bool {
+        self.data.as_deref() == Some(&LOST_BLOCK)
+    }
 }
 
 /// The version and checksum of a block on one copy.
@@ -326,4 +348,11 @@ pub enum DiskFault {
     /// A read or write reached past the end of the device.
     #[error("the device is shorter than its superblock says")]
     Short,
+}
+
+impl DiskFault {
+    /// Returns true for ENOSPC and EDQUOT: the file system or thin pool under the disk is full.
+    pub fn is_no_space(self) -> bool {
+        matches!(self, DiskFault::Io(28 | 122))
+    }
 }

@@ -19,10 +19,11 @@ pub fn seeds(all: Range<u64>) -> Range<u64> {
     if runs_all_seeds() { all } else { all.start..all.end.min(all.start + few) }
 }
 
-/// Asserts that the tested situation occurred at least `least` times. Applies only when all seeds run,
-/// because a few seeds are not representative.
+/// Asserts that the tested situation occurred at least `least` times. With only a few seeds,
+/// it must occur at least once, so that a fault injection that stops working is noticed.
 pub fn assert_happened(what: &str, count: u64, least: u64) {
-    assert!(count >= least || !runs_all_seeds(), "{what}: {count} times, and not {least}");
+    let least = if runs_all_seeds() { least } else { 1 };
+    assert!(count >= least, "{what}: {count} times, and not {least}");
 }
 
 /// Runs one seed. Panics with the trace on failure.

@@ -58,7 +58,11 @@ impl Engine {
                 let expect = DiskExpected { cluster: self.map.cluster, node: self.config.node, disk };
                 Store::open(now, size, expect, boot_nonce, config, &mut orders)
             }
-            DiskOpen::Format(identity) => Store::format(now, size, identity, config, &mut orders),
+            DiskOpen::Format(identity) => {
+                // An owner would take the empty store for its copy, and resync other copies from it.
+                self.owned_on(disk).into_iter().for_each(|segment| self.lose_owner(segment, out));
+                Store::format(now, size, identity, config, &mut orders)
+            }
         };
         self.copies.end_replicas(.., |(_, d)| *d == disk);
         self.disks.slots.insert(disk, Slot { store, phase: DiskPhase::Opening });
@@ -130,10 +134,18 @@ impl Engine {
     /// Notifies the owners whose local copy is on `disk` that the disk hangs (`silent`) or has recovered.
     /// Owners on a hung disk request a takeover.
     fn disk_silent(&mut self, now: Time, disk: DiskId, silent: bool, out: &mut Outputs) {
-        let owned = self.copies.owners.iter().filter(|(_, owned)| owned.disk == disk);
-        for segment in owned.map(|(segment, _)| *segment).collect::<Vec<_>>() {
+        for segment in self.owned_on(disk) {
             self.with_owner(now, segment, out, |owner, _| owner.disk_silent(silent));
         }
+    }
+
+    fn owned_on(&self, disk: DiskId) -> Vec<SegmentKey> {
+        self.copies
+            .owners
+            .iter()
+            .filter(|(_, owned)| owned.disk == disk)
+            .map(|(segment, _)| *segment)
+            .collect()
     }
 
     /// Starts the next batch of every store that was called since the last pump.

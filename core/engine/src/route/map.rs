@@ -156,7 +156,8 @@ impl Engine {
         };
         let mut orders = Vec::new();
         let config = self.config.owner.clone();
-        let owner = Owner::new(now, self.config.node, info, &self.links, config, &mut orders);
+        let mut owner = Owner::new(now, self.config.node, info, &self.links, config, &mut orders);
+        owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
         let (disk, epoch) = (own.disk, grant.epoch);
         let owned = OwnedSegment {
             owner,
@@ -170,7 +171,7 @@ impl Engine {
         self.with_owner(now, info.key, out, |_, o| o.extend(orders));
     }
 
-    fn lose_owner(&mut self, segment: SegmentKey, out: &mut Outputs) {
+    pub(super) fn lose_owner(&mut self, segment: SegmentKey, out: &mut Outputs) {
         if let Some(owned) = self.copies.end_owner(segment) {
             out.extend(owned.checks.into_iter().map(|number| Output::Checked { number, report: None }));
             out.extend(owned.fences.into_iter().map(|number| Output::SessionFenced { number, done: false }));

@@ -139,7 +139,6 @@ impl Owner {
             self.equalised(now, out);
         }
         let Some(c) = self.copies.get_mut(&copy) else { return };
-        c.index = Some(state.index.clone());
         c.lost = c.counts && state.incomplete_since.is_some();
         if let Phase::Sealing = self.phase {
             c.note_reply(now, true, step);
@@ -175,12 +174,13 @@ impl Owner {
         ends.get(self.base_seal_quorum() - 1).copied()
     }
 
-    /// Chooses the log to adopt (activation step 3). Only complete copies of the last activated in-sync set
-    /// qualify, because an incomplete copy may lack data from before the start of its log.
+    /// Chooses the log to adopt (activation step 3). All copies of the last activated in-sync set qualify.
+    /// A copy among them that has lost an extent page still has every record that it acknowledged.
     fn try_adopt(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let seals = &self.activation.seals;
-        let complete = |r: &&ReplicaRef| seals.get(r).is_some_and(|s| s.incomplete_since.is_none());
-        let mut counted: Vec<ReplicaRef> = self.base.set.iter().filter(complete).copied().collect();
+
+        let mut counted: Vec<ReplicaRef> =
+            self.base.set.iter().filter(|r| seals.contains_key(r)).copied().collect();
         let heard = |r: &ReplicaRef| !self.activation.failed_sources.contains(r);
         if counted.iter().filter(|r| heard(r)).count() >= self.base_seal_quorum() {
             counted.retain(heard);

@@ -7,6 +7,7 @@
 //! The check pauses after each non-empty extent. While this node has active clients, the pause is a multiple
 //! of the time that the extent took. The caller can also set a minimum pause, which scrubs use.
 
+use super::repair::FoundBy;
 use super::{Owner, OwnerOutput, requests::is_recent};
 use crate::message::Body;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -93,6 +94,8 @@ pub(crate) struct Check {
     /// Blocks of this extent that remain to be compared. `None` means all.
     wanted: Option<BTreeSet<BlockIndex>>,
     rounds: u32,
+    /// For the differing blocks of this extent, a commit LSN at which some copy did not hold the block.
+    absent_at: BTreeMap<BlockIndex, Lsn>,
     /// Start time of this extent's first round.
     began: Time,
     until: Time,
@@ -107,6 +110,20 @@ pub(crate) struct Check {
 }
 
 impl Check {
+    /// Returns true if a copy may lack the block because of a discard that others had not applied when they took
+    /// their digests. The digest need not show this, because a store can forget a tombstone's LSN.
+    fn may_be_discarded(&mut self, copies: &[(ReplicaRef, BlockDigest)], settled: Lsn) -> bool {
+        let with = |absent| copies.iter().filter(move |(_, d)| (d.content == BlockContent::Absent) == absent);
+        let absent_at = with(true).map(|(copy, _)| self.replies[copy].0).min();
+        let (Some(absent_at), Some((_, held))) = (absent_at, with(false).next()) else { return false };
+        // Keep the LSN of an earlier round, so that the other copies can reach it under constant writes.
+        let at = self.absent_at.entry(held.block).or_insert(absent_at);
+        if *at < held.lsn {
+            *at = absent_at;
+        }
+        *at > settled
+    }
+
     /// Excludes a copy from the rest of the check.
     fn leave_out(&mut self, copy: ReplicaRef) {
         self.asked.retain(|_, asked| *asked != copy);
@@ -134,6 +151,7 @@ impl Owner {
             replies: BTreeMap::new(),
             wanted: None,
             rounds: 0,
+            absent_at: BTreeMap::new(),
             began: now,
             until: now,
             resend_at: now,
@@ -213,7 +231,7 @@ impl Owner {
             let absent = BlockDigest { block, lsn: Lsn(0), content: BlockContent::Absent };
             let copies: Vec<(ReplicaRef, BlockDigest)> =
                 tables.iter().map(|(r, t)| (*r, t.get(&block).copied().unwrap_or(absent))).collect();
-            if copies.iter().any(|(_, d)| d.lsn > settled) {
+            if copies.iter().any(|(_, d)| d.lsn > settled) || check.may_be_discarded(&copies, settled) {
                 moving.insert(block);
                 continue;
             }
@@ -243,7 +261,7 @@ impl Owner {
         }
         check.repairing = bad.len();
         for (copy, block) in bad {
-            self.repair(now, copy, alloc::vec![block], None, out);
+            self.repair(now, copy, alloc::vec![block], FoundBy::Check, out);
         }
         self.next_extent(now, out);
     }
@@ -255,6 +273,7 @@ impl Owner {
             return;
         }
         check.rounds = 0;
+        check.absent_at.clear();
         check.extent = ExtentIndex(check.extent.0 + 1);
         let done = check.extent.0;
         if done == SEGMENT_EXTENTS || check.copies.is_empty() {

@@ -2,7 +2,6 @@
 
 use super::log::size;
 use super::streams::APPEND_RECORDS;
-use crate::index::LogIndex;
 use alloc::collections::VecDeque;
 use holdfast_types::{Duration, Lsn, Record, ReplicaRef, StoreRefusal, Time};
 
@@ -25,8 +24,6 @@ pub(crate) struct Copy {
     /// The commit LSN that the copy has passed to its store.
     pub(crate) committed: Lsn,
     pub(crate) sent_commit: Lsn,
-    /// The log index from the copy's last seal reply.
-    pub(crate) index: Option<LogIndex>,
     /// True while older records for this copy are being read from the local store.
     pub(crate) loading: bool,
     /// Start of the current wait for an acknowledgement. Any progress restarts it.
@@ -89,7 +86,6 @@ impl Copy {
             matched: Lsn(0),
             committed: Lsn(0),
             sent_commit: Lsn(0),
-            index: None,
             loading: false,
             waiting_since: None,
             down_since: (!up).then_some(now),

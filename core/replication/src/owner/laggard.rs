@@ -2,7 +2,7 @@
 //!
 //! A copy is dropped if it is down or stuck for too long, or if it cannot catch up from the log. To drop it,
 //! the owner proposes a grant with a smaller set. The old set stays authoritative until that grant is
-//! activated (replication.md §1). The remaining copies must therefore form a seal quorum of the old set.
+//! activated (replication.md §1). A seal quorum of the old set must therefore still respond.
 
 use super::{Owner, OwnerOutput};
 use crate::config::OwnerConfig;
@@ -239,8 +239,14 @@ impl Owner {
         }
         let stay: Vec<ReplicaRef> =
             self.set.iter().filter(|r| !leave.iter().any(|(l, _)| l == *r)).copied().collect();
-        if stay.len() < seal_quorum(self.set.len()) {
-            // The remaining copies would not form a seal quorum, so the new epoch could not serve. Check
+        // A copy that leaves only because it needs a resync can still be sealed.
+        let seals = |(copy, why): &&(ReplicaRef, DropReason)| {
+            matches!(why, DropReason::Incomplete | DropReason::TooFarBehind)
+                && self.links.contains(&copy.node)
+        };
+        if self.own_is_lost() || stay.len() + leave.iter().filter(seals).count() < seal_quorum(self.set.len())
+        {
+            // The drop could remove the last complete copy, or the new epoch would lack a seal quorum. Check
             // again later.
             self.proposals.next_drop_check = Some(now + DROP_RECHECK_INTERVAL);
             return;

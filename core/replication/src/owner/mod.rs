@@ -23,7 +23,6 @@ mod activation;
 mod check;
 mod commit;
 mod copy;
-mod digests;
 mod laggard;
 mod lease;
 mod log;
@@ -430,6 +429,10 @@ impl Owner {
     }
     fn base_seal_quorum(&self) -> usize {
         seal_quorum(self.base.set.len().max(1))
+    }
+    /// Returns true if the local copy has lost data, so that no other copy may be judged by it.
+    fn own_is_lost(&self) -> bool {
+        self.copies.get(&self.own).is_some_and(|own| own.lost)
     }
     fn active(&self) -> bool {
         matches!(self.phase, Phase::Active)

@@ -5,6 +5,7 @@
 //! from a write quorum of copies, or their replies to a probe sent after the read arrived. Any number of
 //! reads may be in flight.
 
+use super::repair::FoundBy;
 use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput, StoreUse};
 use crate::config::ReadCheck;
@@ -195,7 +196,7 @@ impl Owner {
             }
             StoreOutcome::BadBlocks { blocks } if read.repairs < MAX_REPAIRS => {
                 read.repairs += 1;
-                self.repair(now, self.own, blocks, Some(read), out);
+                self.repair(now, self.own, blocks, FoundBy::Read(read), out);
             }
             StoreOutcome::Refused(StoreRefusal::Failed | StoreRefusal::Incomplete) if self.set.len() > 1 => {
                 // Mark the local copy as lost and keep the read pending instead of failing it. `stuck.rs`

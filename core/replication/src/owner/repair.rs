@@ -38,10 +38,18 @@ struct Repair {
     until: Time,
 }
 
+/// The operation that found the damage and waits for the repair.
+#[derive(Debug)]
+pub(super) enum FoundBy {
+    Read(BlockRead),
+    Check,
+    Resync,
+}
+
 /// Blocks that were found damaged together.
 #[derive(Debug)]
 struct Group {
-    read: Option<BlockRead>,
+    found_by: FoundBy,
     left: usize,
     failed: bool,
 }
@@ -57,28 +65,34 @@ pub(crate) struct Repairs {
 impl Repairs {
     /// Iterates over the reads that wait for a repair.
     pub(crate) fn reads(&self) -> impl Iterator<Item = &BlockRead> {
-        self.groups.values().filter_map(|group| group.read.as_ref())
+        self.groups.values().filter_map(|group| match &group.found_by {
+            FoundBy::Read(read) => Some(read),
+            FoundBy::Check | FoundBy::Resync => None,
+        })
+    }
+    pub(super) fn any_for_resync(&self) -> bool {
+        self.groups.values().any(|group| matches!(group.found_by, FoundBy::Resync))
     }
 
     /// Drops the waiting reads when the owner ends, so that they are not retried after their repair.
     pub(crate) fn forget_reads(&mut self) {
-        self.groups.values_mut().for_each(|group| group.read = None);
+        self.groups.clear();
     }
 }
 
 impl Owner {
-    /// Repairs `blocks` on the copy `bad`, and then resumes the `read` that found the damage.
+    /// Repairs `blocks` on the copy `bad`, and then resumes the operation that found the damage.
     pub(super) fn repair(
         &mut self,
         now: Time,
         bad: ReplicaRef,
         blocks: Vec<BlockIndex>,
-        read: Option<BlockRead>,
+        found_by: FoundBy,
         out: &mut Vec<OwnerOutput>,
     ) {
         let group = self.repairs.next_group;
         self.repairs.next_group += 1;
-        self.repairs.groups.insert(group, Group { read, left: blocks.len(), failed: false });
+        self.repairs.groups.insert(group, Group { found_by, left: blocks.len(), failed: false });
         for block in blocks {
             self.event(ReplicationEvent::BadBlock { replica: bad, block }, out);
             let (min, without) = (self.commit, BTreeSet::from([bad]));
@@ -187,10 +201,12 @@ impl Owner {
             return;
         }
         let Some(entry) = self.repairs.groups.remove(&group) else { return };
-        match entry.read {
-            Some(read) if entry.failed => self.read_failed(now, read, out),
-            Some(read) => self.read_again(now, read, out),
-            None => self.check_repaired(now, out),
+        match entry.found_by {
+            FoundBy::Read(read) if entry.failed => self.read_failed(now, read, out),
+            FoundBy::Read(read) => self.read_again(now, read, out),
+            FoundBy::Check => self.check_repaired(now, out),
+            // A resync polls `any_for_resync`.
+            FoundBy::Resync => {}
         }
     }
 

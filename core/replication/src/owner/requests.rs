@@ -36,7 +36,10 @@ fn take_up_to<T>(waiting: &mut BTreeMap<Lsn, Vec<T>>, lsn: Lsn) -> Vec<T> {
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     queue: VecDeque<QueuedRequest>,
-    /// Writes that wait for a space reservation. Other requests may overtake them.
+    /// Reads that wait for the activation or for a fence. They never wait for the writes in `queue`.
+    reads: BTreeMap<RequestId, QueuedRequest>,
+    /// Writes that wait for a space reservation, and later writes that overlap them. Other requests may
+    /// overtake them.
     awaiting_space: VecDeque<QueuedRequest>,
     /// IDs of all requests in `queue` and `awaiting_space`.
     queued: BTreeSet<RequestId>,
@@ -55,7 +58,10 @@ pub(crate) struct Requests {
 
 impl Requests {
     pub(crate) fn len(&self) -> usize {
-        self.queue.len() + self.awaiting_space.len() + self.pending.values().map(Vec::len).sum::<usize>()
+        self.queue.len()
+            + self.reads.len()
+            + self.awaiting_space.len()
+            + self.pending.values().map(Vec::len).sum::<usize>()
     }
     pub(crate) fn attach(&mut self, lsn: Lsn, to: NodeId, id: RequestId) {
         let waiting = self.pending.entry(lsn).or_default();
@@ -82,10 +88,15 @@ impl Requests {
     fn set_aside(&mut self) {
         self.awaiting_space.extend(self.queue.pop_front());
     }
-    /// Moves the writes for which `has_room` is true back to the front of the queue.
-    pub(crate) fn readmit(&mut self, has_room: impl Fn(&QueuedRequest) -> bool) {
-        let (back, aside) = core::mem::take(&mut self.awaiting_space).into_iter().partition(has_room);
-        self.awaiting_space = aside;
+    /// Returns true if the first queued write overlaps an earlier write that waits for space.
+    fn front_would_overtake(&self) -> bool {
+        let Some((offset, len)) = self.front().map(|w| w.request.op.span()) else { return false };
+        let mut earlier = self.awaiting_space.iter().map(|w| w.request.op.span());
+        earlier.any(|(at, bytes)| at < offset + len && offset < at + bytes)
+    }
+    /// Moves the writes in `awaiting_space` back to the front of the queue.
+    pub(crate) fn readmit(&mut self) {
+        let back = core::mem::take(&mut self.awaiting_space);
         let later = core::mem::replace(&mut self.queue, back);
         self.queue.extend(later);
     }
@@ -135,7 +146,7 @@ impl Requests {
     fn queued_mut(&mut self, id: RequestId) -> Option<&mut QueuedRequest> {
         // Check the set first, so that only retries pay for the linear search.
         if !self.queued.contains(&id) {
-            return None;
+            return self.reads.get_mut(&id);
         }
         self.queue.iter_mut().chain(&mut self.awaiting_space).find(|w| w.request.id == id)
     }
@@ -206,38 +217,49 @@ impl Owner {
         if request.op.is_read() && self.is_being_read(id) {
             return;
         }
-        let full = self.requests.queued.len() >= self.config.queued_requests
-            || self.requests.bytes + request.op.data_bytes() > self.config.queued_bytes
-            || request.op.is_read() && self.reads.waiting() >= self.config.queued_requests;
+        let full = match request.op.is_read() {
+            true => self.requests.reads.len() + self.reads.waiting() >= self.config.queued_requests,
+            false => {
+                self.requests.queued.len() >= self.config.queued_requests
+                    || self.requests.bytes + request.op.data_bytes() > self.config.queued_bytes
+            }
+        };
         if full {
             return self.reply(from, id, SegmentResult::Busy, out);
         }
         self.dedup.raise_low(id.gateway, request.low);
         self.requests.forget_failed(id.gateway, request.low);
         let waiting = QueuedRequest { to: from, request, since: now };
-        let admitted =
-            |owner: &mut Self| owner.admit(now, waiting.request.generation, true) == Admission::Now;
-        if waiting.request.op.is_read() && self.active() && admitted(self) {
-            return self.read_request(now, waiting, out);
+        if waiting.request.op.is_read() {
+            return self.take_read(now, waiting, out);
         }
         self.requests.since.get_or_insert(now);
         self.requests.push(waiting);
         self.advance(now, out);
     }
 
-    /// Processes queued requests in order until the queue is empty or blocked.
+    /// Starts, rejects or queues a read.
+    fn take_read(&mut self, now: Time, read: QueuedRequest, out: &mut Vec<OwnerOutput>) {
+        let admission =
+            if self.active() { self.admit(now, read.request.generation, true) } else { Admission::Later };
+        match admission {
+            Admission::Now => self.read_request(now, read, out),
+            Admission::Superseded(by) => {
+                self.reply(read.to, read.request.id, SegmentResult::Superseded { by }, out)
+            }
+            Admission::Later => {
+                self.requests.since.get_or_insert(now);
+                self.requests.reads.insert(read.request.id, read);
+            }
+        }
+    }
+
+    /// Processes queued writes in order until the queue is empty or blocked, and then the queued reads.
     pub(super) fn advance(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         while self.active() && self.requests.merge.is_none() {
             self.readmit();
             let Some(front) = self.requests.front() else { break };
             let (id, session, to) = (front.request.id, front.request.session, front.to);
-            if front.request.op.is_read() {
-                let Some(is_admitted) = self.admit_front(now, out) else { break };
-                if is_admitted && let Some(waiting) = self.requests.pop() {
-                    self.read_request(now, waiting, out);
-                }
-                continue;
-            }
             if let Some(lsn) = self.dedup.done(id) {
                 self.requests.pop();
                 if lsn <= self.commit {
@@ -275,12 +297,17 @@ impl Owner {
             if !is_admitted {
                 continue;
             }
-            if !self.ensure_space(now, needed, out) {
+            if !self.ensure_space(now, needed, out) || self.requests.front_would_overtake() {
                 self.requests.set_aside();
                 continue;
             }
             if !self.append_front(now, out) {
                 break;
+            }
+        }
+        if self.active() {
+            for read in core::mem::take(&mut self.requests.reads).into_values() {
+                self.take_read(now, read, out);
             }
         }
         if self.requests.len() == 0 {
@@ -293,7 +320,7 @@ impl Owner {
     /// is committed.
     fn admit_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> Option<bool> {
         let request = &self.requests.front()?.request;
-        match self.admit(now, request.generation, request.op.is_read()) {
+        match self.admit(now, request.generation, false) {
             Admission::Now => Some(true),
             Admission::Later => None,
             Admission::Superseded(by) => {
@@ -326,7 +353,7 @@ impl Owner {
     /// leave no record and are ignored.
     pub fn unfenced(&self, dead: impl Fn(GatewayId) -> bool) -> BTreeSet<GatewayId> {
         let queued = self.requests.queue.iter().chain(&self.requests.awaiting_space);
-        let waiting = queued.filter(|w| !w.request.op.is_read()).map(|w| w.request.id.gateway);
+        let waiting = queued.map(|w| w.request.id.gateway);
         let known = waiting.chain(self.dedup.gateways());
         known.filter(|g| dead(*g) && self.dedup.fenced(*g, None).is_none()).collect()
     }
@@ -377,6 +404,7 @@ impl Owner {
         }
         waiting.extend(self.requests.take_awaiting_space(|_| true).iter().map(|w| (w.to, w.request.id)));
         waiting.extend(self.requests.take_committed(Lsn(u64::MAX - 1)));
+        waiting.extend(core::mem::take(&mut self.requests.reads).into_iter().map(|(id, w)| (w.to, id)));
         waiting.extend(self.pending_reads());
         self.reads.forget();
         self.repairs.forget_reads();

@@ -3,7 +3,7 @@
 //! A copy must store records in order, so a record that does not fit would block even a later discard that
 //! frees space. The owner therefore logs only records that will fit. It reserves space on the copies of the
 //! in-sync set S before the first write to an extent, and again after a discard there. The write is set aside
-//! in the meantime, and other requests overtake it.
+//! in the meantime, and requests that do not overlap it overtake it.
 //!
 //! ```text
 //! (none) ──write──> requested ──w(S) reserved, none of S full──> Reserved ──logged──> Used ──discard──> (none)
@@ -254,6 +254,7 @@ impl Owner {
     /// Fails the writes that wait for space in this extent. These writes are not in any log.
     fn fail_reservation(&mut self, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         self.reservations.pending.remove(&extent);
+        self.reservations.decided = true;
         let waits = |w: &QueuedRequest| needed_extents(&w.request.op).any(|e| e == extent);
         for waiting in self.requests.take_awaiting_space(waits) {
             self.requests.note_failed(waiting.request.id, BlockError::NoSpace);
@@ -262,11 +263,10 @@ impl Owner {
         }
     }
 
-    /// Requeues, in arrival order, the writes that no longer have a pending reservation.
+    /// Requeues the writes that were set aside, in arrival order, after a reservation was resolved.
     pub(super) fn readmit(&mut self) {
-        let Self { reservations: rooms, requests, .. } = self;
-        if core::mem::take(&mut rooms.decided) {
-            requests.readmit(|w| !needed_extents(&w.request.op).any(|e| rooms.pending.contains_key(&e)));
+        if core::mem::take(&mut self.reservations.decided) {
+            self.requests.readmit();
         }
     }
 

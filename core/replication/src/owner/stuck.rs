@@ -102,7 +102,7 @@ impl Owner {
     /// Returns the other reachable nodes whose in-sync copies hold all committed records.
     pub fn caught_up_nodes(&self) -> Vec<NodeId> {
         let follows = |r: &&ReplicaRef| {
-            **r != self.own && self.copies.get(r).is_some_and(|c| c.up && c.matched >= self.commit)
+            **r != self.own && self.copies.get(r).is_some_and(|c| c.up && !c.lost && c.matched >= self.commit)
         };
         self.set.iter().filter(follows).map(|r| r.node).collect()
     }

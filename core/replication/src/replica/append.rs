@@ -114,6 +114,10 @@ impl Replica {
         let Some(first) = new.first() else {
             self.persist_promise(peer, out);
             self.ack_append(peer, matched, commit, now, out);
+            if self.current(peer) && self.owner_commit.min(self.matched) > self.committed {
+                // Reads wait for the commit, so do not let it queue behind records that the disk cannot store.
+                self.acknowledge(peer, out);
+            }
             return;
         };
         let keep = Lsn(first.position.lsn.0 - 1);
@@ -211,6 +215,20 @@ impl Replica {
         self.log_order(peer, LogOrderKind::Complete, StoreOrder::Complete { dedup: repeats }, out);
     }
 
+    /// Marks a copy that lost an extent page as complete. The blocks of that extent then read as zeros, so only an
+    /// operator may decide this, when no complete copy is left.
+    pub fn accept_loss(&mut self, out: &mut Vec<ReplicaOutput>) {
+        if core::mem::take(&mut self.lost) {
+            let peer = Peer { node: self.me.node, epoch: self.durable_promise };
+            self.log_order(
+                peer,
+                LogOrderKind::Complete,
+                StoreOrder::Complete { dedup: DedupState::default() },
+                out,
+            );
+        }
+    }
+
     pub(super) fn log_done(
         &mut self,
         now: Time,
@@ -306,7 +324,13 @@ impl Replica {
                 Ack::Append { .. } | Ack::Seal { .. } | Ack::Learn { .. } | Ack::Finish { .. } => {}
             }
         }
-        let Some(peer) = appended else { return };
+        if let Some(peer) = appended {
+            self.acknowledge(peer, out);
+        }
+    }
+
+    /// Passes the owner's commit LSN to the store, and reports this copy's progress.
+    fn acknowledge(&mut self, peer: Peer, out: &mut Vec<ReplicaOutput>) {
         // Commit no further than `matched`. Later records have not been compared with this owner's log and
         // may differ from it (replication.md H8).
         let commit = self.owner_commit.min(self.matched);

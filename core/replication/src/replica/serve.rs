@@ -5,12 +5,8 @@
 use super::{Peer, Replica, ReplicaOutput};
 use crate::message::Body;
 use alloc::vec::Vec;
-use bytes::Bytes;
 use holdfast_checksum::crc32c;
-use holdfast_types::{
-    BlockContent, BlockDigest, BlockIndex, BlockRange, ImageBlock, Lsn, StoreOrder, StoreOutcome,
-    StoreRefusal, Time,
-};
+use holdfast_types::{BlockIndex, ImageBlock, Lsn, StoreOrder, StoreOutcome, StoreRefusal, Time};
 
 /// Maximum number of owner requests that wait for the store as a `Service`. Further requests are dropped, and
 /// the owner retries them.
@@ -19,38 +15,13 @@ const MAX_SERVICES: usize = 256;
 /// An owner request that waits for a store operation.
 #[derive(Debug)]
 pub(crate) enum Service {
-    Fetch {
-        peer: Peer,
-        number: u64,
-    },
-    Read {
-        peer: Peer,
-        number: u64,
-        block: BlockIndex,
-    },
-    /// The block's content has been read, and its LSN is being looked up.
-    ReadVersion {
-        peer: Peer,
-        number: u64,
-        block: BlockIndex,
-        data: Bytes,
-    },
-    Heal {
-        peer: Peer,
-        number: u64,
-    },
-    Image {
-        peer: Peer,
-        number: u64,
-    },
-    Digest {
-        peer: Peer,
-        number: u64,
-    },
-    ReserveSpace {
-        peer: Peer,
-        number: u64,
-    },
+    Fetch { peer: Peer, number: u64 },
+    Read { peer: Peer, number: u64, block: BlockIndex },
+
+    Heal { peer: Peer, number: u64 },
+    Image { peer: Peer, number: u64 },
+    Digest { peer: Peer, number: u64 },
+    ReserveSpace { peer: Peer, number: u64 },
 }
 
 impl Service {
@@ -58,7 +29,6 @@ impl Service {
         match self {
             Service::Fetch { peer, .. }
             | Service::Read { peer, .. }
-            | Service::ReadVersion { peer, .. }
             | Service::Heal { peer, .. }
             | Service::Image { peer, .. }
             | Service::Digest { peer, .. }
@@ -90,17 +60,18 @@ impl Replica {
                 if self.committed < min_lsn || self.incomplete_since.is_some() {
                     return self.send(peer, Body::ReadReply { number, block: None }, out);
                 }
-                let order = StoreOrder::Read { range: BlockRange::new(block, 1) };
+                // An image has the content and the LSN of the same instant, even if the block keeps changing.
+                let order = StoreOrder::ReadImage { extent: block.extent(), since: Lsn(0) };
                 (Service::Read { peer, number, block }, order)
             }
             Body::Heal { number, block } => {
-                if block.data.as_ref().is_some_and(|d| crc32c(d) != block.crc) {
+                if !is_intact(&block) {
                     return self.send(peer, Body::HealReply { number, replaced: false }, out);
                 }
                 (Service::Heal { peer, number }, StoreOrder::Heal { block })
             }
             Body::Image { number, blocks } => {
-                let intact = blocks.iter().all(|b| b.data.as_ref().is_none_or(|d| crc32c(d) == b.crc));
+                let intact = blocks.iter().all(|b| b.is_lost() || is_intact(b));
                 if self.incomplete_since.is_none() || !intact {
                     return self.send(peer, Body::ImageReply { number, installed: false }, out);
                 }
@@ -129,29 +100,12 @@ impl Replica {
                 Body::FetchReply { number, records }
             }
             (Service::Fetch { number, .. }, _) => Body::FetchReply { number, records: Vec::new() },
-            (Service::Read { number, block, .. }, StoreOutcome::Read { data }) => {
-                let data: Bytes = match <[Bytes; 1]>::try_from(data) {
-                    Ok([one]) => one,
-                    Err(many) => Bytes::from(many.concat()),
-                };
-                let order = self.submit(StoreOrder::Digest { extent: block.extent() }, out);
-                self.services.insert(order, Service::ReadVersion { peer, number, block, data });
-                return;
+            (Service::Read { number, block, .. }, StoreOutcome::Image { blocks, .. }) => {
+                let unwritten = ImageBlock { block, lsn: Lsn(0), crc: 0, data: None };
+                let found = blocks.into_iter().find(|b| b.block == block).unwrap_or(unwritten);
+                Body::ReadReply { number, block: Some(found).filter(is_intact) }
             }
             (Service::Read { number, .. }, _) => Body::ReadReply { number, block: None },
-            (Service::ReadVersion { number, block, data, .. }, StoreOutcome::Digest { blocks, .. }) => {
-                match versioned(block, data, &blocks) {
-                    Version::Found(found) => Body::ReadReply { number, block: Some(found) },
-                    Version::Damaged => Body::ReadReply { number, block: None },
-                    Version::Overwritten => {
-                        let again = StoreOrder::Read { range: BlockRange::new(block, 1) };
-                        let order = self.submit(again, out);
-                        self.services.insert(order, Service::Read { peer, number, block });
-                        return;
-                    }
-                }
-            }
-            (Service::ReadVersion { number, .. }, _) => Body::ReadReply { number, block: None },
             (Service::Heal { number, .. }, outcome) => {
                 Body::HealReply { number, replaced: outcome == StoreOutcome::Healed { replaced: true } }
             }
@@ -180,25 +134,6 @@ impl Replica {
     }
 }
 
-/// The result of looking up the version of a block that was read.
-enum Version {
-    Found(ImageBlock),
-    Damaged,
-    /// The block was overwritten between the read and the version lookup.
-    Overwritten,
-}
-
-/// Pairs a block's data with its LSN, if the data matches the digest. A block that is missing from the digest
-/// was never written.
-fn versioned(block: BlockIndex, data: Bytes, digest: &[BlockDigest]) -> Version {
-    let found = digest.iter().find(|d| d.block == block);
-    let (lsn, content) = found.map_or((Lsn(0), BlockContent::Absent), |d| (d.lsn, d.content));
-    match content {
-        BlockContent::Good(crc) if crc == crc32c(&data) => {
-            Version::Found(ImageBlock { block, lsn, crc, data: Some(data) })
-        }
-        BlockContent::Absent => Version::Found(ImageBlock { block, lsn, crc: 0, data: None }),
-        BlockContent::Good(_) => Version::Overwritten,
-        BlockContent::Bad(_) => Version::Damaged,
-    }
+fn is_intact(block: &ImageBlock) -> bool {
+    block.data.as_ref().is_none_or(|data| crc32c(data) == block.crc)
 }

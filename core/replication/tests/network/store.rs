@@ -163,7 +163,9 @@ impl Store {
                 let records = next.map_or(Vec::new(), |i| self.log[i..].iter().take(4).cloned().collect());
                 StoreOutcome::Log { records }
             }
-            StoreOrder::Changed { since } => StoreOutcome::Changed { extents: self.changed(since) },
+            StoreOrder::Changed { since } => {
+                StoreOutcome::Changed { extents: self.changed(since), maybe_discarded: Vec::new() }
+            }
             StoreOrder::ReadImage { extent, since } => self.image(extent, since),
             StoreOrder::InstallImage { blocks } => {
                 assert!(self.incomplete.is_some(), "images are for learners");

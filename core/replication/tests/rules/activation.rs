@@ -75,7 +75,9 @@ fn a_seal_of_another_incarnation_of_the_disk_does_not_count() {
 /// of its log (replication.md H6).
 #[test]
 fn an_unfinished_copy_is_no_part_of_a_seal_quorum() {
-    let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
+    let mut setting = Setting::new(&[1, 3, 4], &[1, 3, 4]);
+    setting.members.push(2);
+    setting.fake(4).silent = true;
     setting.fake(2).incomplete_since = Some(Lsn(0));
     setting.fake(2).index = LogIndex::starting_at(at(8, 7));
     setting.fake(3).silent = true;
@@ -85,6 +87,16 @@ fn an_unfinished_copy_is_no_part_of_a_seal_quorum() {
     script.unmute(3);
     assert!(script.asks_for_activation(), "{}", script.phase());
     assert_eq!(script.fakes[&1].index.last(), at(9, 1), "the hollow log was not adopted");
+}
+
+#[test]
+fn an_in_sync_copy_that_lost_a_page_counts_for_the_seal_and_supplies_its_log() {
+    let mut setting = Setting::new(&[1, 2, 3], &[1]);
+    setting.fake(2).incomplete_since = Some(Lsn(0));
+    setting.fake(2).index = log(&[(8, 1)]);
+    setting.fake(2).records.insert(Lsn(1), empty_record(at(8, 1)));
+    setting.fake(3).silent = true;
+    assert_eq!(setting.active().fakes[&1].index, log(&[(8, 1), (9, 2)]));
 }
 
 /// No request is served before the control plane has recorded the epoch as active (replication.md H7).

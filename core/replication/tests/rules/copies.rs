@@ -214,47 +214,22 @@ fn after_a_failed_flush_a_copy_acknowledges_nothing_any_more() {
     assert_eq!(copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1)], 0), []);
 }
 
-/// A copy that supplies a block for a repair reads it again after a concurrent write, so that content and LSN
-/// match. It must not reply `None` instead, because the block counts as lost if every copy does so.
+/// A single store operation supplies the content and the LSN, so constant writes cannot delay a repair.
 #[test]
-fn a_block_overwritten_during_a_repair_read_is_read_again() {
-    let (block, extent) = (BlockIndex(3), ExtentIndex(0));
-    let content = |byte| Bytes::from(vec![byte; BLOCK_BYTES]);
-    let listed = |lsn, byte| StoreOutcome::Digest {
-        at: Lsn(5),
-        blocks: vec![BlockDigest {
-            block,
-            lsn: Lsn(lsn),
-            content: BlockContent::Good(crc32c(&content(byte))),
-        }],
-    };
-    let ordered = |out: &[ReplicaOutput]| match out {
-        [ReplicaOutput::Store { number, order }] => (*number, order.clone()),
-        other => panic!("one order: {other:?}"),
-    };
-    let read = StoreOrder::Read { range: BlockRange::new(block, 1) };
+fn a_repair_read_supplies_only_an_intact_block() {
+    let (block, data) = (BlockIndex(3), Bytes::from(vec![2; BLOCK_BYTES]));
+    let intact = ImageBlock { block, lsn: Lsn(5), crc: crc32c(&data), data: Some(data) };
+    let lost = ImageBlock { data: Some(Bytes::from_static(&LOST_BLOCK)), ..intact.clone() };
+    let unwritten = ImageBlock { block, lsn: Lsn(0), crc: 0, data: None };
     let mut copy = Copy::settled();
     copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
     copy.stored(1, StoreOutcome::Sealed);
-    let out = copy.deliver(NEW, 9, Body::Read { number: 7, block, min_lsn: Lsn(0) });
-    let (number, order) = ordered(&out);
-    assert_eq!(order, read);
-    let out = copy.stored(number, StoreOutcome::Read { data: vec![content(1)] });
-    let (number, order) = ordered(&out);
-    assert_eq!(order, StoreOrder::Digest { extent });
-    let out = copy.stored(number, listed(5, 2));
-    let (number, order) = ordered(&out);
-    assert_eq!(order, read, "it is another version by now");
-    let (number, _) = ordered(&copy.stored(number, StoreOutcome::Read { data: vec![content(2)] }));
-    let found = ImageBlock { block, lsn: Lsn(5), crc: crc32c(&content(2)), data: Some(content(2)) };
-    let out = copy.stored(number, listed(5, 2));
-    assert_eq!(bodies(&out), [&Body::ReadReply { number: 7, block: Some(found) }]);
-    // A block that was never written does not appear in the digest. The copy must return it as absent, with
-    // LSN 0.
-    let out = copy.deliver(NEW, 9, Body::Read { number: 8, block, min_lsn: Lsn(0) });
-    let (number, _) = ordered(&out);
-    let (number, _) = ordered(&copy.stored(number, StoreOutcome::Read { data: vec![content(0)] }));
-    let out = copy.stored(number, StoreOutcome::Digest { at: Lsn(5), blocks: Vec::new() });
-    let nothing = ImageBlock { block, lsn: Lsn(0), crc: 0, data: None };
-    assert_eq!(bodies(&out), [&Body::ReadReply { number: 8, block: Some(nothing) }]);
+    for (blocks, supplied) in
+        [(vec![intact.clone()], Some(intact)), (vec![lost], None), (vec![], Some(unwritten))]
+    {
+        let out = copy.deliver(NEW, 9, Body::Read { number: 7, block, min_lsn: Lsn(0) });
+        let [ReplicaOutput::Store { number, .. }] = out[..] else { panic!("one order: {out:?}") };
+        let out = copy.stored(number, StoreOutcome::Image { at: Lsn(5), blocks });
+        assert_eq!(bodies(&out), [&Body::ReadReply { number: 7, block: supplied }]);
+    }
 }

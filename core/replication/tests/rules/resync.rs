@@ -40,7 +40,7 @@ fn listed(incomplete_since: Option<Lsn>) -> Script {
 }
 
 fn list(script: &mut Script) {
-    script.store(StoreOutcome::Changed { extents: EXTENTS.to_vec() });
+    script.store(StoreOutcome::Changed { extents: EXTENTS.to_vec(), maybe_discarded: Vec::new() });
 }
 
 /// Replies to the last `Learn`, and checks that the owner then queries its store for the changed extents.
@@ -282,4 +282,15 @@ fn comparisons_give_way_to_clients_as_images_do() {
     assert_eq!(compare(&mut script, &[]), []);
     script.advance(milliseconds(4));
     assert_eq!(compare(&mut script, &[]), EXTENTS[1..2], "after a pause of two write latencies");
+}
+
+#[test]
+fn an_owner_that_lost_a_page_completes_no_resync_and_drops_no_copy() {
+    let mut script = listed(Some(Lsn(0)));
+    script.call(|o, now, out| o.link(now, NodeId(2), false, out));
+    script.reply_from(1, Body::Refused { reason: StoreRefusal::Incomplete });
+    assert_eq!(compare(&mut script, &[]), EXTENTS);
+    script.advance(milliseconds(30_000));
+    assert!(!script.fakes[&3].received.iter().any(|body| matches!(body, Body::Finish { .. })));
+    assert_eq!(script.proposals, []);
 }

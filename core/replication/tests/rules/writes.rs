@@ -259,12 +259,14 @@ fn a_damaged_block_waits_for_a_copy_that_is_out_of_reach() {
 fn below_min_copies_writes_wait_and_reads_go_on() {
     let mut setting = Setting::new(&[1, 2, 3], &[1]);
     setting.min_copies = 2;
-    setting.members = vec![1, 2, 3];
-    let mut script = setting.active();
+    setting.config.queued_requests = 1;
+    let mut script = setting.start();
     script.request(write(1, 7));
     script.request(read(2));
+    script.activate();
+    script.store_reads(0);
+    assert!(matches!(script.replies[..], [(2, SegmentResult::Ok(_))]), "{:?}", script.replies);
     assert!(!script.answered(1) && script.writes(1).is_empty());
-    script.fakes.get_mut(&1).expect("own").ignores_leases = false;
     script.advance(milliseconds(100));
     assert!(!script.answered(1));
     let info = SegmentInfo { min_copies: 1, ..script.info.clone() };
@@ -326,4 +328,28 @@ fn a_block_that_was_read_for_an_earlier_write_is_not_merged() {
         _ => None,
     });
     assert_eq!(written.and_then(|data| data.last().copied()), Some(9));
+}
+
+#[test]
+fn a_write_does_not_overtake_an_overlapping_write_that_waits_for_space() {
+    let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+    let last_of = |extent: u64| ((extent + 1) * EXTENT_BYTES as u64) - BLOCK_BYTES as u64;
+    let write = |seq, offset, blocks| request(seq, SegmentOp::Write { offset, data: vec![block(7); blocks] });
+    // This reserves extent 0, and extent 1 in advance.
+    script.request(write(1, 0, 1));
+    script.call(|o, now, out| {
+        for request in [write(2, last_of(1), 2), write(3, last_of(1), 1), write(4, 0, 1)] {
+            o.request(now, GATEWAY.node, request, out);
+        }
+    });
+    assert_eq!(script.writes(1), [1, 4, 2, 3]);
+}
+
+#[test]
+fn a_copy_that_lost_a_page_is_dropped_although_another_is_unreachable() {
+    let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+    script.call(|o, now, out| o.link(now, NodeId(3), false, out));
+    script.now += milliseconds(60_000);
+    script.reply_from(2, Body::Refused { reason: StoreRefusal::Incomplete });
+    assert!(matches!(&script.proposals[..], [(_, SegmentCommand::Grant { set, .. })] if *set == [copy(1)]));
 }

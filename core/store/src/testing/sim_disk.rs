@@ -53,6 +53,8 @@ pub struct Faults {
     pub flushes: bool,
     /// Byte range in which requests hang: they neither complete nor fail.
     pub held: Range<u64>,
+    /// Byte range in which writes fail with ENOSPC.
+    pub no_space: Range<u64>,
 }
 
 const SECTORS: usize = BLOCK_BYTES / SECTOR_BYTES;
@@ -186,6 +188,9 @@ impl SimDisk {
         if offset + len as u64 > self.size {
             return Err(DiskFault::Short);
         }
+        if self.faults.no_space.contains(&offset) {
+            return Err(DiskFault::Io(28));
+        }
         self.bytes_written += len as u64;
         let mut block = offset / BLOCK_BYTES as u64;
         let mut touched = BTreeSet::new();
@@ -244,6 +249,12 @@ impl SimDisk {
     /// Returns the content of a block as a read would see it.
     pub fn peek(&self, block: u64) -> [u8; BLOCK_BYTES] {
         self.current.get(&block).copied().unwrap_or([0; BLOCK_BYTES])
+    }
+
+    /// Returns the numbers of the non-zero blocks in a byte range.
+    pub fn used_blocks(&self, bytes: Range<u64>) -> Vec<u64> {
+        let blocks = self.current.range(bytes.start / BLOCK_BYTES as u64..bytes.end / BLOCK_BYTES as u64);
+        blocks.filter(|(_, content)| **content != [0; BLOCK_BYTES]).map(|(number, _)| *number).collect()
     }
 
     /// Shrinks or grows the device.

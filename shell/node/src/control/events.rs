@@ -571,6 +571,10 @@ impl Events {
                     StoreEvent::DiskAnswers { .. } => (EventLevel::Info, "disk-responding", ""),
                     StoreEvent::DiskSlow { .. } => (EventLevel::Warning, "disk-slow", wear),
                     StoreEvent::DiskKeepsUp { .. } => (EventLevel::Info, "disk-speed-recovered", ""),
+                    StoreEvent::BackingFull => {
+                        (EventLevel::Error, "backing-full", "free some space there; no data is lost")
+                    }
+                    StoreEvent::BackingSpaceAvailable => (EventLevel::Info, "backing-space-recovered", ""),
                     _ => (EventLevel::Error, "store", ""),
                 };
                 let about = [("disk", disk as &dyn Display)];

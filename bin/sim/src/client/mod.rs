@@ -11,10 +11,12 @@
 //!
 //! See [`crate::machine`] for the clients of a VM's disk.
 
+mod replies;
+
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::history::{Action, Ticket, Value};
-use crate::iscsi::{Iscsi, MISCOMPARE, NOT_BEGUN};
+use crate::iscsi::Iscsi;
 use crate::machine::VmAccess;
 use crate::nbd::{self, Nbd, ServerMessage, Verb};
 use crate::operator;
@@ -176,6 +178,11 @@ impl Client {
         self.requests.len()
     }
 
+    /// Returns the number of reads in flight.
+    pub fn outstanding_reads(&self) -> usize {
+        self.requests.values().filter(|r| !r.writes && !r.tickets.is_empty()).count()
+    }
+
     /// Returns true if the client uses a new port for each login, so that no session replaces another.
     pub(crate) fn has_per_login_port(&self) -> bool {
         matches!(self.port, Some(InitiatorPort::PerLogin))
@@ -243,6 +250,7 @@ impl World {
         let most = match is_guest {
             true if self.clients[client].next_boot_cell < self.layout.len() => 0,
             true => self.watch.think_us / GUEST_RATE_FACTOR,
+            false if self.watch.burst_left > 0 => self.watch.think_us / GUEST_RATE_FACTOR,
             false => self.watch.think_us,
         };
         let again = Duration::from_micros(500 + self.rng.below(most.max(1)));
@@ -292,6 +300,7 @@ impl World {
             }
             Some(_) if this.ready && this.requests.len() < depth && self.watch.requests_left > 0 => {
                 self.watch.requests_left -= u64::from(!is_guest);
+                self.watch.burst_left = self.watch.burst_left.saturating_sub(u64::from(!is_guest));
                 self.random_request(client);
                 if self.options.faults.contains(&FaultKind::Abort) && self.rng.one_in(ABORT_ONE_IN) {
                     self.abort_last(client);
@@ -526,134 +535,6 @@ impl World {
             }
         }
         Ok(())
-    }
-
-    fn replied(&mut self, client: usize, cookie: u64, error: u32, data: &[u8]) -> Result<(), Failure> {
-        let fail = |what: String| {
-            Failure::new(Checker::NoError, format!("client {client}, request {cookie}: {what}"))
-        };
-        let Some(request) = self.clients[client].requests.remove(&cookie) else {
-            return Err(fail("answered twice, or never sent".into()));
-        };
-        if let Some((cell, Some(write))) = request.cell
-            && (error == 0 || error == MISCOMPARE)
-        {
-            return self.compared(client, &request, cell, (error == 0).then_some(write));
-        }
-        if error == NOT_BEGUN {
-            request.tickets.into_iter().for_each(|ticket| self.history.refused(ticket));
-            return Ok(());
-        }
-        if error != 0 && self.is_deleted(client) {
-            return Ok(());
-        }
-        if error == NO_SPACE && self.options.small_disks {
-            self.note(|| format!("client {client}: no space for {cookie}"));
-            self.watch.refused += 1;
-            // Record the request as refused only if it lies within one extent (`whole`). A request that spans
-            // extents may have partly taken effect, so its outcome stays unknown.
-            let refused = if request.whole { request.tickets } else { Vec::new() };
-            refused.into_iter().for_each(|ticket| self.history.refused(ticket));
-            return Ok(());
-        }
-        if error == NOT_PERMITTED && self.clients[client].role == ClientRole::Bystander && request.writes {
-            self.note(|| format!("client {client}: the machine runs, {cookie} is refused"));
-            self.watch.kept_out += 1;
-            // A rejected request within one extent (`whole`) had no effect. A request that spans extents may
-            // have partly taken effect, so record only that it can have no further effect.
-            for ticket in request.tickets {
-                if request.whole {
-                    self.history.refused(ticket);
-                } else {
-                    self.history.superseded(ticket);
-                }
-            }
-            return Ok(());
-        }
-        if error != 0 {
-            return Err(fail(format!("error {error}")));
-        }
-        if let Some(stake) = &request.stake {
-            self.served(client, stake)?;
-        }
-        let mut read = Vec::new();
-        for cell in data.chunks_exact(request.size) {
-            let words: Vec<Value> = cell
-                .chunks_exact(8)
-                .map(|w| w.iter().rev().fold(0, |v, b| v << 8 | Value::from(*b)))
-                .collect();
-            if words.iter().any(|w| *w != words[0]) {
-                return Err(Failure::new(
-                    Checker::Linearizability,
-                    format!("client {client} read a torn cell: {words:?}"),
-                ));
-            }
-            read.push(words[0]);
-        }
-        if let (Some((cell, None)), [value]) = (request.cell, &read[..]) {
-            self.clients[client].known.insert(cell, *value);
-        }
-        self.note(|| format!("client {client} gets {cookie}: {read:?}"));
-        self.watch.answered += 1;
-        self.earlier_sessions_ended(client);
-        for (n, ticket) in request.tickets.into_iter().enumerate() {
-            self.history.answered(ticket, read.get(n).copied());
-        }
-        Ok(())
-    }
-
-    /// Retransmits a guest's requests in flight over a new connection.
-    fn send_again(&mut self, client: usize, connection: ConnectionId) {
-        let this = &mut self.clients[client];
-        let machine = &self.machine;
-        this.requests.values_mut().filter_map(|r| r.stake.as_mut()).for_each(|s| machine.on_retransmit(s));
-        let again: Vec<Bytes> = this.requests.values().map(|r| r.bytes.clone()).collect();
-        again.into_iter().for_each(|bytes| self.send_to_server(connection, bytes));
-    }
-
-    /// Records that an aborted request can no longer take effect. Does nothing if the request has already
-    /// completed.
-    fn aborted(&mut self, client: usize, cookie: u64) {
-        if let Some(request) = self.clients[client].requests.remove(&cookie) {
-            self.note(|| format!("client {client} hears that {cookie} is aborted"));
-            self.watch.aborted += 1;
-            for ticket in request.tickets {
-                self.history.superseded(ticket);
-            }
-        }
-    }
-
-    /// Handles a COMPARE AND WRITE reply. `wrote` is the written value, or `None` after a miscompare.
-    fn compared(
-        &mut self,
-        client: usize,
-        request: &Request,
-        cell: usize,
-        wrote: Option<Value>,
-    ) -> Result<(), Failure> {
-        self.note(|| format!("client {client} compared cell {cell}: {wrote:?}"));
-        self.watch.answered += 1;
-        self.earlier_sessions_ended(client);
-        let known = &mut self.clients[client].known;
-        match wrote {
-            Some(value) => {
-                self.watch.swapped += 1;
-                known.insert(cell, value);
-            }
-            None => drop(known.remove(&cell)),
-        }
-        request.tickets.iter().for_each(|ticket| self.history.compared(*ticket, wrote.is_some()));
-        Ok(())
-    }
-
-    /// Marks the pending operations of earlier sessions as superseded. Called when a request completes on the
-    /// current session.
-    fn earlier_sessions_ended(&mut self, client: usize) {
-        let left = core::mem::take(&mut self.clients[client].abandoned);
-        self.watch.superseded += left.len() as u64;
-        for ticket in left {
-            self.history.superseded(ticket);
-        }
     }
 
     /// Makes an initiator abandon its session without closing it. The initiator logs in again on its next

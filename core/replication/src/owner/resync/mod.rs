@@ -17,7 +17,9 @@
 //! time and pauses for a few write latencies. A node-wide limit also applies, because all resyncs share the
 //! node's disks.
 
-use super::digests::{damaged, differing};
+mod compare;
+mod digests;
+
 use super::requests::is_recent;
 use super::{Owner, OwnerOutput, StoreUse};
 use crate::event::ReplicationEvent;
@@ -25,8 +27,8 @@ use crate::message::{Body, SealState};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
-    BlockDigest, BlockIndex, Duration, ExtentIndex, GrantReason, LogPosition, Lsn, ReplicaRef, StoreOrder,
-    StoreOutcome, Time,
+    BlockDigest, Duration, ExtentIndex, GrantReason, LogPosition, Lsn, ReplicaRef, StoreOrder, StoreOutcome,
+    Time,
 };
 
 /// Initial time after which a resync step that makes no progress is retried. The timeout doubles each time;
@@ -80,6 +82,9 @@ pub(crate) struct Resync {
     /// again.
     resumed: bool,
     began: Time,
+    /// True if the learner held no data when this resync began, so that it cannot have missed a discard.
+    was_empty: bool,
+    /// The extents to compare after the current round of copying.
     changed: Vec<ExtentIndex>,
     to_copy: VecDeque<ExtentIndex>,
     reading: BTreeSet<ExtentIndex>,
@@ -118,6 +123,7 @@ impl Resync {
             learned: stage == Stage::Learning,
             resumed: false,
             began: now,
+            was_empty: false,
             changed: Vec::new(),
             to_copy: VecDeque::new(),
             reading: BTreeSet::new(),
@@ -220,6 +226,9 @@ impl Owner {
             return self.start_stream(now, copy, &state.index, out);
         }
         self.learn(now, copy, state.incomplete_since.is_some(), out);
+        if let Some(resync) = self.resyncs.get_mut(&copy) {
+            resync.was_empty = state.index.last() == LogPosition::ZERO;
+        }
     }
 
     /// Makes the learner restart its log after the current commit LSN.
@@ -290,21 +299,24 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
-        let StoreOutcome::Changed { extents } = outcome else { return };
+        let StoreOutcome::Changed { extents, maybe_discarded } = outcome else { return };
         if resync.stage != Stage::Listing {
             return;
         }
         let (total, since) = (extents.len() as u32, resync.since);
         resync.total = total;
-        resync.changed = extents.clone();
         resync.not_before = now;
+        // Look for missed discards first, because the learner may need their space.
+        if resync.learned && !resync.was_empty {
+            resync.to_compare = maybe_discarded.into();
+        }
         if resync.learned && !resync.resumed {
             resync.to_copy = extents.into();
-            resync.step(now, Stage::Copying);
         } else {
-            resync.to_compare = extents.into();
-            resync.step(now, Stage::Comparing);
+            resync.to_compare.extend(extents);
         }
+        resync.changed = resync.to_copy.iter().copied().collect();
+        resync.step(now, if resync.to_compare.is_empty() { Stage::Copying } else { Stage::Comparing });
         if !resync.learned {
             resync.done = total;
         } else if resync.reported.replace((total, since)) != Some((total, since)) {
@@ -413,11 +425,6 @@ impl Owner {
                     self.send(copy, Body::Image { number, blocks }, out);
                 }
             }
-            StoreOutcome::BadBlocks { blocks } => {
-                resync.to_copy.push_back(extent);
-                resync.not_before = now + self.config.resend;
-                return self.repair(now, self.own, blocks, None, out);
-            }
             _ => {
                 resync.to_copy.push_back(extent);
                 resync.not_before = now + self.config.resend;
@@ -450,95 +457,17 @@ impl Owner {
         self.drive(now, copy, out);
     }
 
-    pub(super) fn own_digest(
-        &mut self,
-        now: Time,
-        copy: ReplicaRef,
-        extent: ExtentIndex,
-        outcome: StoreOutcome,
-        out: &mut Vec<OwnerOutput>,
-    ) {
-        let Some(resync) = self.resyncs.get_mut(&copy) else { return };
-        let Some(comparison) = resync.comparing.get_mut(&extent) else { return };
-        match outcome {
-            StoreOutcome::Digest { at, blocks } => comparison.own = Some((at, blocks)),
-            _ => {
-                resync.comparing.remove(&extent);
-                resync.to_compare.push_back(extent);
-                resync.not_before = now + self.config.resend;
-                return;
-            }
-        }
-        self.compare_extent(now, copy, extent, out);
-    }
-
-    pub(super) fn resync_digest(
-        &mut self,
-        now: Time,
-        copy: ReplicaRef,
-        number: u64,
-        at: Lsn,
-        blocks: Vec<BlockDigest>,
-        out: &mut Vec<OwnerOutput>,
-    ) {
-        let Some(resync) = self.resyncs.get_mut(&copy) else { return };
-        let Some((extent, comparison)) = resync.comparing.iter_mut().find(|(_, c)| c.number == number) else {
-            return;
-        };
-        comparison.theirs = Some((at, blocks));
-        let extent = *extent;
-        self.compare_extent(now, copy, extent, out);
-    }
-
-    fn compare_extent(
-        &mut self,
-        now: Time,
-        copy: ReplicaRef,
-        extent: ExtentIndex,
-        out: &mut Vec<OwnerOutput>,
-    ) {
-        let Some(resync) = self.resyncs.get_mut(&copy) else { return };
-        let ready = resync.comparing.get(&extent).is_some_and(|c| c.own.is_some() && c.theirs.is_some());
-        if !ready {
-            return;
-        }
-        resync.note_progress(now);
-        let Some(Comparison { own: Some(own), theirs: Some(theirs), .. }) = resync.comparing.remove(&extent)
-        else {
-            return;
-        };
-        let differing = differing(&own, &theirs);
-        if differing.is_empty() {
-            resync.done += u32::from(resync.resumed);
-        } else {
-            resync.to_copy.push_back(extent);
-            let blocks = differing.len() as u32;
-            let own_bad: Vec<BlockIndex> = damaged(&own.1, &differing);
-            let mut their_bad: Vec<BlockIndex> = damaged(&theirs.1, &differing);
-            // Repair a damaged block on the learner only if its LSN is current. An outdated block is copied
-            // again anyway. Its checksum is expected to be wrong if the learner's log reset dropped a partly
-            // applied record.
-            let lsn =
-                |digests: &[BlockDigest], block| digests.iter().find(|d| d.block == block).map(|d| d.lsn);
-            their_bad.retain(|block| lsn(&own.1, *block) == lsn(&theirs.1, *block));
-            // Report the difference, except in a resumed resync. There, extents that were not copied yet are
-            // expected to differ.
-            if !resync.resumed {
-                self.event(ReplicationEvent::ResyncDiffers { replica: copy, blocks }, out);
-            }
-            for (bad, blocks) in [(self.own, own_bad), (copy, their_bad)] {
-                if !blocks.is_empty() {
-                    self.repair(now, bad, blocks, None, out);
-                }
-            }
-        }
-        self.drive(now, copy, out);
-    }
-
     /// Decides how to continue after every changed extent has been compared once.
     fn compared(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
+        // Adding the learner would end this owner and its repairs. A comparison with an incomplete local copy
+        // proves nothing.
+        let must_wait = self.repairs.any_for_resync() || self.own_is_lost();
         let repeats = self.dedup.state_at(self.commit);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
+        if must_wait && resync.to_copy.is_empty() {
+            resync.not_before = now + self.config.resend;
+            return resync.note_progress(now);
+        }
         if !resync.to_copy.is_empty() {
             resync.changed = resync.to_copy.iter().copied().collect();
             if core::mem::take(&mut resync.resumed) {

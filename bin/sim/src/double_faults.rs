@@ -1,0 +1,100 @@
+//! Faults that need two things to go wrong at the right moment, which independent random faults almost never
+//! achieve.
+
+use crate::event::Event;
+use crate::faults::{Healing, PermanentLoss};
+use crate::world::World;
+use holdfast_store::Layout;
+use holdfast_store::testing::{Cut, Rng};
+use holdfast_types::{BLOCK_BYTES, DiskId, Duration, EXTENT_BLOCKS, NodeId};
+
+/// Number of requests in a burst. Their records exceed the log that a store retains.
+const BURST_REQUESTS: u64 = 1200;
+/// Maximum number of bursts per run, because each takes longer to simulate than an ordinary run.
+const MAX_BURSTS: u64 = 2;
+/// Downtime after which a node's copies have left their in-sync sets.
+const DROPPED_AFTER: Duration = Duration::from_secs(5);
+
+impl World {
+    /// Takes a node down, and makes the clients send a burst of requests in the meantime.
+    pub fn leave_during_burst(&mut self, lasts: Duration) {
+        if self.faults.bursts == MAX_BURSTS || !self.all_placeable_copies_in_set() {
+            return;
+        }
+        self.faults.bursts += 1;
+        let node = self.any_node();
+        self.take_down(node, lasts);
+        self.watch.requests_left += BURST_REQUESTS;
+        self.watch.burst_left += BURST_REQUESTS;
+    }
+
+    fn take_down(&mut self, node: NodeId, lasts: Duration) {
+        self.crash(node, Cut::Torn);
+        self.queue.after(DROPPED_AFTER + lasts, Event::Heal(Healing::Start(node)));
+    }
+
+    /// Makes writes fail with ENOSPC on one disk or on all. On a sparse file only the extents are affected.
+    /// On a copy-on-write file system, the journal is affected too.
+    pub fn fill_file_systems(&mut self, lasts: Duration) {
+        let only = (self.faults.victim.is_some() || self.rng.one_in(2)).then(|| self.any_disk());
+        let is_sparse = self.rng.one_in(2);
+        let disks: Vec<DiskId> = self.disks().map(|(id, _)| id).collect();
+        // A disk that cannot finish opening is reported as silent.
+        self.faults.delayed_io = true;
+        for disk in disks.into_iter().filter(|disk| only.is_none_or(|only| only == *disk)) {
+            let from = if is_sparse { self.layout_of(disk).extents.start } else { 0 };
+            self.note(|| format!("fault: no space under disk {disk} from byte {from}"));
+            self.disk(disk).refuse_writes(from..u64::MAX);
+            self.queue.after(lasts, Event::Heal(Healing::FreeSpace(disk)));
+        }
+    }
+
+    /// Cuts all power. A node never returns, and another node finds an extent page unreadable.
+    pub fn black_out(&mut self) {
+        let Some(info) = self.map().segments.values().next().cloned() else { return };
+        if self.faults.has_lost_one() || info.members.len() < 3 || !self.all_copies_in_set() {
+            return;
+        }
+        let first = self.rng.below(3) as usize;
+        let (gone, damaged) = (info.members[first], info.members[(first + 1) % 3]);
+        let (pages, mut rng) = (self.layout_of(damaged.disk).metadata, Rng(self.rng.draw()));
+        let Some(block) = self.disk(damaged.disk).lose_block_in(pages, &mut rng) else { return };
+        self.faults.damaged += 1;
+        self.note(|| format!("fault: page block {block} of disk {} cannot be read", damaged.disk));
+        self.lose(PermanentLoss::Node(gone.node));
+        for node in self.nodes.keys().copied().collect::<Vec<_>>() {
+            self.crash(node, Cut::Torn);
+            self.start(node);
+        }
+    }
+
+    /// Makes a data block unreadable on a segment's only in-sync copy. If the segment has more copies, takes
+    /// one down instead, so that a later call succeeds.
+    pub fn damage_last_copy(&mut self, lasts: Duration) {
+        let Some(info) = self.map().segments.values().next().cloned() else { return };
+        let copy = info.active.set[self.rng.below(info.active.set.len() as u64) as usize];
+        if info.active.set.len() > 1 {
+            if self.nodes.values().all(|node| node.is_running()) {
+                self.take_down(copy.node, lasts);
+            }
+            return;
+        }
+        let (extents, mut rng) = (self.layout_of(copy.disk).extents, Rng(self.rng.draw()));
+        let Some(block) = self.disk(copy.disk).lose_block_in(extents, &mut rng) else { return };
+        self.faults.damaged += 1;
+        self.faults.destroyed.insert(block as u32 % EXTENT_BLOCKS);
+        self.note(|| format!("fault: data block {block} of disk {} cannot be read", copy.disk));
+    }
+
+    /// Returns true if the cell may lie in a block that [`World::damage_last_copy`] destroyed.
+    pub(crate) fn is_destroyed(&self, cell: usize) -> bool {
+        let block = self.layout.cell(cell % self.layout.len()).0 / BLOCK_BYTES as u64;
+        self.faults.destroyed.contains(&(block as u32 % EXTENT_BLOCKS))
+    }
+
+    pub fn layout_of(&mut self, disk: DiskId) -> Layout {
+        let config = self.nodes[&NodeId(1)].config.store;
+        // Every simulated disk is large enough to be formatted.
+        holdfast_store::layout(self.disk(disk).size(), &config).expect("the disk has a layout")
+    }
+}

@@ -1,0 +1,186 @@
+//! Pairs of ordinary faults after which a segment must become healthy again without an operator.
+
+use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
+use holdfast_engine::Input;
+use holdfast_sim::disk::disk_id;
+use holdfast_sim::nbd::Verb;
+use holdfast_sim::run::drive;
+use holdfast_sim::{Failure, FaultKind, Options, World};
+use holdfast_store::testing::{Cut, Rng};
+use holdfast_types::{Duration, NodeId, SegmentInfo};
+use std::ops::Range;
+
+/// The NBD client that sends the scripted requests.
+const CLIENT: usize = 1;
+const LIMIT: Duration = Duration::from_secs(60);
+/// Time after which an idle store has written everything back.
+const IDLE: Duration = Duration::from_secs(2);
+
+/// Runs a scenario for each seed, followed by the simulator's final checks.
+fn play(seeds: Range<u64>, options: Options, scenario: impl Fn(&mut World) -> Result<(), Failure>) {
+    for seed in seeds {
+        let mut world = World::new(&Options { seed, ..options.clone() }).expect("a cluster starts");
+        world.watch.think_us = 20_000;
+        // Keep the copies of a node that is down, so that they are resynced and not replaced.
+        world.control.leader =
+            Leader::new(LeaderTimeouts { stuck_after: ACTIVATION_TIMEOUT, replace_after: LIMIT });
+        if let Err(failure) = drive(&mut world, |world| scenario(world).and_then(|()| world.finish())) {
+            panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
+        }
+    }
+}
+
+fn with(fault: FaultKind) -> Options {
+    Options { faults: [fault].into(), ..Options::default() }
+}
+
+fn first_segment(world: &World) -> SegmentInfo {
+    SegmentInfo::clone(world.map().segments.values().next().expect("the volume has segments"))
+}
+
+fn run_until_set_has(world: &mut World, copies: usize) -> Result<(), Failure> {
+    world.run_until(LIMIT, "the in-sync set has the expected size", |w| {
+        first_segment(w).active.set.len() == copies
+    })
+}
+
+/// Sends one request for each cell, one at a time, and lets the stores write back.
+fn each(world: &mut World, verb: Verb, cells: impl IntoIterator<Item = usize>) -> Result<(), Failure> {
+    world.run_for(IDLE)?;
+    for cell in cells {
+        world.request(CLIENT, verb, cell, 1, false);
+        world.run_until(LIMIT, "the request is answered", |w| w.clients[CLIENT].outstanding() == 0)?;
+    }
+    world.run_for(IDLE)
+}
+
+/// Writes until the stores have trimmed all earlier records from their logs.
+fn outrun_the_log(world: &mut World) -> Result<(), Failure> {
+    each(world, Verb::Write, [0; 700])
+}
+
+/// Discards data that node 3 holds while that node is down, and makes the other nodes forget the tombstones.
+fn trim_while_node_3_is_down(world: &mut World) -> Result<(), Failure> {
+    let cells: Vec<usize> = (0..world.layout.len()).rev().collect();
+    each(world, Verb::Write, cells[..20].to_vec())?;
+    world.crash(NodeId(3), Cut::KeepAll);
+    run_until_set_has(world, 2)?;
+    for cells in cells.chunks(40) {
+        each(world, Verb::Write, cells.to_vec())?;
+        each(world, Verb::WriteZeroes, cells.to_vec())?;
+    }
+    outrun_the_log(world)
+}
+
+#[test]
+fn a_host_that_missed_an_fstrim_rejoins() {
+    play(0..2, Options { wide: true, ..Options::default() }, |world| {
+        trim_while_node_3_is_down(world)?;
+        // The extent gets a new page, which knows nothing about the discard of its other block.
+        each(world, Verb::Write, [world.layout.len() - 1])
+    });
+}
+
+#[test]
+fn deleted_data_does_not_return_through_a_replaced_disk() {
+    play(0..2, Options { wide: true, ..Options::default() }, |world| {
+        trim_while_node_3_is_down(world)?;
+        world.wipe(NodeId(2), disk_id(NodeId(2), 0));
+        run_until_set_has(world, 1)?;
+        run_until_set_has(world, 2)?;
+        // Make the new disk the source of the resync.
+        world.crash(NodeId(1), Cut::KeepAll);
+        world.start(NodeId(3));
+        world.run_until(LIMIT, "node 3 is in sync", |w| {
+            first_segment(w).active.set.iter().any(|r| r.node == NodeId(3))
+        })
+    });
+}
+
+#[test]
+fn a_bad_sector_on_the_last_copy_costs_one_block() {
+    play(0..4, with(FaultKind::LastCopy), |world| {
+        world.crash(first_segment(world).members[1].node, Cut::KeepAll);
+        run_until_set_has(world, 1)?;
+        each(world, Verb::Write, 0..12)?;
+        outrun_the_log(world)?;
+        (0..3).for_each(|_| world.damage_last_copy(Duration::ZERO));
+        assert!(!world.faults.destroyed.is_empty());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_segment_survives_a_power_cut_a_lost_host_and_a_damaged_page() {
+    play(0..6, with(FaultKind::Blackout), |world| {
+        each(world, Verb::Write, 0..12)?;
+        world.black_out();
+        assert_eq!(world.faults.damaged, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn full_file_systems_under_all_disks_refuse_new_data_and_keep_the_rest() {
+    play(0..4, with(FaultKind::NoSpace), |world| {
+        each(world, Verb::Write, 0..4)?;
+        for disk in (1..=3).map(|node| disk_id(NodeId(node), 0)) {
+            let extents = world.layout_of(disk).extents;
+            world.disk(disk).refuse_writes(extents);
+        }
+        // The journal takes this write, and its writeback finds the file system full.
+        each(world, Verb::Write, [1])?;
+        each(world, Verb::Write, [9])?;
+        assert_eq!(world.watch.refused, 1, "only the write to a new extent is refused");
+        each(world, Verb::Read, 0..12)?;
+        world.heal_all();
+        each(world, Verb::Write, [9])?;
+        assert_eq!(world.watch.refused, 1, "there is space again");
+        Ok(())
+    });
+}
+
+#[test]
+fn reads_during_a_takeover_do_not_wait_for_writes_that_lack_copies() {
+    // With `Gone`, the volume has three copies. Five nodes keep the control plane's majority.
+    play(0..4, Options { nodes: 5, ..with(FaultKind::Gone) }, |world| {
+        (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 50_000);
+        for copies in [2, 1] {
+            world.crash(first_segment(world).granted.owner, Cut::KeepAll);
+
+            run_until_set_has(world, copies)?;
+        }
+        world.run_for(IDLE)?;
+        world.watch.requests_left = 0;
+        world.run_until(IDLE, "every read is answered", |w| {
+            w.clients.iter().all(|c| c.outstanding_reads() == 0)
+        })?;
+        assert!(world.clients.iter().any(|c| c.outstanding() > 0), "writes wait for a second copy");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_sole_copy_that_lost_a_page_serves_again_when_the_loss_is_accepted() {
+    play(0..2, Options { nodes: 1, ..Options::default() }, |world| {
+        let (node, disk) = (NodeId(1), disk_id(NodeId(1), 0));
+        each(world, Verb::Write, [0])?;
+        let pages = world.layout_of(disk).metadata;
+        each(world, Verb::Write, [9])?;
+        world
+            .disk(disk)
+            .lose_block_in(pages.start..pages.start + 4096, &mut Rng(0))
+            .expect("the first page is in use");
+        world.faults.damaged += 1;
+        for accept in [true, false] {
+            world.crash(node, Cut::KeepAll);
+            world.start(node);
+            world.run_for(IDLE)?;
+            assert_eq!(world.all_copies_in_set(), !accept);
+            world.input(node, Input::AcceptLoss { segment: first_segment(world).key, disk })?;
+            world.run_for(IDLE)?;
+        }
+        // The other extent must still hold its data.
+        each(world, Verb::Write, [0])
+    });
+}

@@ -1,0 +1,90 @@
+//! Collects the owner's and the learner's digests of an extent, and acts on their differences.
+
+use super::Comparison;
+use super::digests::{Differences, differences};
+use crate::event::ReplicationEvent;
+use crate::owner::repair::FoundBy;
+use crate::owner::{Owner, OwnerOutput};
+use alloc::vec::Vec;
+use holdfast_types::{BlockDigest, ExtentIndex, Lsn, ReplicaRef, StoreOutcome, Time};
+
+impl Owner {
+    pub(crate) fn own_digest(
+        &mut self,
+        now: Time,
+        copy: ReplicaRef,
+        extent: ExtentIndex,
+        outcome: StoreOutcome,
+        out: &mut Vec<OwnerOutput>,
+    ) {
+        let Some(resync) = self.resyncs.get_mut(&copy) else { return };
+        let Some(comparison) = resync.comparing.get_mut(&extent) else { return };
+        match outcome {
+            StoreOutcome::Digest { at, blocks } => comparison.own = Some((at, blocks)),
+            _ => {
+                resync.comparing.remove(&extent);
+                resync.to_compare.push_back(extent);
+                resync.not_before = now + self.config.resend;
+                return;
+            }
+        }
+        self.compare_extent(now, copy, extent, out);
+    }
+
+    pub(crate) fn resync_digest(
+        &mut self,
+        now: Time,
+        copy: ReplicaRef,
+        number: u64,
+        at: Lsn,
+        blocks: Vec<BlockDigest>,
+        out: &mut Vec<OwnerOutput>,
+    ) {
+        let Some(resync) = self.resyncs.get_mut(&copy) else { return };
+        let Some((extent, comparison)) = resync.comparing.iter_mut().find(|(_, c)| c.number == number) else {
+            return;
+        };
+        comparison.theirs = Some((at, blocks));
+        let extent = *extent;
+        self.compare_extent(now, copy, extent, out);
+    }
+
+    fn compare_extent(
+        &mut self,
+        now: Time,
+        copy: ReplicaRef,
+        extent: ExtentIndex,
+        out: &mut Vec<OwnerOutput>,
+    ) {
+        let Some(resync) = self.resyncs.get_mut(&copy) else { return };
+        let ready = resync.comparing.get(&extent).is_some_and(|c| c.own.is_some() && c.theirs.is_some());
+        if !ready {
+            return;
+        }
+        resync.note_progress(now);
+        let Some(Comparison { own: Some(own), theirs: Some(theirs), .. }) = resync.comparing.remove(&extent)
+        else {
+            return;
+        };
+        if own.1.is_empty() && theirs.1.is_empty() {
+            // No disk was read, so the next comparison need not wait.
+            resync.not_before = now;
+        }
+        let Differences { to_copy, undiscarded, own_bad, their_bad } = differences(&own, &theirs);
+        if to_copy + undiscarded == 0 {
+            resync.done += u32::from(resync.resumed);
+        } else {
+            resync.to_copy.push_back(extent);
+        }
+        // In a resumed resync, extents that were not copied yet are expected to differ.
+        if to_copy > 0 && !resync.resumed {
+            self.event(ReplicationEvent::ResyncDiffers { replica: copy, blocks: to_copy }, out);
+        }
+        for (bad, blocks) in [(self.own, own_bad), (copy, their_bad)] {
+            if !blocks.is_empty() {
+                self.repair(now, bad, blocks, FoundBy::Resync, out);
+            }
+        }
+        self.drive(now, copy, out);
+    }
+}

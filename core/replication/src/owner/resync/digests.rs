@@ -1,0 +1,45 @@
+//! Compares the block digests that the owner and a learner report for an extent during a resync.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use holdfast_types::{BlockContent, BlockDigest, BlockIndex, Lsn};
+
+/// The result of comparing an extent.
+#[derive(Debug, Default)]
+pub(super) struct Differences {
+    /// Number of blocks whose data the learner lacks.
+    pub to_copy: u32,
+    /// Number of blocks that the learner holds although they were discarded.
+    pub undiscarded: u32,
+    /// Damaged blocks of the owner. They do not keep the learner out, because no copy may be able to repair them.
+    pub own_bad: Vec<BlockIndex>,
+    /// Damaged blocks of the learner whose LSN is current. An outdated block is copied again instead.
+    pub their_bad: Vec<BlockIndex>,
+}
+
+/// Compares two copies. Each argument holds a commit LSN and the block digests taken at that LSN. Skips blocks
+/// that were written after the lower of the two LSNs.
+pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<BlockDigest>)) -> Differences {
+    let mut pairs = BTreeMap::new();
+    for (side, digests) in [&own.1, &theirs.1].into_iter().enumerate() {
+        for digest in digests {
+            let absent = BlockDigest { lsn: Lsn(0), content: BlockContent::Absent, ..*digest };
+            pairs.entry(digest.block).or_insert([absent; 2])[side] = *digest;
+        }
+    }
+    let settled = own.0.min(theirs.0);
+    let is_bad = |digest: &BlockDigest| matches!(digest.content, BlockContent::Bad(_));
+    let mut found = Differences::default();
+    for [own, theirs] in pairs.values().filter(|pair| pair.iter().all(|digest| digest.lsn <= settled)) {
+        let is_current = own.lsn == theirs.lsn;
+        found.own_bad.extend(is_bad(own).then_some(own.block));
+        found.their_bad.extend((is_bad(theirs) && is_current).then_some(own.block));
+        match own.content {
+            _ if own.agrees(theirs) => {}
+            BlockContent::Bad(_) if is_current => {}
+            BlockContent::Absent => found.undiscarded += 1,
+            BlockContent::Good(_) | BlockContent::Bad(_) => found.to_copy += 1,
+        }
+    }
+    found
+}
