@@ -36,8 +36,8 @@ pub enum Failure {
     #[error("HOLDFAST_LOG: {0}; use a level (error, warn, info, debug, trace) or target=level,target=level")]
     LogFilter(tracing_subscriber::filter::ParseError),
     /// A file named on the command line could not be used.
-    #[error("{path}: {source}")]
-    File { path: PathBuf, source: io::Error },
+    #[error("cannot use the file {path}: {source}")]
+File { path: PathBuf, source: io::Error },
     /// The `--token-file` does not contain a valid token.
     #[error("{path}: {source}")]
     TokenFile { path: PathBuf, source: holdfast_api::token::TokenError },

@@ -299,8 +299,9 @@ fn no_daemon(socket: &Path, error: &io::Error) -> ApiError {
         }
     };
     error.hint(
-        "start it with `systemctl start holdfast` or `holdfast node run`, or give its data directory with \
-         --dir",
+        "if it has just started, try again in a few seconds; otherwise start it with `systemctl start \
+         holdfast` or `holdfast node run` (on a new host, after `holdfast init` or `holdfast join`), or give \
+         its data directory with --dir",
     )
 }
 

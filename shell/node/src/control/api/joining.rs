@@ -2,7 +2,7 @@
 
 use super::disks::check_may_wipe;
 use super::{NodeBackend, unexpected_result};
-use crate::control::{admin, unix_seconds};
+use crate::control::{RETRY_DELAY, admin, unix_seconds};
 use holdfast_api::backend::Answer;
 use holdfast_api::chap::{Logins, SetChap};
 use holdfast_api::joining::{JoinAnswer, JoinRequest, Joining, Peer, Token};
@@ -12,6 +12,10 @@ use holdfast_cluster::{Chap, Command, CommandError, CommandResult, NewNode, Node
 use holdfast_net::roster::key_hash;
 use holdfast_net::{Authority, CaPin};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Time for which a join request waits for the cluster's first start.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl NodeBackend {
     async fn join_node(&self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
@@ -22,7 +26,11 @@ impl NodeBackend {
         let key = token::from_hex(&request.public_key).ok_or_else(|| bad("public key"))?;
         let ip: std::net::IpAddr = request.address.parse().map_err(|_| bad("address"))?;
         let address = std::net::SocketAddr::new(ip, request.node_port).to_string();
-        let admin = admin::current(shared).ok_or_else(|| {
+        // The API opens before the first node has recorded the token that `holdfast init` printed. That has
+// happened once any node has started.
+let has_started = async { while shared.map().nodes.values().all(|node| node.incarnation.0 == 0) { tokio::time::sleep(RETRY_DELAY).await; } };
+tokio::time::timeout(START_TIMEOUT, has_started).await.map_err(|_| ApiError::new(ErrorKind::Unavailable, "the cluster is still starting").hint("try again in a moment"))?;
+let admin = admin::current(shared).ok_or_else(|| {
             let what = "this node does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
