@@ -37,7 +37,7 @@ pub enum Failure {
     LogFilter(tracing_subscriber::filter::ParseError),
     /// A file named on the command line could not be used.
     #[error("cannot use the file {path}: {source}")]
-File { path: PathBuf, source: io::Error },
+    File { path: PathBuf, source: io::Error },
     /// The `--token-file` does not contain a valid token.
     #[error("{path}: {source}")]
     TokenFile { path: PathBuf, source: holdfast_api::token::TokenError },

@@ -12,6 +12,8 @@ use holdfast_types::{BLOCK_BYTES, DiskId, Duration, EXTENT_BLOCKS, NodeId};
 const BURST_REQUESTS: u64 = 1200;
 /// Maximum number of bursts per run, because each takes longer to simulate than an ordinary run.
 const MAX_BURSTS: u64 = 2;
+/// Number of records that every store still has in its log.
+const MAX_LAG_RECORDS: u64 = 20;
 /// Downtime after which a node's copies have left their in-sync sets.
 const DROPPED_AFTER: Duration = Duration::from_secs(5);
 
@@ -52,7 +54,11 @@ impl World {
     /// Cuts all power. A node never returns, and another node finds an extent page unreadable.
     pub fn black_out(&mut self) {
         let Some(info) = self.map().segments.values().next().cloned() else { return };
-        if self.faults.has_lost_one() || info.members.len() < 3 || !self.all_copies_in_set() {
+        if self.faults.has_lost_one()
+            || info.members.len() < 3
+            || !self.all_copies_in_set()
+            || self.has_lagging_copy()
+        {
             return;
         }
         let first = self.rng.below(3) as usize;
@@ -66,6 +72,28 @@ impl World {
             self.crash(node, Cut::Torn);
             self.start(node);
         }
+    }
+
+    /// Returns true if a copy is closed, far behind or short of space. If that were the last complete copy, it
+    /// could not catch up, and the segment would have to wait for an operator.
+    fn has_lagging_copy(&self) -> bool {
+        let engines = self.nodes.values().flat_map(|node| &node.process).map(|process| &process.engine);
+        if engines
+            .clone()
+            .flat_map(|engine| engine.disk_usage())
+            .any(|(.., usage)| usage.extents_for_new_data < MAX_LAG_RECORDS)
+        {
+            return true;
+        }
+        let copies: Vec<_> = engines.flat_map(|engine| engine.status().replicas).collect();
+        self.map().segments.values().any(|info| {
+            let ends: Vec<u64> = copies
+                .iter()
+                .filter(|(key, ..)| *key == info.key)
+                .map(|(.., copy)| copy.committed.0)
+                .collect();
+            ends.len() < info.members.len() || ends.iter().any(|end| end.abs_diff(ends[0]) > MAX_LAG_RECORDS)
+        })
     }
 
     /// Makes a data block unreadable on a segment's only in-sync copy. If the segment has more copies, takes

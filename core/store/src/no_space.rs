@@ -1,6 +1,6 @@
 //! Retries writes that fail because the file system or thin pool under the disk is full.
 //!
-//! Such a write leaves nothing in doubt, unlike a failed flush: repeating it completely has the same effect as a
+//! This error leaves nothing in doubt, unlike a failed flush: a complete retry has the same effect as a
 //! slow write. The disk therefore counts as full, not as failed. Whatever depends on the write waits, and the
 //! store refuses new data until all retries have succeeded.
 

@@ -27,10 +27,17 @@ impl NodeBackend {
         let ip: std::net::IpAddr = request.address.parse().map_err(|_| bad("address"))?;
         let address = std::net::SocketAddr::new(ip, request.node_port).to_string();
         // The API opens before the first node has recorded the token that `holdfast init` printed. That has
-// happened once any node has started.
-let has_started = async { while shared.map().nodes.values().all(|node| node.incarnation.0 == 0) { tokio::time::sleep(RETRY_DELAY).await; } };
-tokio::time::timeout(START_TIMEOUT, has_started).await.map_err(|_| ApiError::new(ErrorKind::Unavailable, "the cluster is still starting").hint("try again in a moment"))?;
-let admin = admin::current(shared).ok_or_else(|| {
+        // happened once any node has started.
+        let has_started = async {
+            while shared.map().nodes.values().all(|node| node.incarnation.0 == 0) {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        };
+        tokio::time::timeout(START_TIMEOUT, has_started).await.map_err(|_| {
+            ApiError::new(ErrorKind::Unavailable, "the cluster is still starting")
+                .hint("try again in a moment")
+        })?;
+        let admin = admin::current(shared).ok_or_else(|| {
             let what = "this node does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
