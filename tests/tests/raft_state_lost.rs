@@ -80,7 +80,7 @@ fn a_two_node_cluster_recovers_manually_when_one_node_lost_its_raft_state() {
         status["problems"].to_string().contains("holdfast recover")
     });
     cluster.kill(2);
-    assert!(cluster.cli(2, &["recover"]).contains("ends at position 0.0"));
+    assert!(cluster.cli(2, &["recover"]).contains("survivor is 0.0"));
     cluster.kill(1);
     assert!(cluster.refused(1, &["recover", "--survivor", "2=1.1"]).contains("a majority"));
     let dry = cluster.json(1, &["recover", "--survivor", "2=0.0", "--dry-run"]);

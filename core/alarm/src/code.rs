@@ -235,7 +235,7 @@ impl Code {
                 "Its copies are rebuilt on other disks if there is space. I/O continues where enough copies \
                  are left.",
                 "a disk that reappears is reopened automatically; if it is present but refused, \
-                 `holdfast events` shows the reason",
+                 `holdfast events` shows the reason; once it has no copies, `holdfast disk rm DISK` removes it",
             ),
             Code::DiskSilent => (
                 "disk-silent",

@@ -64,7 +64,8 @@ pub fn unplaced_problems(unplaced: &[Unplaced]) -> Vec<Problem> {
         let pools: BTreeSet<&str> = of.iter().map(|u| u.pool.as_str()).collect();
         let add = |pool: &&str| {
             format!(
-                "add a disk to pool '{pool}', on the same node or on a node that has no copy of these segments"
+                "add a disk to pool '{pool}', on the same node or on a node that has no copy of these \
+                 segments, or add a host"
             )
         };
         pools.iter().map(add).collect::<Vec<_>>().join("; ")

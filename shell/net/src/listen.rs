@@ -36,7 +36,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// An error in binding a listening socket.
 #[derive(Debug, Error)]
-#[error("cannot listen on {address}: {source}")]
+#[error("cannot listen on {address} (this host must have the address, and the port must be free)")]
 pub struct ListenError {
     pub address: SocketAddr,
     pub source: io::Error,

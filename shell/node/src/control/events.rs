@@ -273,8 +273,8 @@ impl Events {
     pub fn superseded_node_running(&self, node: NodeId) {
         let what = format!("node {node} is running with an obsolete control plane");
         let why = "it was declared lost in `holdfast recover`; stop its daemon, then run on its host the \
-            `holdfast recover --follow` command from the control-recovery event; add --discard if it \
-            reports newer state";
+            `holdfast recover --follow` command that `holdfast events --last 10000` shows; add --discard \
+            if it reports newer state";
         self.append(EventLevel::Error, "control", "lost-node-running", what, why.into());
     }
 

@@ -188,8 +188,8 @@ pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
 
 /// Message for a node whose Raft group was replaced by running `holdfast recover` on another node.
 const SUPERSEDED: &str = "this node's control plane is obsolete, because it was recovered on another node: \
-    stop this daemon, then run on this host the `holdfast recover --follow` command from that node's \
-    control-recovery event";
+    stop this daemon, then run on this host the `holdfast recover --follow` command that \
+    `holdfast events --last 10000` shows there";
 /// Message for a node that lost its Raft state.
 pub const RAFT_STATE_LOST: &str = "this node's control plane database is damaged or missing: the node is \
     inactive until other nodes that form a majority readmit it; its disks and their copies are untouched \

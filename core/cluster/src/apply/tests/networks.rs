@@ -47,7 +47,7 @@ fn invalid_networks_are_rejected_with_a_reason() {
         (add("a", "", Some(("../x", None))), "'../x' is not a valid"),
         (add("a", "", Some(("eth1", Some(0)))), "there is no VLAN 0"),
         (add("a", "", Some(("eth1", Some(4095)))), "there is no VLAN 4095"),
-        (add("a", "", Some(("eth1", Some(20)))), "VLAN 20 on eth1 belongs to network dmz already"),
+        (add("a", "", Some(("eth1", Some(20)))), "VLAN 20 on eth1 already belongs to network dmz"),
         (new_vm("web", "wan"), "there is no network named 'wan'"),
         (Command::DeleteNetwork { name: "wan".into() }, "there is no network named 'wan'"),
     ];
