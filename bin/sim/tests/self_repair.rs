@@ -114,9 +114,10 @@ fn a_bad_sector_on_the_last_copy_costs_one_block() {
 fn a_segment_survives_a_power_cut_a_lost_host_and_a_damaged_page() {
     play(0..6, with(FaultKind::Blackout), |world| {
         each(world, Verb::Write, 0..12)?;
+        // Only a later journal batch records that the pages are durable. Until then, damage counts as a torn write.
+        each(world, Verb::WriteZeroes, [15])?;
         world.black_out();
-        assert_eq!(world.faults.damaged, 1);
-        Ok(())
+        world.run_until(LIMIT, "the damaged copy is resynced", |w| w.watch.resyncs > 0)
     });
 }
 
