@@ -31,9 +31,8 @@ impl Totals {
     }
 }
 
-/// Once a VM's new process has been served, its old process must be fenced. If owners served every process,
-/// half of these seeds would fail. If only the new process's writes, and not its reads, triggered the fence,
-/// a third would fail.
+/// The first read or write of a VM's new process must fence its old process. Without any fence, half of these
+/// seeds fail. If only writes set the fence, a third of the seeds fail.
 #[test]
 fn of_two_processes_of_a_machine_only_the_later_one_reads_and_writes() {
     let mut happened = Totals::default();

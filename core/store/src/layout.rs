@@ -161,7 +161,8 @@ impl Layout {
                 && (extents.end - extents.start).is_multiple_of(EXTENT)
         })
     }
-    /// Returns the disk offset of one slot of a page.
+    /// Returns the disk offset of a page's first (`false`) or second (`true`) slot. Updates alternate between the
+    /// two, so that a torn write leaves the previous version intact.
     pub(crate) fn page_offset(&self, page: u32, slot: bool) -> u64 {
         self.page_run(page).0 + if slot { BLOCK } else { 0 }
     }

@@ -165,8 +165,8 @@ impl Window {
     }
 }
 
-/// Returns true if the host has a hostname file, a timestamped line, a line with its name, or a fact. Other
-/// configuration files alone do not count.
+/// Returns true if the input shows that `host` is a real host, and not just a directory of configuration files.
+/// Its `etc/hostname`, a timestamped log, a log line that names it, or a rule that matched for it is enough.
 pub fn host_has_evidence(files: &[FileReport], settled: &Resolver, facts: &[Fact], host: &str) -> bool {
     let in_file = |(file, owner): (&FileReport, &String)| {
         owner == host && (file.span.is_some() || file.path.ends_with("etc/hostname"))

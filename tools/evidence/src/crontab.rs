@@ -5,24 +5,24 @@
 //! crontab does not show which cron reads it. Nothing is executed or expanded. Source: cron 3.0pl1 (Debian),
 //! entry.c and crontab(5); cronie, src/entry.c.
 
-/// The reason why cron rejects an entry. The quoted messages are from cron's log.
+/// The reason why cron rejects an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CronErrorKind {
-    /// `bad minute`
+    /// Cron logs `bad minute`.
     Minute,
-    /// `bad hour`
+    /// Cron logs `bad hour`.
     Hour,
-    /// `bad day-of-month`
+    /// Cron logs `bad day-of-month`.
     DayOfMonth,
-    /// `bad month`
+    /// Cron logs `bad month`.
     Month,
-    /// `bad day-of-week`
+    /// Cron logs `bad day-of-week`.
     DayOfWeek,
-    /// `bad command`
+    /// Cron logs `bad command`.
     Command,
-    /// `bad time specifier`
+    /// Cron logs `bad time specifier`.
     TimeSpecifier,
-    /// `bad username`
+    /// Cron logs `bad username`.
     User,
     /// The entry contains a NUL byte.
     Nul,

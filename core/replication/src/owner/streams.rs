@@ -17,9 +17,8 @@ const APPEND_BYTES: usize = 4 << 20;
 pub(super) const APPEND_RECORDS: usize = 1024;
 /// Bytes per read from the local store for a lagging copy.
 const LOAD_BYTES: usize = 2 << 20;
-/// Number of consecutive replies in which a copy's log must end before its acknowledged LSN, until the owner
-/// concludes that the copy lost records. A single reply is not enough, because it may be an old reply that
-/// arrived late.
+/// Number of consecutive replies that must show a shorter log than the copy acknowledged. The owner then concludes
+/// that the copy lost records. A single reply is not enough, because it may be old and have arrived late.
 const REGRESSED_AFTER: u32 = 4;
 
 impl Owner {

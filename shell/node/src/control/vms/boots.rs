@@ -48,8 +48,8 @@ fn boots_with(mut boots: Vec<Boot>, id: &str, now: u64) -> Vec<Boot> {
         Some(boot) => boot.ended_well = false,
         None => boots.push(Boot { id: id.to_owned(), began: now, ended_well: false }),
     }
-    // Keep one boot more than `RESET_LIMIT`. To tell whether a reboot was unexpected, `resets` needs
-    // `ended_well` of the boot before it.
+    // Keep one boot more than `RESET_LIMIT`, because a boot counts as a reset only if the previous boot did not
+    // end cleanly.
     let old = boots.len().saturating_sub(RESET_LIMIT + 1);
     boots.split_off(old)
 }
