@@ -31,8 +31,8 @@ pub enum Disk {
   holdfast disk lost 3fa2
   holdfast disk lost /dev/sdb --accept-loss
 
-Use this for a disk that is missing, silent or slow, or whose node does not answer. A failed disk
-already counts as lost. If the disk comes back, it starts empty.
+Use this for a disk that is missing, silent or slow, that has a damaged copy, or whose node does not
+answer. A failed disk already counts as lost. If the disk comes back, it starts empty.
 
 The command refuses if a segment would have too few in-sync copies left, because its last writes
 may exist nowhere else. With --accept-loss, that segment waits for `holdfast volume salvage`.")]

@@ -75,7 +75,10 @@ Exit code 1 when copies differ or a checksum is wrong.")]
 
 Use this for segments that wait because too many of their in-sync copies were on failed disks or
 lost nodes. The last writes may be missing afterwards: check the file systems, or restore a
-backup. Holdfast keeps waiting for copies that are only unreachable; see `holdfast node lost`.")]
+backup. Holdfast keeps waiting for copies that are only unreachable; see `holdfast node lost`.
+
+If a segment has only copies with damaged metadata, it continues with the most recent of them. The
+damaged parts (1 MiB each) may then read as zeros.")]
     Salvage {
         /// Volume name
         #[arg(value_parser = value::name)]

@@ -41,13 +41,18 @@ impl World {
         self.options.small_disks.then_some(extents)
     }
 
-    /// Reports changes in disk health and free space for the nodes that can reach the control plane.
+    /// Reports changes in disk health, free space and damage for the nodes that can reach the control plane.
     pub(crate) fn report_disks(&mut self, answers: &[NodeId]) {
         let now = self.queue.now();
         if now.since(self.control.last_disk_report) < REPORT_INTERVAL {
             return;
         }
         self.control.last_disk_report = now;
+        let engines = answers.iter().flat_map(|n| &self.nodes[n].process).map(|process| &process.engine);
+        for command in engines.flat_map(|engine| engine.copy_reports()).collect::<Vec<_>>() {
+            let result = self.control.apply(command.clone());
+            self.note(|| format!("control: {command:?} -> {result:?}"));
+        }
         let disks: Vec<DiskId> = answers.iter().flat_map(|n| self.nodes[n].disks.keys()).copied().collect();
         for disk in disks {
             let Some((incarnation, usage)) = self.usage(disk) else { continue };

@@ -1,7 +1,7 @@
-//! Pairs of ordinary faults after which a segment must become healthy again without an operator.
+//! Pairs of ordinary faults after which a segment must become healthy again, if possible without an operator.
 
+use holdfast_cluster::Command;
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
-use holdfast_engine::Input;
 use holdfast_sim::disk::disk_id;
 use holdfast_sim::nbd::Verb;
 use holdfast_sim::run::drive;
@@ -148,7 +148,6 @@ fn reads_during_a_takeover_do_not_wait_for_writes_that_lack_copies() {
         (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 50_000);
         for copies in [2, 1] {
             world.crash(first_segment(world).granted.owner, Cut::KeepAll);
-
             run_until_set_has(world, copies)?;
         }
         world.run_for(IDLE)?;
@@ -162,26 +161,25 @@ fn reads_during_a_takeover_do_not_wait_for_writes_that_lack_copies() {
 }
 
 #[test]
-fn a_sole_copy_that_lost_a_page_serves_again_when_the_loss_is_accepted() {
-    play(0..2, Options { nodes: 1, ..Options::default() }, |world| {
-        let (node, disk) = (NodeId(1), disk_id(NodeId(1), 0));
-        each(world, Verb::Write, [0])?;
-        let pages = world.layout_of(disk).metadata;
-        each(world, Verb::Write, [9])?;
-        world
-            .disk(disk)
-            .lose_block_in(pages.start..pages.start + 4096, &mut Rng(0))
-            .expect("the first page is in use");
-        world.faults.damaged += 1;
-        for accept in [true, false] {
-            world.crash(node, Cut::KeepAll);
-            world.start(node);
-            world.run_for(IDLE)?;
-            assert_eq!(world.all_copies_in_set(), !accept);
-            world.input(node, Input::AcceptLoss { segment: first_segment(world).key, disk })?;
-            world.run_for(IDLE)?;
-        }
-        // The other extent must still hold its data.
-        each(world, Verb::Write, [0])
-    });
+fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_healthy() {
+    for nodes in [1, 3, 5] {
+        play(0..3, Options { nodes, ..Options::default() }, |world| {
+            each(world, Verb::Write, [0])?;
+            each(world, Verb::Write, [9])?;
+            each(world, Verb::Write, [9])?;
+            for copy in first_segment(world).members {
+                let first_page = world.layout_of(copy.disk).metadata.start;
+                let lost = world.disk(copy.disk).lose_block_in(first_page..first_page + 4096, &mut Rng(0));
+                world.faults.damaged += u64::from(lost.is_some());
+                world.crash(copy.node, Cut::KeepAll);
+                world.start(copy.node);
+            }
+            world.run_until(LIMIT, "the copies report", |w| w.map().needs_salvage(&first_segment(w)))?;
+            world.run_for(LIMIT)?;
+            let volume = first_segment(world).key.segment.volume;
+            world.control.apply(Command::Salvage { volume }).expect("the segment still waits");
+            // Replace the lost data. The final checks show that the other extent kept its data.
+            each(world, Verb::Write, [0])
+        });
+    }
 }

@@ -53,6 +53,8 @@ pub enum Code {
     DiskFilling,
     #[serde(alias = "alarms-untold")]
     NotificationsFailing,
+    CopiesDamaged,
+    BlocksUnreadable,
 }
 
 /// The description and defaults of a problem code.
@@ -74,7 +76,7 @@ pub struct CodeInfo {
 }
 
 impl Code {
-    pub const ALL: [Code; 32] = [
+    pub const ALL: [Code; 34] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -107,6 +109,8 @@ impl Code {
         Code::CertificateExpiring,
         Code::DiskFilling,
         Code::NotificationsFailing,
+        Code::CopiesDamaged,
+        Code::BlocksUnreadable,
     ];
 
     /// Looks up a code by its text form.
@@ -210,7 +214,8 @@ impl Code {
                 "Writes of new data to volumes with copies on this disk fail with \"no space\". Overwrites \
                  and reads continue.",
                 "writes of new data fail with \"no space\" until you free space; discard data (fstrim in the \
-                 guest, blkdiscard) or delete a volume with copies on this disk",
+                 guest, blkdiscard) or delete a volume with copies on this disk; if the file system or thin \
+                 pool under the disk is full, free space there instead",
             ),
             Code::DiskNearlyFull => (
                 "disk-nearly-full",
@@ -363,6 +368,21 @@ impl Code {
                 "Notifications cannot be delivered to an alarm target. Delivery is retried.",
                 "run `holdfast alarm test` to see the error",
             ),
+            Code::CopiesDamaged => (
+                "copies-damaged",
+                Critical,
+                "Part of a volume has only damaged copies",
+                "Requests to that part wait. No usable copy is left from which the damage could be repaired.",
+                "`holdfast volume salvage VOLUME` resumes I/O, and the damaged parts may then read as zeros",
+            ),
+            Code::BlocksUnreadable => (
+                "blocks-unreadable",
+                Critical,
+                "Some blocks are damaged on every copy",
+                "Reads of these blocks fail until the blocks are overwritten. The rest of the volume is not \
+                 affected.",
+                "`holdfast volume check VOLUME` lists the blocks; restore the affected files from a backup",
+            ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
@@ -378,8 +398,12 @@ impl Code {
             | Code::CertificateExpiring
             | Code::DiskFilling
             | Code::NotificationsFailing => 0,
-            Code::WritesInDoubt | Code::DataLost | Code::DiskFull | Code::DiskFailed => 5,
-            Code::ControlStateLost | Code::DiskSilent => 10,
+            Code::WritesInDoubt
+            | Code::DataLost
+            | Code::BlocksUnreadable
+            | Code::DiskFull
+            | Code::DiskFailed => 5,
+            Code::ControlStateLost | Code::DiskSilent | Code::CopiesDamaged => 10,
             Code::NoQuorum | Code::WritesBlocked => 15,
             // Wait longer than a daemon restart takes, so that a restart raises no alarm.
             Code::NodeDown => 20,

@@ -6,14 +6,15 @@
 //! The order of variants is part of the log format: append, never insert.
 
 use crate::{
-    AddedDisk, ApiToken, Chap, DesiredState, Format, HostCapabilities, IdempotentRequest, Interface, Network,
-    NewImage, NewTask, NewVm, RequestKey, TaskId, TokenHash, UnixSeconds, VmChange, VmDevice, VmExit,
+    AddedDisk, ApiToken, Chap, CopyReport, DesiredState, Format, HostCapabilities, IdempotentRequest,
+    Interface, Network, NewImage, NewTask, NewVm, RequestKey, TaskId, TokenHash, UnixSeconds, VmChange,
+    VmDevice, VmExit,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{
     ClusterId, DiskId, DiskIncarnation, Epoch, GatewayId, Growing, KeyHash, NodeId, ProcessId,
-    ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult, SegmentKey, SessionId, VmId,
-    VolumeId,
+    ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey, SessionId,
+    VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -236,8 +237,8 @@ pub enum CommandOf<B> {
     Salvage {
         volume: VolumeId,
     },
-    /// Declares a disk permanently lost and marks it as failed. Fails while the disk serves I/O and is not
-    /// slow. `accept_loss` works as in `NodeLost`.
+    /// Declares a disk permanently lost and marks it as failed. Fails while the disk serves I/O, unless it is
+    /// slow or has a damaged copy. `accept_loss` works as in `NodeLost`.
     DiskLost {
         disk: DiskId,
         accept_loss: bool,
@@ -412,6 +413,18 @@ pub enum CommandOf<B> {
     },
     /// Changes the alarm registry.
     Alarm(Growing<holdfast_alarm::AlarmChange>),
+    /// Reports the state of an in-sync copy. Ignored unless `epoch` is the segment's active epoch.
+    ReportCopy {
+        segment: SegmentKey,
+        epoch: Epoch,
+        copy: ReplicaRef,
+        report: Growing<CopyReport>,
+    },
+    /// Reports whether a segment has a block that no copy can read.
+    ReportUnreadable {
+        segment: SegmentId,
+        unreadable: bool,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
@@ -479,6 +492,7 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             | CommandOf::ForgetRequest { .. }
             | CommandOf::AtVersion { .. }
             | CommandOf::Alarm(_) => Format::ACCESS,
+            CommandOf::ReportCopy { .. } | CommandOf::ReportUnreadable { .. } => Format::REPAIR,
             CommandOf::Batch(commands) => {
                 commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
             }

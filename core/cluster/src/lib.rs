@@ -17,6 +17,7 @@ mod access;
 mod apply;
 mod candidates;
 mod command;
+mod damage;
 mod detector;
 mod error;
 mod format;
@@ -41,6 +42,7 @@ pub use apply::apply;
 pub use command::{
     Command, CommandOf, CommandResult, FenceTarget, NewNode, NoBatch, ResultOf, SingleCommand, SingleResult,
 };
+pub use damage::{CopyCondition, CopyReport, segments_to_salvage};
 pub use detector::{Detector, DetectorConfig, Liveness, LivenessChange};
 pub use error::{CommandError, NameFault};
 pub use format::Format;

@@ -5,10 +5,12 @@
 //! acknowledged write. With fewer survivors, an acknowledged write may have existed only on the lost copies.
 //! Only an operator, never a planner, may decide to continue in that case.
 
-use crate::{ClusterMap, Disk, DiskState};
-use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, vec::Vec};
+use crate::damage::copy_to_salvage;
+use crate::{ClusterMap, CopyCondition, Disk, DiskState, Format, Tombstone};
+use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use holdfast_types::{
-    DiskId, Epoch, Grant, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo, seal_quorum,
+    DiskId, Epoch, Grant, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo,
+    seal_quorum,
 };
 
 /// All disks in the cluster map.
@@ -63,11 +65,16 @@ pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
 pub fn segments_needing_disk(map: &ClusterMap, disk: DiskId) -> usize {
     let Some(disk) = map.disks.get(&disk) else { return 0 };
     let without = BTreeSet::from([disk.id]);
-    let needs = |set: &[ReplicaRef]| {
-        let is_in_it = set.iter().any(|r| r.disk == disk.id && r.incarnation == disk.incarnation);
-        is_in_it && survivors(&map.disks, set, &without) != Survivors::Enough
+    let needs = |info: &SegmentInfo| {
+        let set = &info.active.set;
+        let has_last_complete_copy = || {
+            copy_to_salvage(map, info, &without).is_some()
+                && !map.has_condition(info.key.segment, disk.id, CopyCondition::Damaged)
+        };
+        set.iter().any(|r| r.disk == disk.id && r.incarnation == disk.incarnation)
+            && (survivors(&map.disks, set, &without) != Survivors::Enough || has_last_complete_copy())
     };
-    map.segments.values().filter(|info| needs(&info.active.set)).count()
+    map.segments.values().filter(|info| needs(info)).count()
 }
 
 fn losses_by(map: &ClusterMap, left: impl Fn(&SegmentInfo) -> Survivors) -> Vec<Loss> {
@@ -105,7 +112,8 @@ pub(crate) fn survivors(disks: &Disks, set: &[ReplicaRef], lost: &BTreeSet<DiskI
     }
 }
 
-fn remaining<'a>(
+/// Returns the copies of `set` that survive without the `lost` disks.
+pub(crate) fn remaining<'a>(
     disks: &'a Disks,
     set: &'a [ReplicaRef],
     lost: &'a BTreeSet<DiskId>,
@@ -117,13 +125,28 @@ fn remaining<'a>(
     set.iter().filter(has_content).copied()
 }
 
-/// Shrinks the in-sync set S to its surviving copies. Panics if there are none.
+/// Returns the surviving copies of the in-sync set S, if they are too few to have every acknowledged write.
+pub(crate) fn too_few_survivors(map: &ClusterMap, info: &SegmentInfo) -> Option<Vec<ReplicaRef>> {
+    let too_few = survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::TooFew;
+    too_few.then(|| remaining(&map.disks, &info.active.set, &NO_DISKS).collect())
+}
+
+/// Shrinks the in-sync set S to `set`, which must not be empty. The caller must then call [`disown`].
 ///
-/// The survivors can safely continue the log. A lost copy can only return empty, so its old records never
-/// conflict with their new ones.
-pub(crate) fn shrink_to_survivors(disks: &Disks, info: &mut SegmentInfo) {
-    info.active.set = remaining(disks, &info.active.set, &NO_DISKS).collect();
-    assert!(!info.active.set.is_empty(), "S is never empty");
+/// These copies may lack records that other members have applied, and will reuse their LSNs. The other members
+/// therefore get a tombstone and start again empty. A lost copy needs none, because it can only return empty.
+pub(crate) fn continue_with(map: &mut ClusterMap, segment: SegmentId, set: Vec<ReplicaRef>) {
+    assert!(!set.is_empty(), "S is never empty");
+    let Some(info) = map.segments.get_mut(&segment).map(Arc::make_mut) else { return };
+    let others = remaining(&map.disks, &info.members, &NO_DISKS).filter(|copy| !set.contains(copy));
+    // An earlier build would keep serving a member that has a tombstone.
+    for copy in others.filter(|_| map.format >= Format::REPAIR) {
+        let tombstone = map.tombstones.entry(info.key).or_insert_with(|| Tombstone { copies: Vec::new() });
+        if !tombstone.copies.contains(&copy) {
+            tombstone.copies.push(copy);
+        }
+    }
+    info.active.set = set;
     // Reset the recorded position of the epoch's START record, because the next activation must exceed that
     // position. A lagging survivor may never have received the record.
     info.active.tail = LogPosition::ZERO;
@@ -131,7 +154,8 @@ pub(crate) fn shrink_to_survivors(disks: &Disks, info: &mut SegmentInfo) {
 
 /// Leaves the segment without a live owner, so that a normal takeover follows. Raises the granted epoch by
 /// `after` and grants the active set to daemon incarnation zero, which never runs.
-pub(crate) fn disown(info: &mut SegmentInfo, after: u64) {
+pub(crate) fn disown(map: &mut ClusterMap, segment: SegmentId, after: u64) {
+    let Some(info) = map.segments.get_mut(&segment).map(Arc::make_mut) else { return };
     let set = info.active.set.clone();
     let owner = set.first().map_or(info.granted.owner, |r| r.node);
     let epoch = Epoch(info.granted.epoch.0 + after);

@@ -2,10 +2,11 @@
 //! [`crate::apply`] changes.
 
 use crate::{
-    ApiToken, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities, IdempotentRequest, Image,
-    Network, RequestKey, Task, TaskId, Vm, VolumeWriter,
+    ApiToken, CopyReport, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities,
+    IdempotentRequest, Image, Network, RequestKey, Task, TaskId, Vm, VolumeWriter,
 };
-use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec::Vec};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::fmt;
 use holdfast_alarm::AlarmRegistry;
 use holdfast_types::{
@@ -38,7 +39,8 @@ pub struct ClusterMap {
     pub volumes: BTreeMap<VolumeId, Volume>,
     pub segments: BTreeMap<SegmentId, Arc<SegmentInfo>>,
     /// Copies to be freed: all copies of deleted segments, and replaced copies of live segments. A copy is
-    /// freed because it is listed here, never because it is absent from the map (replication.md H19).
+    /// freed because it is listed here, never because it is absent from the map (replication.md H19). A listed
+    /// copy that is still a member starts again empty once it has been freed.
     pub tombstones: BTreeMap<SegmentKey, Tombstone>,
     /// Join tokens by the SHA-256 of their secret.
     pub tokens: BTreeMap<TokenHash, Token>,
@@ -83,6 +85,10 @@ pub struct ClusterMap {
     pub requests: BTreeMap<RequestKey, Growing<IdempotentRequest>>,
     /// Alarms and their notification targets. `None` until the registry is first changed.
     pub alarms: Option<Growing<AlarmRegistry>>,
+    /// Reports of the in-sync copies, for each segment that has a damaged in-sync copy.
+    pub copy_reports: BTreeMap<SegmentId, BTreeMap<DiskId, Growing<CopyReport>>>,
+    /// Segments with a block that no copy can read.
+    pub unreadable_segments: BTreeSet<SegmentId>,
 }
 
 /// A member of the cluster.
@@ -377,6 +383,10 @@ impl ClusterMap {
         let Some(disk) = self.disks.get(&disk).filter(|d| d.slow && d.serves()) else { return false };
         let serving = || self.disks.values().filter(|d| d.serves() && d.pool == disk.pool);
         2 * serving().filter(|d| d.slow).count() <= serving().count()
+    }
+    /// Returns true if the copy must be freed before its disk may hold this segment again.
+    pub fn has_tombstone(&self, segment: SegmentKey, copy: &ReplicaRef) -> bool {
+        self.tombstones.get(&segment).is_some_and(|tombstone| tombstone.copies.contains(copy))
     }
     /// Returns true if the copy's data exists: its disk is in the same incarnation and is neither failed nor
     /// missing. The node may be down, and the disk may be silent.

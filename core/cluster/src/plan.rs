@@ -31,7 +31,9 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
     let mut owned = map.owned_by_node();
     let mut plan = ControlPlan::default();
     for (id, info) in &map.segments {
-        match next_grant(&takeover_input(map, info, stuck.contains(id)), &owned) {
+        // Another owner would be stuck too if the segment has no usable copy.
+        let try_another = stuck.contains(id) && !map.needs_salvage(info);
+        match next_grant(&takeover_input(map, info, try_another), &owned) {
             NextGrant::Keep => {}
             NextGrant::Wait { reachable, need } => {
                 plan.waiting.push(BlockedSegment { segment: info.key, reachable, need });

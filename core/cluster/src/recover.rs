@@ -13,9 +13,9 @@
 //! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
 //! not in sync.
 
-use crate::loss::{NO_DISKS, Survivors, disown, shrink_to_survivors, survivors};
+use crate::loss::{continue_with, disown, too_few_survivors};
 use crate::{ClusterMap, DiskState, NodeState};
-use alloc::{collections::BTreeSet, sync::Arc};
+use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{NodeId, ProcessIncarnation};
 
 /// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
@@ -35,12 +35,13 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
     map.next_node = map.next_node.saturating_add(NODE_LEAP);
     map.tokens.clear();
     map.disks.values_mut().filter(|d| lost.contains(&d.node)).for_each(|d| d.state = DiskState::Failed);
-    for info in map.segments.values_mut() {
-        let info = Arc::make_mut(info);
-        if survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::TooFew {
-            shrink_to_survivors(&map.disks, info);
+    // The lost part of the log may have repaired these copies. Nodes report again what is still true.
+    map.copy_reports.clear();
+    for segment in map.segments.keys().copied().collect::<Vec<_>>() {
+        if let Some(survivors) = too_few_survivors(map, &map.segments[&segment]) {
+            continue_with(map, segment, survivors);
         }
-        disown(info, LEAP);
+        disown(map, segment, LEAP);
     }
     for node in map.nodes.values_mut().filter(|n| n.incarnation != ProcessIncarnation(0)) {
         node.highest_incarnation += LEAP;

@@ -128,9 +128,6 @@ pub enum Input {
         /// Minimum pause between extents. Zero for an interactive check.
         pace: Duration,
     },
-    /// Declares an in-sync copy that lost an extent page complete, on an operator's order. The blocks of that
-    /// extent then read as zeros. Owners notice this with the segment's next grant.
-    AcceptLoss { segment: SegmentKey, disk: DiskId },
     /// Writes all currently committed data back to the extents.
     Checkpoint,
     /// The deadline returned by `next_timer` has been reached.

@@ -152,9 +152,6 @@ impl Engine {
             }
             Input::HandOver => self.hand_over(now, out),
             Input::Check { number, segment, pace } => self.check(now, number, segment, pace, out),
-            Input::AcceptLoss { segment, disk } => {
-                self.with_replica(now, (segment, disk), out, |replica, o| replica.accept_loss(o))
-            }
             Input::Checkpoint => self.checkpoint(now, out),
             Input::Timer => self.timer(now, out),
         }

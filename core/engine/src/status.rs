@@ -6,6 +6,7 @@ use crate::route::copies::CopyTimes;
 use crate::route::disks::DiskPhase;
 use crate::route::sessions::SessionStatus;
 use alloc::vec::Vec;
+use holdfast_cluster::SingleCommand;
 use holdfast_replication::{OwnerStatus, ReplicaStatus};
 use holdfast_store::Usage;
 use holdfast_types::{DiskId, NodeId, ProcessIncarnation, SegmentKey, VolumeId};
@@ -24,6 +25,8 @@ pub struct EngineStatus {
     pub owned: Vec<(SegmentKey, OwnerStatus)>,
     /// Copies on this node's disks.
     pub replicas: Vec<(SegmentKey, DiskId, ReplicaStatus)>,
+    /// See [`Engine::copy_reports`].
+    pub copy_reports: Vec<SingleCommand>,
     /// Latency counters of the owners and replicas.
     pub times: CopyTimes,
     pub sessions: Vec<SessionStatus>,
@@ -42,6 +45,7 @@ impl Engine {
             disks: self.disk_usage(),
             owned: self.copies.owners.iter().map(|(key, o)| (*key, o.owner.status())).collect(),
             replicas: self.copies.replicas.iter().map(|((key, disk), r)| (*key, *disk, r.status())).collect(),
+            copy_reports: self.copy_reports(),
             times: self.copies.times(),
             sessions: self.session_status(),
             waiting: self.gateway.in_flight(),

@@ -1,4 +1,4 @@
-//! Detects disk problems, and copies that need a new disk when none is available.
+//! Detects disk problems, damage that cannot be repaired, and copies that need a new disk when none is available.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
     ClusterMap, Disk, DiskState, ExpiredOutages, NodeState, ReplacementReason, Unplaced, plan_replacements,
+    segments_to_salvage,
 };
 
 pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
@@ -40,6 +41,35 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
         }
     });
     state.chain(slow)
+}
+
+/// Returns the problems for damage that no copy can repair. They need operator action.
+pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for (volume, count) in segments_to_salvage(map) {
+        let Some(name) = map.volumes.get(&volume).map(|v| &v.name) else { continue };
+        let segments = if count == 1 { "segment has" } else { "segments have" };
+        let what = format!("volume {name}: {count} {segments} damaged metadata and no usable copy");
+        let next = format!(
+            "`holdfast volume salvage {name}` resumes I/O; the damaged parts (1 MiB each) may then read as zeros, \
+             and `holdfast events` lists them"
+        );
+        found.push(
+            Problem::new(Code::CopiesDamaged, Subject::new(ObjectType::Volume, name), what).advice(next),
+        );
+    }
+    let volumes: BTreeSet<_> = map.unreadable_segments.iter().map(|segment| segment.volume).collect();
+    for name in volumes.iter().filter_map(|volume| map.volumes.get(volume)).map(|v| &v.name) {
+        let what = format!("volume {name} has blocks that no copy can read");
+        let next = format!(
+            "`holdfast volume check {name}` lists them; restore the affected files from a backup, then run the \
+             check again"
+        );
+        found.push(
+            Problem::new(Code::BlocksUnreadable, Subject::new(ObjectType::Volume, name), what).advice(next),
+        );
+    }
+    found
 }
 
 /// Builds a problem whose summary is the disk's name followed by `what`.

@@ -1,6 +1,6 @@
 //! Collects all problems from a node's view of the cluster.
 
-use crate::disk_problems::{disks, unplaceable_copies};
+use crate::disk_problems::{damaged_volumes, disks, unplaceable_copies};
 use crate::host_problems::{HostFacts, SpaceHistory, hosts};
 use crate::vm_problems::check_vms;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ pub enum Health {
 /// Returns the overall storage health that follows from `problems`.
 pub fn health(problems: &[Problem]) -> Health {
     let by = |problem: &Problem| match problem.code {
-        Code::WritesBlocked | Code::WritesInDoubt | Code::DataLost => Health::Stalled,
+        Code::WritesBlocked | Code::WritesInDoubt | Code::DataLost | Code::CopiesDamaged => Health::Stalled,
         Code::NoQuorum
         | Code::ControlSlow
         | Code::NodeRejected
@@ -42,6 +42,7 @@ pub fn health(problems: &[Problem]) -> Health {
         | Code::NodeStopped
         | Code::DiskSlow
         | Code::CopiesMissing
+        | Code::BlocksUnreadable
         // Report network faults as degraded, so that a rolling restart waits. The next host to restart may be
         // relaying traffic around the faulty path.
         | Code::PacketsLost
@@ -59,7 +60,11 @@ pub fn segment_health(map: &ClusterMap, info: &SegmentInfo, copies: u8) -> Healt
     let reachable = set.iter().filter(|r| map.reachable(r)).count();
     let active = info.active.epoch == info.granted.epoch;
     let owner_up = map.nodes.get(&info.granted.owner).is_some_and(|n| n.state.is_responsive());
-    if reachable < write_quorum(set.len()) || set.len() < usize::from(info.min_copies) || !active || !owner_up
+    if reachable < write_quorum(set.len())
+        || set.len() < usize::from(info.min_copies)
+        || !active
+        || !owner_up
+        || map.needs_salvage(info)
     {
         Health::Stalled
     } else if reachable < usize::from(copies) {
@@ -167,6 +172,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
         )
     }));
     found.extend(losses(map).iter().flat_map(lost));
+    found.extend(damaged_volumes(map));
     found.extend(map.nodes.values().filter_map(|n| node(map, n)));
     found.extend(disks(map));
     found.extend(unplaceable_copies(map));
@@ -218,7 +224,8 @@ fn by_health(map: &ClusterMap) -> BTreeMap<Health, Segments> {
     for info in map.segments.values() {
         let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
         let health = segment_health(map, info, volume.copies);
-        if health != Health::Healthy {
+        // A segment that needs salvage has its own problem, with the command that helps.
+        if health != Health::Healthy && !map.needs_salvage(info) {
             let of_these = found.entry(health).or_default();
             of_these.count += 1;
             if !of_these.volumes.contains(&volume.name) {

@@ -128,6 +128,7 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
         disks: tokio::sync::Mutex::new(LocalDisks::default()),
         adding: Mutex::default(),
         disk_health_changed: Notify::new(),
+        unreadable: Mutex::default(),
         stop: Notify::new(),
         replace_after: options.replace_after,
         scrub_every: options.scrub_every,

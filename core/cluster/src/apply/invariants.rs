@@ -16,11 +16,12 @@ pub(crate) fn check(map: &ClusterMap) {
     for (key, tombstone) in &map.tombstones {
         assert!(!tombstone.copies.is_empty(), "a tombstone names copies to free");
         let live = map.segments.get(&key.segment).filter(|s| s.key == *key);
-        let members = live.iter().flat_map(|s| &s.members);
-        for member in members {
-            let freed = tombstone.copies.iter().any(|c| c.disk == member.disk);
-            assert!(!freed, "what is to be freed is no member");
+        for copy in live.iter().flat_map(|s| s.active.set.iter().chain(&s.granted.set)) {
+            assert!(!tombstone.copies.contains(copy), "an in-sync copy is never freed");
         }
+    }
+    for id in map.copy_reports.keys().chain(&map.unreadable_segments) {
+        assert!(map.segments.contains_key(id), "reports are deleted with their segment");
     }
     for disk in map.disks.values() {
         assert!(map.nodes.contains_key(&disk.node), "a disk belongs to a node");

@@ -2,10 +2,11 @@
 //! afterwards.
 
 use super::{Changed, Outcome};
-use crate::loss::{NO_DISKS, Survivors, disown, shrink_to_survivors, survivors};
-use crate::{ClusterMap, CommandError, DiskState, SingleResult};
-use alloc::{collections::BTreeSet, sync::Arc};
-use holdfast_types::{DiskId, NodeId, SegmentInfo, VolumeId};
+use crate::damage::copy_to_salvage;
+use crate::loss::{NO_DISKS, Survivors, continue_with, disown, survivors, too_few_survivors};
+use crate::{ClusterMap, CommandError, CopyCondition, DiskState, SingleResult};
+use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
+use holdfast_types::{DiskId, NodeId, SegmentId, SegmentInfo, VolumeId};
 
 pub(super) fn node(map: &mut ClusterMap, node: NodeId, accept_loss: bool) -> Outcome {
     let state = map.nodes.get(&node).ok_or(CommandError::NoSuchNode(node))?.state;
@@ -18,7 +19,9 @@ pub(super) fn node(map: &mut ClusterMap, node: NodeId, accept_loss: bool) -> Out
 
 pub(super) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
-    if d.serves() && !d.slow && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive()) {
+    let is_damaged = map.copy_reports.keys().any(|s| map.has_condition(*s, disk, CopyCondition::Damaged));
+    if d.serves() && !d.slow && !is_damaged && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive())
+    {
         return Err(CommandError::DiskServes { disk });
     }
     declare_lost(map, &BTreeSet::from([disk]), accept_loss)
@@ -26,7 +29,9 @@ pub(super) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Out
 
 /// Marks the disks as failed. Requires `accept_loss` if this may lose acknowledged writes in any segment.
 fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept_loss: bool) -> Outcome {
-    let left = |info: &SegmentInfo, lost| survivors(&map.disks, &info.active.set, lost);
+    let left = |info: &SegmentInfo, lost| {
+        (survivors(&map.disks, &info.active.set, lost), copy_to_salvage(map, info, lost).is_some())
+    };
     let loses = |info: &&Arc<SegmentInfo>| left(info, lost) != left(info, &NO_DISKS);
     let segments = map.segments.values().filter(loses).count();
     if segments > 0 && !accept_loss {
@@ -43,20 +48,29 @@ fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept_loss: bool
 pub(super) fn salvage(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
     let (mut changed, mut gone) = (Changed::No, 0);
-    for info in map.segments.values_mut().filter(|info| info.key.segment.volume == volume) {
-        match survivors(&map.disks, &info.active.set, &NO_DISKS) {
-            Survivors::Enough => {}
-            Survivors::None => gone += 1,
-            Survivors::TooFew => {
-                let info = Arc::make_mut(info);
-                shrink_to_survivors(&map.disks, info);
-                disown(info, 1);
-                changed = Changed::Yes;
-            }
-        }
+    for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
+        let segment = info.key.segment;
+        let set = if let Some(copy) = copy_to_salvage(map, &info, &NO_DISKS) {
+            accept_damage(map, segment, copy.disk);
+            vec![copy]
+        } else if let Some(survivors) = too_few_survivors(map, &info) {
+            survivors
+        } else {
+            gone += usize::from(survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::None);
+            continue;
+        };
+        continue_with(map, segment, set);
+        disown(map, segment, 1);
+        changed = Changed::Yes;
     }
     match changed {
         Changed::No => Err(CommandError::NothingToSalvage { name, gone }),
         Changed::Yes => Ok((SingleResult::Done, changed)),
+    }
+}
+
+fn accept_damage(map: &mut ClusterMap, segment: SegmentId, disk: DiskId) {
+    if let Some(report) = map.copy_reports.get_mut(&segment).and_then(|reports| reports.get_mut(&disk)) {
+        report.make_mut().condition = CopyCondition::LossAccepted;
     }
 }

@@ -5,6 +5,7 @@
 //! property tests assert the invariants in `invariants.rs` after every command.
 
 mod access;
+mod damage;
 mod devices;
 mod disks;
 #[cfg(debug_assertions)]
@@ -167,6 +168,12 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::EndRequest { key, answer } => access::end_request(map, key, &answer),
         CommandOf::ForgetRequest { key, attempt } => access::forget_request(map, key, attempt),
         CommandOf::Alarm(change) => access::alarm(map, &change),
+        CommandOf::ReportCopy { segment, epoch, copy, report } => {
+            damage::report_copy(map, segment, epoch, copy, report)
+        }
+        CommandOf::ReportUnreadable { segment, unreadable } => {
+            damage::report_unreadable(map, segment, unreadable)
+        }
     }
 }
 

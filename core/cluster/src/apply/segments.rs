@@ -2,7 +2,7 @@
 //! against the rules of replication.md §1 without trusting the proposer. A lost race yields `Stale`;
 //! `Refused` always means a rule violation.
 
-use super::Changed;
+use super::{Changed, damage};
 use crate::{ClusterMap, SingleResult};
 use alloc::{sync::Arc, vec::Vec};
 use holdfast_types::{
@@ -99,6 +99,7 @@ fn set_allowed(
                 && owner == info.granted.owner
                 && !added.is_empty()
                 && added.iter().all(|r| info.members.contains(r) && map.intact(r))
+                && !added.iter().any(|r| map.has_tombstone(info.key, r))
                 && info.active.set.iter().all(|r| set.contains(r))
         }
         GrantReason::FollowIo | GrantReason::Handover | GrantReason::SlowDisk => {
@@ -124,6 +125,7 @@ fn execute(map: &mut ClusterMap, command: SegmentCommand) {
             let info = Arc::make_mut(map.segments.get_mut(&segment.segment).expect("the segment exists"));
             assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
             info.active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
+            damage::activated(map, segment.segment);
         }
     }
 }

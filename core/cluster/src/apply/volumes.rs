@@ -91,6 +91,8 @@ pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     let segments: Vec<Arc<SegmentInfo>> = map.segments_of(volume).cloned().collect();
     for info in segments {
         map.segments.remove(&info.key.segment);
+        map.copy_reports.remove(&info.key.segment);
+        map.unreadable_segments.remove(&info.key.segment);
         // List only the segment's members in the tombstone, because no other live copy exists. A copy that
         // appears only in the in-sync set S was lost with an earlier incarnation of its disk.
         let copies = &info.members;

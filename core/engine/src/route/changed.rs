@@ -51,6 +51,12 @@ impl MapDiff {
                 changed.freed.push(*key);
             }
         }
+        // A member whose copy has been freed starts again empty.
+        for (key, was) in &before.tombstones {
+            if was.copies.iter().any(|copy| copy.node == node && !map.has_tombstone(*key, copy)) {
+                changed.infos.extend(map.segments.get(&key.segment).cloned());
+            }
+        }
         // Reconcile all segments if any node or local disk has changed. These determine which local copies
         // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);

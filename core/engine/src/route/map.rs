@@ -69,6 +69,7 @@ impl Engine {
         self.refresh_copies(now, changed, out);
         self.free_deleted(now, &map, changed, out);
         for info in &changed.infos {
+            self.accept_loss(now, info, out);
             self.refresh_owner(now, info, out);
             let route = Route { owner: info.granted.owner, epoch: info.granted.epoch };
             self.with_gateway(out, |gateway, o| gateway.route(now, info.key, route, o));
@@ -85,8 +86,10 @@ impl Engine {
         let node = self.config.node;
         let mine = |r: &&ReplicaRef| r.node == node;
         let members = changed.infos.iter().flat_map(|s| s.members.iter().filter(mine).map(|r| (s.key, *r)));
-        let wanted: Vec<(SegmentKey, ReplicaRef)> =
-            members.filter(|(_, r)| self.disk_in_use(r.disk) == Some(r.incarnation)).collect();
+        let is_usable = |(key, r): &(SegmentKey, ReplicaRef)| {
+            self.disk_in_use(r.disk) == Some(r.incarnation) && !self.map.has_tombstone(*key, r)
+        };
+        let wanted: Vec<(SegmentKey, ReplicaRef)> = members.filter(is_usable).collect();
         let keep: BTreeSet<_> = wanted.iter().map(|(key, r)| (*key, r.disk)).collect();
         let ended = match changed.is_everything {
             true => self.copies.end_replicas(.., |copy| !keep.contains(copy)),

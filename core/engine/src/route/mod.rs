@@ -2,6 +2,7 @@
 
 mod changed;
 pub mod copies;
+mod damage;
 pub mod disks;
 pub mod early;
 pub mod follow;

@@ -78,6 +78,13 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
+    /// Returns whether some block is damaged on every copy, or `None` if the check cannot tell.
+    pub fn has_unreadable_block(&self) -> Option<bool> {
+        let is_bad = |(_, digest): &(ReplicaRef, BlockDigest)| matches!(digest.content, BlockContent::Bad(_));
+        let found = self.differences.iter().any(|difference| difference.copies.iter().all(is_bad));
+        (self.skipped.is_empty() && (found || self.unlisted() == 0)).then_some(found)
+    }
+
     /// Returns the number of differing blocks that did not fit into `differences`.
     pub fn unlisted(&self) -> u64 {
         self.differing - self.differences.len() as u64

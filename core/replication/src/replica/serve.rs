@@ -17,7 +17,6 @@ const MAX_SERVICES: usize = 256;
 pub(crate) enum Service {
     Fetch { peer: Peer, number: u64 },
     Read { peer: Peer, number: u64, block: BlockIndex },
-
     Heal { peer: Peer, number: u64 },
     Image { peer: Peer, number: u64 },
     Digest { peer: Peer, number: u64 },

@@ -3,9 +3,9 @@
 //! The check waits for copies whose node has only just restarted. The report lists any copy that was still
 //! skipped, with advice for the operator.
 
-use super::Shared;
 use super::api::{NEXT_REQUEST_ID, NodeBackend};
 use super::node_requests::{NodeAnswer, NodeRequest};
+use super::{Shared, disk_reports};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
@@ -88,6 +88,9 @@ pub(super) async fn check_local(
     shared.checks.lock().unwrap_or_else(|e| e.into_inner()).insert(number, answer);
     shared.data.input(Input::Check { number, segment, pace });
     let report = wait.await.ok()??;
+    if let Some(unreadable) = report.has_unreadable_block() {
+        disk_reports::report_unreadable(shared, segment.segment, unreadable).await;
+    }
     let start = u64::from(segment.segment.index) * SEGMENT_BYTES;
     let mut findings = Vec::new();
     for difference in &report.differences {

@@ -3,13 +3,13 @@
 //!
 //! A disk that hangs, becomes slow or recovers is reported immediately. Free space is reported less often, to
 //! keep the Raft log small. A report is sent when a disk becomes full, stops being full, or its free space
-//! changes by 1% of its size.
+//! changes by 1% of its size. Damaged copies and unreadable blocks are reported too.
 
 use super::Shared;
-use holdfast_cluster::{Command, Disk, DiskState};
+use holdfast_cluster::{Command, Disk, DiskState, Format, MAX_BATCH};
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_store::Usage;
-use holdfast_types::EXTENT_BYTES;
+use holdfast_types::{EXTENT_BYTES, SegmentId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,22 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
             let command = Command::DiskFree { disk: *id, size: disk.size, free };
             try_propose(&shared, command).await;
         }
+        let found = std::mem::take(&mut *shared.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
+        for segment in found {
+            report_unreadable(&shared, segment, true).await;
+        }
+        if !status.copy_reports.is_empty() {
+            try_propose(&shared, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
+                .await;
+        }
+    }
+}
+
+/// Tells the control plane whether a segment has a block that no copy can read, unless it knows that already.
+pub async fn report_unreadable(shared: &Shared, segment: SegmentId, unreadable: bool) {
+    let map = shared.map();
+    if map.format >= Format::REPAIR && map.unreadable_segments.contains(&segment) != unreadable {
+        try_propose(shared, Command::ReportUnreadable { segment, unreadable }).await;
     }
 }
 

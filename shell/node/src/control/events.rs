@@ -1,6 +1,7 @@
 //! Writes this node's event log. Events are worded for operators and state who did what, when and why.
 
 use super::group::{Exclusion, RAFT_STATE_LOST};
+use super::repeats::{Repeats, Topic};
 use crate::config::LocalDisk;
 use holdfast_alarm::{Alarm, Code, Problem, Severity};
 use holdfast_api::EventLog;
@@ -17,27 +18,31 @@ use holdfast_health::{format_packet_loss, unplaced_problems};
 use holdfast_net::{ConnectError, RefusalReason};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{OpenReport, StoreEvent};
-use holdfast_types::{DiskId, NodeId, PeerPath, ProcessIncarnation};
+use holdfast_types::{DiskId, NodeId, PeerPath, ProcessIncarnation, SegmentId};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
 /// Machine-readable key-value attributes of an event, such as `vm` with a name or `node` with an ID.
 pub type EventAttributes<'a, const N: usize> = [(&'static str, &'a dyn Display); N];
 
 /// Maximum number of volumes listed in one event's attributes.
 const MAX_LISTED_VOLUMES: usize = 100;
+/// Interval between checks for counts of repeated events that are due.
+const REPEATS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Writer for this node's event log. Cheap to clone.
 #[derive(Clone)]
 pub struct Events {
     log: EventLog,
+    repeats: Arc<Mutex<Repeats>>,
 }
 
 impl Events {
     pub fn new(log: EventLog) -> Self {
-        Self { log }
+        Self { log, repeats: Arc::default() }
     }
     /// Returns the underlying log, for queries.
     pub fn log(&self) -> &EventLog {
@@ -81,6 +86,31 @@ impl Events {
             reason: why,
             subjects: about,
         });
+    }
+
+    fn repeats(&self) -> MutexGuard<'_, Repeats> {
+        self.repeats.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// Logs an event, or only counts it if it repeats a recent event.
+    fn append_unless_repeated(&self, segment: Option<SegmentId>, topic: Topic, event: NewEvent) {
+        let first = self.repeats().admit(Instant::now(), segment, topic, event);
+        self.append_all(first);
+    }
+
+    fn append_all(&self, events: impl IntoIterator<Item = NewEvent>) {
+        for event in events {
+            self.log.append(event);
+        }
+    }
+
+    /// Logs the counts of repeated events as they become due. Never returns.
+    pub async fn log_repeats(self) -> anyhow::Result<()> {
+        loop {
+            tokio::time::sleep(REPEATS_POLL_INTERVAL).await;
+            let due = self.repeats().take_due(Instant::now());
+            self.append_all(due);
+        }
     }
 
     pub fn started(&self, incarnation: ProcessIncarnation) {
@@ -444,9 +474,19 @@ impl Events {
             DirectorEvent::Directed { down, up, grants, took } => {
                 let names =
                     |nodes: &[NodeId]| nodes.iter().map(|n| n.to_string()).collect::<Vec<_>>().join(", ");
-                let what = format!("down: [{}], up: [{}], {grants} grants", names(down), names(up));
-                let why = format!("this node is the leader; took {} ms", took.as_millis());
-                self.append(EventLevel::Warning, "control", "directed", what, why);
+                let event = NewEvent {
+                    level: EventLevel::Warning,
+                    actor: "control".into(),
+                    kind: "directed",
+                    message: format!("down: [{}], up: [{}], {grants} grants", names(down), names(up)),
+                    reason: format!("this node is the leader; took {} ms", took.as_millis()),
+                    ..NewEvent::default()
+                };
+                // A segment that cannot be activated gets another grant every few seconds.
+                match down.is_empty() && up.is_empty() {
+                    true => self.append_unless_repeated(None, Topic::grants(), event),
+                    false => self.append_all([event]),
+                }
             }
             DirectorEvent::PassedLeadDeaf => {
                 let what = "this node transferred leadership: it receives no heartbeats from a majority";
@@ -531,37 +571,48 @@ impl Events {
         }
     }
 
+    fn replication(&self, segment: SegmentId, event: &ReplicationEvent) {
+        let level = match event {
+            ReplicationEvent::Phase { .. } => return,
+            ReplicationEvent::Unreadable { .. }
+            | ReplicationEvent::Regressed { .. }
+            | ReplicationEvent::Diverged { .. }
+            | ReplicationEvent::DiskFull { .. }
+            | ReplicationEvent::OneCopyLeft { .. } => EventLevel::Error,
+            ReplicationEvent::Activated { .. }
+            | ReplicationEvent::Adding { .. }
+            | ReplicationEvent::ResyncStarted { .. }
+            | ReplicationEvent::ResyncFinished { .. }
+            | ReplicationEvent::Healed { .. }
+            | ReplicationEvent::SpaceAvailable { .. }
+            | ReplicationEvent::Resumed => EventLevel::Info,
+            _ => EventLevel::Warning,
+        };
+        if matches!(event, ReplicationEvent::Activated { .. }) {
+            let summaries = self.repeats().end(Instant::now(), segment);
+            self.append_all(summaries);
+        }
+        let (actor, message) = (format!("segment {segment}"), event.to_string());
+        let (state, waited_ms) = match event {
+            ReplicationEvent::Stalled { since, .. } => ("stalled", since.as_millis()),
+            ReplicationEvent::Resumed => ("resumed", 0),
+            _ => {
+                let new = NewEvent { level, actor, kind: "replication", message, ..NewEvent::default() };
+                return match Topic::of(event) {
+                    Some(topic) => self.append_unless_repeated(Some(segment), topic, new),
+                    None => self.append_all([new]),
+                };
+            }
+        };
+        let about: EventAttributes<3> =
+            [("volume", &segment.volume), ("state", &state), ("waited_ms", &waited_ms)];
+        self.append_about(level, &actor, "replication", message, String::new(), about);
+    }
+
     /// Logs an event from the engine.
     pub fn engine(&self, event: &EngineEvent) {
         match event {
-            EngineEvent::Replication { segment, event } => {
-                let level = match event {
-                    ReplicationEvent::Phase { .. } => return,
-                    ReplicationEvent::Unreadable { .. }
-                    | ReplicationEvent::Regressed { .. }
-                    | ReplicationEvent::Diverged { .. }
-                    | ReplicationEvent::DiskFull { .. }
-                    | ReplicationEvent::OneCopyLeft { .. } => EventLevel::Error,
-                    ReplicationEvent::Activated { .. }
-                    | ReplicationEvent::Adding { .. }
-                    | ReplicationEvent::ResyncStarted { .. }
-                    | ReplicationEvent::ResyncFinished { .. }
-                    | ReplicationEvent::Healed { .. }
-                    | ReplicationEvent::SpaceAvailable { .. }
-                    | ReplicationEvent::Resumed => EventLevel::Info,
-                    _ => EventLevel::Warning,
-                };
-                let who = format!("segment {}", segment.segment);
-                let (state, waited_ms) = match event {
-                    ReplicationEvent::Stalled { since, .. } => ("stalled", since.as_millis()),
-                    ReplicationEvent::Resumed => ("resumed", 0),
-                    _ => return self.append(level, &who, "replication", event.to_string(), String::new()),
-                };
-                let volume = segment.segment.volume;
-                let about: EventAttributes<3> =
-                    [("volume", &volume), ("state", &state), ("waited_ms", &waited_ms)];
-                self.append_about(level, &who, "replication", event.to_string(), String::new(), about);
-            }
+            EngineEvent::Replication { segment, event } => self.replication(segment.segment, event),
             EngineEvent::Store { disk, event } => {
                 let look = "check the kernel log, and the disk's cable, controller and power";
                 let wear = "the disk is worn out, failing or overloaded: compare it with the other disks, \

@@ -22,6 +22,7 @@ pub mod preparing;
 pub mod proposals;
 mod recorder;
 pub mod refusals;
+mod repeats;
 pub mod rpc;
 pub mod scrub;
 pub mod sessions;
@@ -50,10 +51,11 @@ use holdfast_data::{DataHandle, Order, Peers, Report, boot_time};
 use holdfast_director::{ACTIVATION_TIMEOUT, LeaderTimeouts};
 use holdfast_engine::{EngineConfig, EngineEvent, Input};
 use holdfast_net::{Identity, Listener, Purpose, Refusals};
+use holdfast_replication::ReplicationEvent;
 use holdfast_store::StoreEvent;
-use holdfast_types::{DiskId, NodeId, SegmentKey};
+use holdfast_types::{DiskId, NodeId, SegmentId, SegmentKey};
 use rpc::{RpcClient, RpcKind};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -102,6 +104,8 @@ pub struct Shared {
     pub adding: Mutex<Weak<preparing::PreparingDisk>>,
     /// Notified when a local disk hangs, becomes slow or recovers.
     pub disk_health_changed: Notify,
+    /// Segments in which no copy could read a block, until they are reported to the control plane.
+    pub unreadable: Mutex<BTreeSet<SegmentId>>,
     /// Notified when this node receives a stop request.
     pub stop: Notify,
     /// Time for which a node may be down before its copies are rebuilt elsewhere.
@@ -216,6 +220,7 @@ pub async fn run(
     tasks.spawn(usage::record(shared.clone(), record));
     tasks.spawn(refusals::report(shared.clone()));
     tasks.spawn(refusals::report_browsers(shared.clone()));
+    tasks.spawn(shared.events.clone().log_repeats());
     tasks.spawn(scrub::run(shared.clone()));
     tasks.spawn(api::serve(shared.clone()));
     tasks.spawn(vms::run(shared.clone()));
@@ -526,6 +531,9 @@ async fn handle_reports(
                             | StoreEvent::DiskKeepsUp { .. },
                         ..
                     } => shared.disk_health_changed.notify_one(),
+                    EngineEvent::Replication { segment, event: ReplicationEvent::Unreadable { .. } } => {
+                        shared.unreadable.lock().unwrap_or_else(|e| e.into_inner()).insert(segment.segment);
+                    }
                     _ => {}
                 }
             }

@@ -1,0 +1,38 @@
+//! Tells the control plane about damaged copies, and carries out an operator's decision to continue with one.
+
+use crate::Engine;
+use crate::io::Outputs;
+use alloc::vec::Vec;
+use holdfast_cluster::{CopyCondition, CopyReport, SingleCommand};
+use holdfast_replication::Replica;
+use holdfast_types::{SegmentInfo, SegmentKey, Time};
+
+impl Engine {
+    /// Returns the reports about local copies that the cluster map lacks. The caller proposes them.
+    pub fn copy_reports(&self) -> Vec<SingleCommand> {
+        let replicas = self.copies.replicas.iter();
+        replicas.filter_map(|((segment, _), replica)| self.copy_report(*segment, replica)).collect()
+    }
+
+    fn copy_report(&self, segment: SegmentKey, replica: &Replica) -> Option<SingleCommand> {
+        let (info, copy) = (self.map.segments.get(&segment.segment)?, replica.me());
+        let is_damaged = replica.status().incomplete_since.is_some();
+        if !self.map.wants_report(info, &copy, is_damaged) {
+            return None;
+        }
+        let state = self.disks.slots.get(&copy.disk)?.store.replica_state(segment)?;
+        let condition = if is_damaged { CopyCondition::Damaged } else { CopyCondition::Complete };
+        let report = CopyReport { condition, trimmed: state.trim.lsn, last: state.last };
+        let is_known = self.map.copy_report(segment.segment, copy.disk) == Some(&report);
+        let epoch = info.active.epoch;
+        (!is_known).then(|| SingleCommand::ReportCopy { segment, epoch, copy, report: report.into() })
+    }
+
+    /// Marks the local copy as complete if an operator has salvaged the segment from it.
+    pub(super) fn accept_loss(&mut self, now: Time, info: &SegmentInfo, out: &mut Outputs) {
+        let Some(copy) = info.active.set.iter().find(|copy| copy.node == self.config.node) else { return };
+        if self.map.has_condition(info.key.segment, copy.disk, CopyCondition::LossAccepted) {
+            self.with_replica(now, (info.key, copy.disk), out, |replica, o| replica.accept_loss(o));
+        }
+    }
+}

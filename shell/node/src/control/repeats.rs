@@ -1,0 +1,155 @@
+//! Folds repeated events into one event with a count.
+//!
+//! A repair that cannot finish is retried several times a second. Logging each attempt would soon push all other
+//! evidence out of the event log.
+
+use holdfast_api::event_log::NewEvent;
+use holdfast_replication::ReplicationEvent;
+use holdfast_types::SegmentId;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Time for which the repeats of an event are counted before they are logged.
+const COUNT_FOR: Duration = Duration::from_secs(600);
+/// Maximum number of topics per segment. Further topics share one count, so that a disk with many bad blocks
+/// cannot flood the log.
+const MAX_TOPICS: usize = 32;
+/// Number of the leader's decisions about grants that are logged before the counting starts. They look alike,
+/// but may concern different segments.
+const LOGGED_GRANTS: u64 = 20;
+
+/// A name that is equal for events of a segment that repeat each other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Topic(String);
+
+impl Topic {
+    /// Returns the topic of an event that every retry emits again, or `None` for other events.
+    pub(super) fn of(event: &ReplicationEvent) -> Option<Topic> {
+        use ReplicationEvent as E;
+        Some(Topic(match event {
+            E::ResyncStarted { replica, .. } => format!("resync {}", replica.disk),
+            E::ResyncDiffers { replica, .. } => format!("differs {}", replica.disk),
+            E::Superseded { .. } => "superseded".into(),
+            E::OwnCopyTooOld { .. }
+            | E::OwnCopyIncomplete
+            | E::BadBlock { .. }
+            | E::Unreadable { .. }
+            | E::StoreRefused { .. } => event.to_string(),
+            _ => return None,
+        }))
+    }
+
+    /// Returns the topic of the leader's grants while no node has come or gone.
+    pub(super) fn grants() -> Topic {
+        Topic("grants".into())
+    }
+}
+
+struct Counted {
+    since: Instant,
+    /// Number of repeats that may still be logged.
+    allowance: u64,
+    /// Number of repeats that were not logged.
+    count: u64,
+    last: Option<NewEvent>,
+}
+
+impl Counted {
+    /// Returns the last repeat with the count added to it, or `None` if there was no repeat.
+    fn take_summary(&mut self, now: Instant) -> Option<NewEvent> {
+        let mut event = self.last.take()?;
+        let (count, seconds) = (std::mem::take(&mut self.count), (now - self.since).as_secs());
+        self.since = now;
+        event.message += &format!(" (the last of {count} similar events in {seconds} s)");
+        event.subjects.insert("count".into(), count.to_string());
+        Some(event)
+    }
+}
+
+/// The recently logged topics, by segment. `None` stands for the whole cluster.
+#[derive(Default)]
+pub(super) struct Repeats(BTreeMap<Option<SegmentId>, BTreeMap<Topic, Counted>>);
+
+impl Repeats {
+    /// Returns the event if it should be logged now. Otherwise counts it.
+    pub(super) fn admit(
+        &mut self,
+        now: Instant,
+        segment: Option<SegmentId>,
+        topic: Topic,
+        event: NewEvent,
+    ) -> Option<NewEvent> {
+        let topics = self.0.entry(segment).or_default();
+        let has_room = topics.len() < MAX_TOPICS || topics.contains_key(&topic);
+        let topic = if has_room { topic } else { Topic(String::new()) };
+        let Some(counted) = topics.get_mut(&topic) else {
+            let allowance = if topic == Topic::grants() { LOGGED_GRANTS - 1 } else { 0 };
+            topics.insert(topic, Counted { since: now, allowance, count: 0, last: None });
+            return Some(event);
+        };
+        if counted.allowance > 0 {
+            counted.allowance -= 1;
+            return Some(event);
+        }
+        (counted.count, counted.last) = (counted.count + 1, Some(event));
+        None
+    }
+
+    /// Ends the counting for a segment that has made progress. Returns the summaries to log.
+    pub(super) fn end(&mut self, now: Instant, segment: SegmentId) -> Vec<NewEvent> {
+        let topics = self.0.remove(&Some(segment)).unwrap_or_default();
+        topics.into_values().filter_map(|mut counted| counted.take_summary(now)).collect()
+    }
+
+    /// Returns the summaries that are due, and forgets the topics that did not repeat.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<NewEvent> {
+        let mut due = Vec::new();
+        self.0.retain(|_, topics| {
+            topics.retain(|_, counted| {
+                now - counted.since < COUNT_FOR || counted.take_summary(now).map(|e| due.push(e)).is_some()
+            });
+            !topics.is_empty()
+        });
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_types::{BlockIndex, VolumeId};
+
+    const SEGMENT: SegmentId = SegmentId { volume: VolumeId(1), index: 0 };
+
+    fn unreadable(repeats: &mut Repeats, now: Instant, block: u32) -> Option<NewEvent> {
+        let event = ReplicationEvent::Unreadable { block: BlockIndex(block) };
+        let new = NewEvent { message: event.to_string(), ..NewEvent::default() };
+        repeats.admit(now, Some(SEGMENT), Topic::of(&event).expect("it repeats"), new)
+    }
+
+    #[test]
+    fn an_event_that_repeats_ten_times_a_second_is_logged_every_ten_minutes_with_its_count() {
+        let (mut repeats, start) = (Repeats::default(), Instant::now());
+        let mut logged = Vec::new();
+        for tick in 0..=12_000 {
+            let now = start + Duration::from_millis(100) * tick;
+            logged.extend(unreadable(&mut repeats, now, 7));
+            logged.extend(repeats.take_due(now));
+        }
+        let summary = "no copy of block 7 is readable (the last of 6000 similar events in 600 s)";
+        let messages: Vec<&str> = logged.iter().map(|e| e.message.as_str()).collect();
+        assert_eq!(messages, ["no copy of block 7 is readable", summary, summary]);
+        assert!(repeats.take_due(start + COUNT_FOR * 3).is_empty());
+        assert!(repeats.0.is_empty(), "a topic that stopped repeating is forgotten");
+    }
+
+    #[test]
+    fn many_bad_blocks_share_a_count_and_progress_ends_the_counting() {
+        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        let logged = (0..1000).filter_map(|block| unreadable(&mut repeats, now, block)).count();
+        assert_eq!(logged, MAX_TOPICS + 1);
+        let summaries = repeats.end(now, SEGMENT);
+        assert!(matches!(&summaries[..], [e] if e.subjects["count"] == (1000 - logged).to_string()));
+        assert!(unreadable(&mut repeats, now, 0).is_some());
+    }
+}
