@@ -162,7 +162,10 @@ async fn receive(
         match reader.read().await {
             Ok(Some(_)) if removed.borrow().contains(&node) => break,
             // Every connection starts with an empty frame. Record this connection as the peer's latest of its
-            // kind.
+            // kind, unless a later connection has overtaken that frame.
+            Ok(Some(_)) if newest.borrow().get(&(node, is_io)).is_some_and(|latest| *latest > number) => {
+                break;
+            }
             Ok(Some(frame)) if frame.header.is_empty() => {
                 newest.borrow_mut().insert((node, is_io), number);
                 // Notify the engine that earlier frames may be lost. Do so only for the I/O connection,
