@@ -216,8 +216,10 @@ impl VmScheduler {
     pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, node: NodeId) -> bool {
         let patience = match map.nodes.get(&node).map(|n| n.state) {
             None => return true,
+            // `down_since` still lists a node that the current decision marks as up.
+            Some(NodeState::Up | NodeState::Stopping) => return false,
             Some(NodeState::Stopped) => RESTART_WITHIN,
-            Some(_) => TAKEOVER_AFTER,
+            Some(NodeState::Down) => TAKEOVER_AFTER,
         };
         self.down_since.get(&node).is_some_and(|since| now.since(*since) >= patience)
     }

@@ -45,6 +45,42 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
 }
 
 #[test]
+fn the_vms_of_a_deliberately_stopped_daemon_fail_over_after_60_seconds() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    let node = NodeId(2);
+    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node, now: CLOCK });
+    let mut leader = Leader::new(TERMS);
+    let incarnation = map.nodes[&node].incarnation;
+    must_apply(&mut map, Command::NodeStopping { node, incarnation });
+    leader.observe_map(at(0), &map);
+    // The time that the daemon takes to hand over its segments does not count.
+    must_apply(&mut map, Command::NodeDown { node, incarnation });
+    leader.observe_map(at(5), &map);
+    let mut seen = all_alive(&map, Format::KNOWN);
+    seen.get_mut(&node).expect("it was seen").liveness = Liveness::Dead;
+    assert_eq!(leader.decide(Time(at(5 + 60).0 - 1), CLOCK, &map, &seen).starts, []);
+    let decision = leader.decide(at(5 + 60), CLOCK, &map, &seen);
+    let outcome = apply_decision(&mut map, &decision);
+    assert!(matches!(starts(&outcome)[..], [("a", 1 | 3, Some(2))]), "{outcome:?}");
+}
+
+#[test]
+fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    let node = NodeId(2);
+    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node, now: CLOCK });
+    let (run, incarnation) = (map.vms[&VmId(1)].run, map.nodes[&node].incarnation);
+    must_apply(&mut map, Command::NodeDown { node, incarnation });
+    let mut leader = Leader::new(TERMS);
+    leader.observe_map(at(0), &map);
+    let decision = leader.decide(at(100), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    apply_decision(&mut map, &decision);
+    assert_eq!((map.nodes[&node].state, map.vms[&VmId(1)].run), (NodeState::Up, run));
+}
+
+#[test]
 fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
