@@ -112,6 +112,11 @@ impl Process {
         self.pid
     }
 
+    /// Returns true if the process no longer exists. Its state shows this only later, when the cause is known.
+    pub fn is_gone(&self) -> bool {
+        self.pid.is_none_or(|pid| !std::path::Path::new(&format!("/proc/{pid}")).exists())
+    }
+
     /// Returns a receiver for the current state and its changes.
     pub fn state(&self) -> watch::Receiver<Lifecycle> {
         self.life.clone()

@@ -30,6 +30,7 @@ const NO_LOOPBACK: &str = "--property=IPAddressDeny=localhost";
 pub(crate) const GROUP: &str = "kvm";
 /// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
+const JOB_QUERY_ATTEMPTS: usize = 5;
 
 /// Starts a process in a transient unit.
 pub(crate) async fn start(launch: &Launch, folder: &ProcessDir) -> Result<SystemProcess, StartError> {
@@ -53,8 +54,15 @@ pub(crate) async fn cancel_start(launch: &Launch) {
 /// Returns true if the host is shutting down, or the daemon is being stopped together with its VMs. No VM
 /// starts then, and every exit is attributed to the shutdown, regardless of what the guest reported.
 pub async fn is_host_shutting_down() -> bool {
-    let jobs = Command::new("systemctl").args(["list-jobs", "--no-legend", "--plain"]).output().await;
-    jobs.is_ok_and(|output| has_shutdown_job(&String::from_utf8_lossy(&output.stdout)))
+    for _ in 0..JOB_QUERY_ATTEMPTS {
+        match Command::new("systemctl").args(["list-jobs", "--no-legend", "--plain"]).output().await {
+            // A signal ended the query. To stop the daemon, systemd sends SIGTERM to its children too.
+            Ok(output) if output.status.code().is_none() => {}
+            Ok(output) => return has_shutdown_job(&String::from_utf8_lossy(&output.stdout)),
+            Err(_) => break,
+        }
+    }
+    false
 }
 
 /// Returns true if a systemd job shuts down the host or stops the daemon. Example line:

@@ -1,6 +1,7 @@
 //! Graceful shutdown. The steps are ordered so that no I/O has to wait for this node:
 //!
-//! 1. Hand over segment ownership, so that the new owners need not wait for leases to expire.
+//! 1. Hand over segment ownership, so that the new owners need not wait for leases to expire. Meanwhile,
+//!    report the VMs that have exited, so that other hosts restart them at once.
 //! 2. Hand over the Raft leadership.
 //! 3. Report this node as down while it still serves I/O, so that two-copy volumes can continue with their
 //!    other copy.
@@ -9,7 +10,7 @@
 //! If a step times out, failure detection takes over. No data is lost in either case.
 
 use super::{Shared, vms};
-use holdfast_cluster::{Command, NodeState};
+use holdfast_cluster::{Command, NodeState, VmRun};
 use holdfast_engine::Input;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for handing over segment ownership.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for reporting the VMs that have exited.
+const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time to wait until writes no longer need this node's copies.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between polls of the number of segments still owned.
@@ -30,7 +33,7 @@ pub async fn stop(shared: &Shared) {
         let began = Instant::now();
         let announced = announce(shared).await;
         if announced {
-            hand_over(shared).await;
+            tokio::join!(hand_over(shared), wait_for_exit_reports(shared));
         }
         let owned = began.elapsed();
         shared.control.hand_over_lead(&BTreeSet::new()).await;
@@ -75,6 +78,19 @@ async fn hand_over(shared: &Shared) {
         }
         left = owned;
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until the VM agent has reported every VM whose process is gone. When the host shuts down, the agent
+/// holds these reports back until the node has announced its stop. Without a report, the leader assumes that
+/// the VM still runs and waits for the daemon to return.
+async fn wait_for_exit_reports(shared: &Shared) {
+    let is_unreported =
+        |run: VmRun| run.node == shared.node && shared.vms.process(run.process).is_some_and(|p| p.is_gone());
+    let mut maps = shared.control.map();
+    let reported = maps.wait_for(|map| !map.vms.values().filter_map(|vm| vm.run).any(is_unreported));
+    if timeout(EXIT_REPORT_TIMEOUT, reported).await.is_err() {
+        tracing::warn!("cannot report the exit of a VM; it will restart on another host after a delay");
     }
 }
 
