@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::nbd::Client;
 use crate::process::{ChildGuard, Signal, binary, target_dir};
 use crate::wait::LIMIT;
-use crate::{command, until, wait_for};
+use crate::{command, fail_run, until, wait_for};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::path::Path;
@@ -61,6 +61,80 @@ impl HeartbeatReader {
             self.latest().filter(|beat| beat.generation > generation)
         })
     }
+
+    /// Waits until the guest that wrote `since` has written `count` more heartbeats.
+    pub fn wait_more(&mut self, since: &GuestHeartbeat, count: u64) -> GuestHeartbeat {
+        wait_for(&format!("{count} heartbeats after {since:?}"), LIMIT, || {
+            let beat = self.latest()?;
+            if beat.corrupt_blocks > 0 {
+                fail_run(format!("a guest found wrong data on its disk: {beat:?}"));
+            }
+            (beat.generation == since.generation && beat.count >= since.count + count).then_some(beat)
+        })
+    }
+}
+
+/// A guest's serial console, opened with `holdfast vm console`.
+pub struct Console {
+    process: ChildGuard,
+    pieces: mpsc::Receiver<String>,
+    /// Output that [`Console::wait_for`] has not returned yet.
+    unread: String,
+}
+
+impl Console {
+    /// Opens the console through the given node and waits for a shell prompt.
+    pub fn open(cluster: &Cluster, node: usize, vm: &str) -> Console {
+        let mut command = Command::new(binary());
+        command.args(["vm", "console", vm, "--dir"]).arg(cluster.dir(node));
+        let mut process =
+            ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs"));
+        let mut output = process.0.stdout.take().expect("it is piped");
+        let (tell, pieces) = mpsc::channel();
+        std::thread::spawn(move || {
+            let mut piece = [0; 4096];
+            while let Ok(count @ 1..) = output.read(&mut piece) {
+                // The receiver may have finished; ignore the error.
+                let _ = tell.send(String::from_utf8_lossy(&piece[..count]).into_owned());
+            }
+        });
+        let mut console = Console { process, pieces, unread: String::new() };
+        // Send a newline to trigger a prompt. A console normally replays recent output, but a migrated VM has
+        // no output to replay.
+        console.type_text("\n");
+        console.wait_for(&format!("{vm} # "));
+        console
+    }
+
+    pub fn type_text(&mut self, text: &str) {
+        let input = self.process.0.stdin.as_mut().expect("it is piped");
+        input.write_all(text.as_bytes()).expect("the console takes it");
+    }
+
+    /// Waits until the guest prints `text`. Returns the output between the previous match and this one.
+    pub fn wait_for(&mut self, text: &str) -> String {
+        wait_for(&format!("the console shows {text:?}"), LIMIT, || {
+            self.unread.extend(self.pieces.try_iter());
+            let (before, after) = self.unread.split_once(text)?;
+            let before = before.to_owned();
+            self.unread = after.to_owned();
+            Some(before)
+        })
+    }
+
+    /// Detaches with Ctrl-].
+    fn close(mut self) {
+        self.type_text("\x1d");
+        assert!(self.process.0.wait().expect("it is our child").success());
+    }
+}
+
+impl Drop for Console {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("---- the end of a guest's console ----\n{:?}", self.unread);
+        }
+    }
 }
 
 impl Cluster {
@@ -89,40 +163,12 @@ impl Cluster {
     pub fn type_into(&self, vm: &str, node: usize, lines: &str) -> String {
         static COUNT: AtomicU64 = AtomicU64::new(1);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let mut command = Command::new(binary());
-        command.args(["vm", "console", vm, "--dir"]).arg(self.dir(node));
-        let mut console =
-            ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs"));
-        let mut input = console.0.stdin.take().expect("it is piped");
-        let mut output = console.0.stdout.take().expect("it is piped");
-        // The loop below waits for a shell prompt before typing, so first send a newline to trigger one. A
-        // console normally replays recent output, but a migrated VM has no output to replay.
-        let (prompt, mut shown, mut is_typed) = (format!("{vm} # "), String::new(), false);
-        let (begin, end) = (format!("begin of {number}"), format!("end of {number}"));
-        let typed = format!("echo \"begin\" of {number}\n{lines}echo \"end\" of {number}\n");
-        input.write_all(b"\n").expect("the console takes it");
-        let (tell, pieces) = mpsc::channel();
-        std::thread::spawn(move || {
-            let mut piece = [0; 4096];
-            while let Ok(count @ 1..) = output.read(&mut piece) {
-                // The receiver may have finished; ignore the error.
-                let _ = tell.send(String::from_utf8_lossy(&piece[..count]).into_owned());
-            }
-        });
-        while !shown.contains(&end) {
-            let piece = pieces.recv_timeout(LIMIT);
-            shown += &piece
-                .unwrap_or_else(|why| panic!("the console of {vm} shows nothing more ({why}): {shown}"));
-            if !is_typed && shown.contains(&prompt) {
-                input.write_all(typed.as_bytes()).expect("the console takes it");
-                is_typed = true;
-            }
-        }
-        // Ctrl-] detaches from the console.
-        input.write_all(b"\x1d").expect("the console takes it");
-        assert!(console.0.wait().expect("it is our child").success());
-        let shown = shown.split_once(&begin).map(|(_, shown)| shown.to_owned());
-        shown.expect("what was typed first came first")
+        let mut console = Console::open(self, node, vm);
+        console.type_text(&format!("echo \"begin\" of {number}\n{lines}echo \"end\" of {number}\n"));
+        console.wait_for(&format!("begin of {number}"));
+        let shown = console.wait_for(&format!("end of {number}"));
+        console.close();
+        shown
     }
 
     /// Returns the `vm show` output of the first node that responds.

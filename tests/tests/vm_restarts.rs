@@ -1,0 +1,147 @@
+//! Tests when a real guest gets a new QEMU process, and when it must keep the one that it has.
+
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::process::Signal;
+use holdfast_tests::vms::{Console, HeartbeatReader};
+use holdfast_tests::wait::{LIMIT, holds_within};
+use holdfast_tests::{fail_run, run, succeed, until, wait_for};
+use std::time::{Duration, Instant};
+
+/// Time after which the VMs of a failed host restart elsewhere.
+const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
+/// Time after which the VMs of a deliberately stopped daemon restart elsewhere.
+const RESTART_WITHIN: Duration = Duration::from_secs(60);
+/// Upper limit of a guest's heartbeats per second.
+const BEATS_PER_SECOND: u64 = 10;
+
+/// Stops a daemon as an upgrade does, and waits until the other nodes have recorded the planned stop.
+fn stop_daemon(cluster: &mut Cluster, node: usize) {
+    cluster.signal(node, Signal::Term);
+    cluster.wait_exit(node);
+    until("the node counts as stopped on request", LIMIT, || {
+        let status = cluster.query_any(&["status"]);
+        status["problems"].to_string().contains("is stopped on request")
+    });
+}
+
+/// A slow machine can only delay the failover, so the lower limit on its time holds under any load.
+#[test]
+fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
+    let mut cluster = Cluster::start(3);
+    cluster.add_image();
+    cluster.run_vm("web", &[]);
+    let home = cluster.wait_vm_runs("web", None);
+    let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
+    pulse.wait_newer_than(0);
+    let process = cluster.vm_pids(home);
+    let has_moved = |cluster: &Cluster, stopped: Instant| {
+        let has_moved = cluster.vm("web")["node"] != home;
+        if has_moved && stopped.elapsed() < RESTART_WITHIN {
+            fail_run(format!("a VM left its host {:?} after a planned stop", stopped.elapsed()));
+        }
+        has_moved
+    };
+
+    let stopped = Instant::now();
+    stop_daemon(&mut cluster, home);
+    holds_within(TAKEOVER_AFTER * 2, || has_moved(&cluster, stopped));
+    let last = pulse.latest().expect("it wrote before");
+    cluster.start_node(home);
+    pulse.wait_more(&last, BEATS_PER_SECOND);
+    if cluster.vm_pids(home) != process {
+        fail_run("a VM got a new process when its daemon returned");
+    }
+
+    // The second stop gets the full time again.
+    cluster.wait_healthy();
+    let stopped = Instant::now();
+    stop_daemon(&mut cluster, home);
+    until("the VM fails over", LIMIT, || has_moved(&cluster, stopped));
+    cluster.wait_vm_runs("web", Some(home));
+}
+
+#[test]
+fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
+    let mut cluster = Cluster::start(3);
+    cluster.add_image();
+    // The VM starts on the host with the only copy of its disk, so its I/O needs no other node.
+    cluster.run_vm("web", &["--copies", "1"]);
+    cluster.run_vm("spare", &["--copies", "1", "--stopped"]);
+    let home = cluster.wait_vm_runs("web", None);
+    let mut pulse = HeartbeatReader::connect(&cluster, home, "web");
+    pulse.wait_newer_than(0);
+    until("the VM's host has and owns its disk", LIMIT, || {
+        let segment = &cluster.query_any(&["volume", "show", "web"])["segments"][0];
+        segment["owner"] == home && segment["copies"][0]["node"] == home
+    });
+
+    let others: Vec<usize> = (1..=3).filter(|node| *node != home).collect();
+    others.iter().for_each(|node| cluster.kill(*node));
+    until("the majority is lost", LIMIT, || cluster.query_any(&["status"])["control_quorum"] == false);
+    let (process, last) = (cluster.vm_pids(home), pulse.latest().expect("it wrote before"));
+    if cluster.try_cli(home, &["vm", "start", "spare"]).is_ok() {
+        fail_run("`vm start` succeeded without a majority");
+    }
+    // An isolated host that pauses its guests does so within this many heartbeats.
+    pulse.wait_more(&last, TAKEOVER_AFTER.as_secs() * BEATS_PER_SECOND);
+    if cluster.vm_pids(home) != process {
+        fail_run("a VM was started without a majority");
+    }
+
+    cluster.signal_vms(home, Signal::Kill);
+    if holds_within(TAKEOVER_AFTER, || cluster.vm_pids(home).iter().any(|pid| !process.contains(pid))) {
+        fail_run("a crashed VM was restarted without a majority");
+    }
+    cluster.start_node(others[0]);
+    until("the majority restarts the crashed VM", LIMIT, || {
+        let vm = cluster.vm("web");
+        vm["state"] == "running" && vm["generation"].as_u64() > Some(last.generation)
+    });
+}
+
+#[test]
+fn a_guest_keeps_its_process_and_its_disk_through_a_reboot_and_is_restarted_after_a_panic() {
+    let cluster = Cluster::start(1);
+    cluster.add_image();
+    cluster.run_vm("web", &[]);
+    let mut pulse = HeartbeatReader::connect(&cluster, 1, "web");
+    let generation = pulse.wait_newer_than(0).generation;
+    let (before, process) = (cluster.vm("web"), cluster.vm_pids(1));
+
+    let mut console = Console::open(&cluster, 1, "web");
+    console.type_text("reboot -f\n");
+    console.wait_for("web, generation");
+    console.wait_for("web # ");
+    let after = cluster.vm("web");
+    if cluster.vm_pids(1) != process || ["generation", "ended"].iter().any(|key| after[key] != before[key]) {
+        fail_run(format!("the reboot of a guest changed its VM from {before} to {after}"));
+    }
+    let last = pulse.latest().expect("it wrote before");
+    pulse.wait_more(&last, BEATS_PER_SECOND);
+
+    // Other clients can read the disk of a running VM, but cannot write to it.
+    let urls = [cluster.nbd(1), cluster.iscsi(1)].map(|url| url.replace("demo", "web"));
+    let write = |url: &str| run("qemu-io", &["-f", "raw", "-c", "write 1M 4k", url]);
+    for url in &urls {
+        succeed("qemu-io", &["-r", "-f", "raw", "-c", "read 1M 4k", url]);
+        if write(url).is_ok() {
+            fail_run(format!("a client wrote to the disk of a running VM through {url}"));
+        }
+    }
+
+    console.type_text("echo c >/proc/sysrq-trigger\n");
+    let restarted = wait_for("the VM runs in a new process", LIMIT, || {
+        let is_new = |vm: &serde_json::Value| vm["generation"].as_u64() > Some(generation);
+        Some(cluster.vm("web")).filter(|vm| vm["state"] == "running" && is_new(vm))
+    });
+    if restarted["ended"]["cause"] != "crashed" || restarted["ended"]["reason"] != "the guest kernel panicked"
+    {
+        fail_run(format!("a kernel panic was not reported as such: {restarted}"));
+    }
+
+    // The same writes succeed once the VM has stopped.
+    cluster.cli(1, &["vm", "stop", "web"]);
+    for url in &urls {
+        until(&format!("{url} accepts writes"), LIMIT, || write(url).is_ok());
+    }
+}
