@@ -2,10 +2,11 @@
 //! virtual links.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::hosts::{Cut, isolated};
 use holdfast_tests::process::{ChildGuard, Signal, binary};
-use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{fail_run, until, wait_for};
+use serde_json::Value;
 use std::process::Command;
 
 fn cluster_of_hosts(nodes: usize) -> Cluster {
@@ -120,5 +121,80 @@ fn a_bridge_is_made_on_each_host_and_again_and_never_of_what_the_host_needs() {
         cluster.cli(1, &["network", "rm", "dmz", "--yes"]);
         until("it is taken away", LIMIT, || (1..=2).all(|host| devices(&cluster, host, "hfb").is_empty()));
         assert_eq!(devices(&cluster, 1, "eth1"), ["eth1"]);
+    });
+}
+
+/// Returns the number of frames that a guest has sent through `tap` to its host's bridge. A `tiny` guest sends
+/// a DHCP request every few seconds until it gets an answer, and these networks have no DHCP server.
+fn frames(cluster: &Cluster, host: usize, tap: &str) -> u64 {
+    let said = cluster.hosts().ip(host, &["-json", "-statistics", "link", "show", tap]);
+    let links: Value = serde_json::from_str(&said).expect("ip prints JSON");
+    links[0]["stats64"]["rx"]["packets"].as_u64().expect("ip prints counters")
+}
+
+/// Waits until a guest sends frames on one of `hosts`, ignoring the tap `except`. Returns its host and tap.
+fn wait_for_sender(cluster: &Cluster, hosts: &[usize], except: Option<&str>) -> (usize, String) {
+    wait_for(&format!("a guest sends on one of the hosts {hosts:?}"), LIMIT, || {
+        let taps = |host: &usize| {
+            let host = *host;
+            devices(cluster, host, "hft").into_iter().map(move |tap| (host, tap))
+        };
+        let mut all = hosts.iter().flat_map(taps);
+        all.find(|(host, tap)| Some(tap.as_str()) != except && frames(cluster, *host, tap) > 0)
+    })
+}
+
+/// Host 1 loses the cluster's network but keeps the guests' network. The VM with `--no-ha` is the control: it
+/// shows that a guest keeps sending without its disk, unless its host pauses it.
+#[test]
+fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_without_ha() {
+    isolated("an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_without_ha", || {
+        let cluster = cluster_of_hosts(3);
+        cluster.hosts().plug(&[1, 2, 3], "eth1");
+        let wait_hosts_with_lan = |count| {
+            until(&format!("{count} hosts have the network"), LIMIT, || {
+                let lan = cluster.query_any(&["network", "show", "lan"]);
+                let hosts = |list: &str| lan[list].as_array().map_or(0, Vec::len);
+                (hosts("nodes"), hosts("missing")) == (count, 3 - count)
+            });
+        };
+        make_bridge(&cluster, 1);
+        cluster.cli(1, &["network", "add", "lan", "--bridge", "br0"]);
+        wait_hosts_with_lan(1);
+
+        // Only host 1 has the network so far, so a VM on it could not fail over.
+        let said = cluster.refused(1, &["vm", "run", "tiny", "web", "--memory", "128M", "--network", "lan"]);
+        assert!(said.contains("accept the risk with --overcommit"), "{said}");
+        cluster.run_vm("web", &["--network", "lan", "--overcommit"]);
+        let (_, old) = wait_for_sender(&cluster, &[1], None);
+        cluster.run_vm("pinned", &["--network", "lan", "--no-ha"]);
+        let (_, pinned) = wait_for_sender(&cluster, &[1], Some(&old));
+        (2..=3).for_each(|host| make_bridge(&cluster, host));
+        wait_hosts_with_lan(3);
+
+        cluster.hosts().cut(1, &[2, 3], Cut::All);
+        let (host, new) = wait_for_sender(&cluster, &[2, 3], None);
+        let count =
+            || (frames(&cluster, 1, &old), frames(&cluster, 1, &pinned), frames(&cluster, host, &new));
+        let before = count();
+        until("the new guest and the one without HA keep sending", LIMIT, || {
+            let now = count();
+            if now.0 != before.0 {
+                fail_run(format!(
+                    "two instances of a VM are on the network: {before:?} frames, then {now:?}"
+                ));
+            }
+            now.1 >= before.1 + 3 && now.2 >= before.2 + 3
+        });
+        let vm = wait_for("the VM is shown", LIMIT, || cluster.try_json(host, &["vm", "show", "pinned"]));
+        if vm["node"] != 1 {
+            fail_run(format!("a VM with --no-ha left its host: {vm}"));
+        }
+
+        // The returning host ends the old guest. The VM without HA keeps its process, and therefore its tap.
+        cluster.hosts().heal(1);
+        until("only the VM without HA is left on host 1", LIMIT, || {
+            devices(&cluster, 1, "hft") == [&*pinned]
+        });
     });
 }
