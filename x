@@ -20,7 +20,7 @@ readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fi
 readonly VM_PACKAGES="qemu-system-x86 ovmf syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime"
+readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
 fail() { printf 'x: %s\n' "$1" >&2; exit "${2:-1}"; }

@@ -179,6 +179,11 @@ impl Cluster {
         self.hosts.as_ref().expect("the options asked for hosts")
     }
 
+    /// Adds a host without a node, and returns its number. Panics unless `Options::hosts` was set.
+    pub(crate) fn add_host(&mut self) -> usize {
+        self.hosts.as_mut().expect("the options asked for hosts").add()
+    }
+
     /// Returns the address at which initiators reach a node.
     pub fn address(&self, n: usize) -> &str {
         &self.node(n).address

@@ -18,6 +18,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("fio", "fio"),
     ("iscsi-test-cu", "libiscsi-bin"),
     ("systemd-socket-activate", "systemd"),
+    ("systemd-nspawn", "systemd-container"),
     ("ip", "iproute2"),
     ("nft", "nftables"),
 ];

@@ -22,6 +22,7 @@ pub mod qemu_io;
 pub mod record;
 pub mod small_fs;
 mod socket;
+pub mod systemd;
 pub mod vms;
 pub mod wait;
 pub mod writer;
