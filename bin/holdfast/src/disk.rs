@@ -26,6 +26,24 @@ pub enum Disk {
         #[arg(long)]
         wipe_disk: bool,
     },
+    /// Move all copies off a working disk, so that it can be removed
+    #[command(after_help = "Examples:
+  holdfast disk evacuate 3fa2
+  holdfast disk evacuate /dev/sdb --cancel
+
+The disk keeps serving and receives no new copies. Each copy is rebuilt on another disk before it
+is dropped, so no volume has fewer copies meanwhile. The command returns at once. When
+`holdfast disk ls` shows the disk as evacuated, remove it with `holdfast disk rm`.")]
+    Evacuate {
+        /// Disk ID, ID prefix or path
+        disk: String,
+        /// Stop the evacuation and use the disk normally again; copies that have moved do not return
+        #[arg(long)]
+        cancel: bool,
+        /// Check whether other disks can take the copies, without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Declare an out-of-service disk permanently lost
     #[command(after_help = "Examples:
   holdfast disk lost 3fa2
@@ -46,13 +64,13 @@ may exist nowhere else. With --accept-loss, that segment waits for `holdfast vol
         #[arg(long)]
         dry_run: bool,
     },
-    /// Remove a permanently lost disk from the cluster
+    /// Remove an evacuated or permanently lost disk from the cluster
     #[command(after_help = "Examples:
   holdfast disk rm 3fa2
   holdfast disk rm /dev/sdb
 
-The disk must be failed or missing, or its node must be down. Its copies must already be on other
-disks, so no data is lost. A removed disk is not opened if it comes back.")]
+The disk must be evacuated, failed or missing, or its node must be down. Its copies must already be
+on other disks, so no data is lost. A removed disk is not opened if it comes back.")]
     Rm {
         /// Disk ID, ID prefix or path
         disk: String,
@@ -95,6 +113,11 @@ impl Disk {
                     disk.pool
                 ))
             }
+            Disk::Evacuate { disk, cancel, dry_run } => {
+                let disk = context
+                    .call_or_dry_run(dry_run, |c| async move { c.evacuate_disk(&disk, !cancel).await })?;
+                output::done(context.json(), &disk, &evacuation_text(&disk, dry_run))
+            }
             Disk::Lost { disk, accept_loss, dry_run } => {
                 let asked = disk.clone();
                 let done = context
@@ -123,9 +146,36 @@ impl Disk {
                 if context.json() {
                     return output::json(&disk);
                 }
-                output::line(&text(&disk))
+                output::line(&(text(&disk) + &unmovable_text(&disk)))
             }
         }
+    }
+}
+
+fn evacuation_text(d: &disks::Disk, dry_run: bool) -> String {
+    let (id, copies) = (&d.id, d.copies);
+    let outcome = match (d.evacuation, dry_run) {
+        (None, true) => "would accept new copies. Nothing was changed.".to_owned(),
+        (None, false) => "is not being evacuated, and accepts new copies.".to_owned(),
+        (Some(_), true) => format!("would be evacuated; copies to move: {copies}. Nothing was changed."),
+        (Some(_), false) if copies == 0 => format!("is evacuated. Remove it with `holdfast disk rm {id}`."),
+        (Some(_), false) => {
+            format!("is being evacuated; copies to move: {copies}. `holdfast disk ls` shows the progress.")
+        }
+    };
+    format!("Disk {id} {outcome}{}", unmovable_text(d))
+}
+
+/// Returns a line that explains why an evacuation cannot finish, or nothing if it can.
+fn unmovable_text(d: &disks::Disk) -> String {
+    match d.evacuation.map_or(0, |e| e.unmovable_copies) {
+        0 => String::new(),
+        copies => format!(
+            "\nNo other disk can take {copies} of its copies. A copy needs 1 GiB free on a disk in pool {}, on \
+             node {} or on a running node without a copy of its segment. Add such a disk with `holdfast disk \
+             add`; the evacuation then continues by itself.",
+            d.pool, d.node
+        ),
     }
 }
 

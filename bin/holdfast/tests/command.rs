@@ -144,8 +144,14 @@ fn tables_are_as_recorded() {
 #[test]
 fn dry_runs_say_that_nothing_was_changed() {
     let cluster = cluster();
-    for line in ["node maintenance on beta", "node maintenance off beta", "node lost beta", "disk lost 3fa2"]
-    {
+    for line in [
+        "node maintenance on beta",
+        "node maintenance off beta",
+        "node lost beta",
+        "disk lost 3fa2",
+        "disk evacuate 3fa2",
+        "disk evacuate 3fa2 --cancel",
+    ] {
         let dry = cluster.ok(&format!("{line} --dry-run"));
         assert!(dry.contains(" would ") && dry.ends_with("Nothing was changed.\n"), "{line}: {dry}");
         assert!(!cluster.ok(line).contains("Nothing was changed"), "{line}");

@@ -289,6 +289,8 @@ impl World {
         self.note(|| format!("director: {:?} -> {result:?}", decision.commands));
         let replaced = decision.outcome(&result).replaced;
         self.watch.replaced += replaced.len() as u64;
+        self.watch.evacuated +=
+            replaced.iter().filter(|r| r.reason == ReplacementReason::Evacuating).count() as u64;
         self.watch.moved_for_room +=
             replaced.iter().filter(|r| r.reason == ReplacementReason::NoRoom).count() as u64;
     }

@@ -187,6 +187,7 @@ impl World {
             FaultKind::Lost => self.declare_lost(),
             FaultKind::Fail => self.fail_some_disk(),
             FaultKind::Add => self.add_disk()?,
+            FaultKind::Evacuate => self.evacuate(),
             FaultKind::Vms => self.reassign_vm(),
             FaultKind::Away => self.leave_during_burst(lasts),
             FaultKind::NoSpace => self.fill_file_systems(lasts),

@@ -105,6 +105,22 @@ impl World {
         }
     }
 
+    /// Evacuates a random disk that holds a copy, or cancels an evacuation.
+    pub(crate) fn evacuate(&mut self) {
+        if self.control.unavailable {
+            return;
+        }
+        let map = self.map();
+        let on = map.evacuating.is_empty() || self.rng.one_in(3);
+        let disks: Vec<DiskId> = match on {
+            true => map.segments.values().flat_map(|s| &s.members).map(|m| m.disk).collect(),
+            false => map.evacuating.iter().copied().collect(),
+        };
+        let command = Command::EvacuateDisk { disk: disks[self.rng.below(disks.len() as u64) as usize], on };
+        let result = self.control.apply(command.clone());
+        self.note(|| format!("operator: {command:?} -> {result:?}"));
+    }
+
     /// Creates a volume if there is enough space.
     fn make_volume(&mut self) {
         // Use the maximum number of copies if the enabled faults can destroy a disk or a block, which a

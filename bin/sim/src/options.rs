@@ -53,10 +53,12 @@ pub enum FaultKind {
     Blackout,
     /// A data block becomes unreadable on the only in-sync copy. The main volume then has two copies.
     LastCopy,
+    /// An operator evacuates disks, and sometimes cancels an evacuation.
+    Evacuate,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 22] = [
+    pub const ALL: [FaultKind; 23] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -79,6 +81,7 @@ impl FaultKind {
         FaultKind::NoSpace,
         FaultKind::Blackout,
         FaultKind::LastCopy,
+        FaultKind::Evacuate,
     ];
 
     /// Returns the name used in `--faults`.
@@ -106,6 +109,7 @@ impl FaultKind {
             FaultKind::NoSpace => "nospace",
             FaultKind::Blackout => "blackout",
             FaultKind::LastCopy => "lastcopy",
+            FaultKind::Evacuate => "evacuate",
         }
     }
 }
@@ -156,6 +160,8 @@ impl Options {
             [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
         let mut rng = Rng(seed);
         let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
+        // Evacuations have their own tests. Drawing them here would change the runs in failed_seeds.txt.
+        let harmless = harmless.filter(|kind| *kind != FaultKind::Evacuate);
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[FaultKind::Crash]));
         let wide = rng.one_in(3);

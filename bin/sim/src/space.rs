@@ -97,7 +97,19 @@ impl World {
             };
             s.active.epoch == s.granted.epoch && s.members.iter().all(is_settled)
         };
-        self.control.map.segments.values().all(|s| settled(s))
+        self.control.map.segments.values().all(|s| settled(s)) && self.evacuations_have_ended()
+    }
+
+    /// Returns true if no copy is moving, and the copies still on evacuating disks fit on no other disk.
+    fn evacuations_have_ended(&self) -> bool {
+        let map = &self.control.map;
+        let stays =
+            |s: &SegmentInfo, m: &ReplicaRef| !map.evacuating.contains(&m.disk) || !self.has_place(s, m);
+        let has_ended = |s: &Arc<SegmentInfo>| {
+            s.members.len() == usize::from(map.volumes[&s.key.segment.volume].copies)
+                && s.members.iter().all(|m| stays(s, m))
+        };
+        map.segments.values().all(has_ended)
     }
 
     /// Returns the number of copies that fit on no disk.
@@ -120,13 +132,20 @@ impl World {
         };
         let held = info.active.set.iter().map(|r| self.extents_of(info.key, r)).max().unwrap_or_default();
         let fits = !is_lost && held <= self.extents_of(info.key, copy) + own_spare;
+        !fits && !self.has_place(info, copy)
+    }
+
+    /// Returns true if another disk may take the copy and has space for a whole segment.
+    fn has_place(&self, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
+        let spare = |disk: DiskId| self.usage(disk).map(|(_, usage)| usage.extents_for_new_data);
         let takes_whole = |disk: &DiskId| {
             *disk != copy.disk
+                && !self.control.map.evacuating.contains(disk)
                 && info.members.iter().all(|m| m == copy || m.node != node_of(*disk))
                 && !self.lost_copies(*disk)
                 && spare(*disk).is_none_or(|spare| spare >= self.segment_extents())
         };
-        !fits && !self.nodes.values().flat_map(|n| n.disks.keys()).any(takes_whole)
+        self.nodes.values().flat_map(|n| n.disks.keys()).any(takes_whole)
     }
 
     /// Returns the number of extents that a copy occupies on its disk.

@@ -222,6 +222,7 @@ impl World {
             }
             Output::DiskOpened { report, .. } => self.disk_opened(node, &report),
             Output::DiskRefused { disk, error } => self.disk_refused(node, disk, error)?,
+            Output::CloseDisk(disk) => self.note(|| format!("node {node} closes disk {disk}")),
             Output::Checked { number: BACKGROUND_CHECK, report } => {
                 if let Some(report) = report {
                     self.watch.checks += 1;

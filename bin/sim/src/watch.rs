@@ -46,6 +46,8 @@ pub struct Watch {
     pub checks: u64,
     /// Copies that were relocated to another disk.
     pub replaced: u64,
+    /// The part of `replaced` that was caused by an evacuation.
+    pub evacuated: u64,
     /// The part of `replaced` that was caused by a lack of space.
     pub moved_for_room: u64,
     /// Volumes created by the operator during the run.

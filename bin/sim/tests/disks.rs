@@ -66,3 +66,19 @@ fn blocks_that_cannot_be_read_lose_nothing() {
     }
     assert_happened("a block was damaged", damaged, 61);
 }
+
+/// Copies move to another disk of their node, or to another node if each node has one disk. The operator's
+/// volumes have one to three copies.
+#[test]
+fn disks_are_evacuated_under_random_faults() {
+    use FaultKind::{Control, Crash, Evacuate, Fail, Hang, Partition, Pause, Stop, Volumes};
+    let others = [[Fail, Crash], [Volumes, Crash], [Partition, Control], [Hang, Stop], [Pause, Volumes]];
+    for (nodes, disks) in [(3, 2), (5, 1)] {
+        let mut moved = 0;
+        for (seed, [a, b]) in seeds(10_400..10_445).zip(others.into_iter().cycle()) {
+            let options = Options { seed, nodes, disks, steps: 500, discards: true, ..Options::default() };
+            moved += run(&options, &[Evacuate, a, b]).evacuated;
+        }
+        assert_happened("a copy was moved", moved, 30);
+    }
+}

@@ -268,8 +268,8 @@ impl Code {
             Code::CopiesUnplaceable => (
                 "copies-unplaceable",
                 Warning,
-                "Lost copies cannot be rebuilt",
-                "Some segments have too few copies until a suitable disk is available.",
+                "Copies cannot be rebuilt or moved",
+                "Lost copies stay missing, and evacuations wait, until a suitable disk is available.",
                 "add a disk",
             ),
             Code::CopiesMissing => (

@@ -5,7 +5,8 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_placement::Candidate;
 use holdfast_types::{DiskId, ReplicaRef};
 
-/// Returns the pool's healthy disks that are not full, skipping nodes whose daemon has never started.
+/// Returns the pool's healthy disks that are neither full nor evacuating. Skips nodes whose daemon has never
+/// started.
 pub(crate) fn candidates(map: &ClusterMap, pool: &str) -> Vec<Candidate> {
     let mut on_disk: BTreeMap<DiskId, u64> = BTreeMap::new();
     for copy in map.segments.values().flat_map(|s| &s.members) {
@@ -22,5 +23,5 @@ pub(crate) fn candidates(map: &ClusterMap, pool: &str) -> Vec<Candidate> {
         })
     };
     let usable = map.disks.values().filter(|d| d.pool == pool && d.state == DiskState::Ok);
-    usable.filter_map(candidate).collect()
+    usable.filter(|d| !map.evacuating.contains(&d.id)).filter_map(candidate).collect()
 }

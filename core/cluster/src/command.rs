@@ -222,7 +222,7 @@ pub enum CommandOf<B> {
         from: ReplicaRef,
         to: ReplicaRef,
     },
-    /// Removes a disk permanently. Fails while the disk serves I/O or holds copies.
+    /// Removes a disk permanently. Fails while the disk holds copies, or serves I/O and is not evacuating.
     RemoveDisk {
         disk: DiskId,
     },
@@ -425,6 +425,26 @@ pub enum CommandOf<B> {
         segment: SegmentId,
         unreadable: bool,
     },
+    /// Starts or cancels the evacuation of a disk.
+    EvacuateDisk {
+        disk: DiskId,
+        on: bool,
+    },
+    /// Adds the learner `to` as an extra member, to succeed the member `from` on an evacuating disk. This is a
+    /// compare-and-set on the granted epoch. Returns `Segment`.
+    MoveCopy {
+        segment: SegmentKey,
+        expect: Epoch,
+        from: ReplicaRef,
+        to: ReplicaRef,
+    },
+    /// Frees a copy of a segment that has an extra member. The copy must not be in the active or granted
+    /// in-sync set. This is a compare-and-set on the granted epoch. Returns `Segment`.
+    RemoveCopy {
+        segment: SegmentKey,
+        expect: Epoch,
+        copy: ReplicaRef,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
@@ -492,7 +512,11 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             | CommandOf::ForgetRequest { .. }
             | CommandOf::AtVersion { .. }
             | CommandOf::Alarm(_) => Format::ACCESS,
-            CommandOf::ReportCopy { .. } | CommandOf::ReportUnreadable { .. } => Format::REPAIR,
+            CommandOf::ReportCopy { .. }
+            | CommandOf::ReportUnreadable { .. }
+            | CommandOf::EvacuateDisk { .. }
+            | CommandOf::MoveCopy { .. }
+            | CommandOf::RemoveCopy { .. } => Format::REPAIR,
             CommandOf::Batch(commands) => {
                 commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
             }

@@ -24,7 +24,7 @@ impl Format {
     pub const DEVICES: Format = Format(4);
     /// Adds named API tokens, idempotent requests, and the requester of a task.
     pub const ACCESS: Format = Format(5);
-    /// Adds reports of damaged copies and unreadable blocks.
+    /// Adds reports of damaged copies and unreadable blocks, and the evacuation of disks.
     pub const REPAIR: Format = Format(6);
     /// The latest format that this build supports.
     pub const KNOWN: Format = Format::REPAIR;

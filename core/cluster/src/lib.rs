@@ -20,6 +20,7 @@ mod command;
 mod damage;
 mod detector;
 mod error;
+mod evacuate;
 mod format;
 mod limits;
 mod loss;
@@ -55,7 +56,9 @@ pub use outages::{CopyKey, ExpiredOutages, OutageTracker};
 pub use paths::{PathChange, PathConfig, PathEvent, PathFault, Paths};
 pub use plan::{BlockedSegment, ControlPlan, plan_grants};
 pub use recover::recover;
-pub use replace::{Replacement, ReplacementPlan, ReplacementReason, Unplaced, plan_replacements};
+pub use replace::{
+    Replacement, ReplacementPlan, ReplacementReason, Unplaced, plan_replacements, unmovable_copies,
+};
 pub use scrub::due_for_scrub;
 pub use siblings::SiblingSessions;
 pub use vm::*;

@@ -89,6 +89,8 @@ pub struct ClusterMap {
     pub copy_reports: BTreeMap<SegmentId, BTreeMap<DiskId, Growing<CopyReport>>>,
     /// Segments with a block that no copy can read.
     pub unreadable_segments: BTreeSet<SegmentId>,
+    /// Disks that receive no new copies, and whose copies move to other disks.
+    pub evacuating: BTreeSet<DiskId>,
 }
 
 /// A member of the cluster.

@@ -13,9 +13,12 @@
 //! leaves a disk at a time, because the freed space may suffice for the next. Copies in S are never moved to
 //! free space.
 //!
+//! Copies on evacuating disks move with the capacity that lost copies leave unused. See [`crate::evacuate`].
+//!
 //! To prevent rebuild storms, drops and concurrent rebuilds are limited across the cluster. Copies on down
 //! nodes are not replaced while more than a third of the nodes are down, which suggests a wider outage.
 
+use crate::evacuate::{finish_move, has_extra_member, wanted_copies};
 use crate::outages::resyncing;
 use crate::{ClusterMap, DiskState, ExpiredOutages, NodeState, SingleCommand, candidates::candidates};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
@@ -33,20 +36,21 @@ const MAX_DROPS: usize = 32;
 /// The commands to propose for lost copies, and the copies that cannot be replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplacementPlan {
-    /// Grants that drop lost copies from the in-sync set S. Each is a compare-and-set.
+    /// Grants that drop lost copies from the in-sync set S, and commands that finish moves. Each is a
+    /// compare-and-set.
     pub drops: Vec<SingleCommand>,
     pub replacements: Vec<Replacement>,
     /// Lost copies for which no replacement disk is available.
     pub unplaced: Vec<Unplaced>,
 }
 
-/// The planned replacement of a lost copy.
+/// The planned replacement of a copy that is lost or on an evacuating disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replacement {
     /// The command to propose, which is a compare-and-set.
     pub command: SingleCommand,
     pub segment: SegmentKey,
-    /// The lost copy.
+    /// The old copy.
     pub from: ReplicaRef,
     /// The new copy.
     pub to: ReplicaRef,
@@ -77,6 +81,8 @@ pub enum ReplacementReason {
     Silent,
     /// The copy is outside the in-sync set S, and its disk has no space to rebuild it.
     NoRoom,
+    /// The copy is on an evacuating disk, and serves until its successor is in sync.
+    Evacuating,
 }
 
 /// Plans drops and replacements of lost copies, for all activated segments whose owner is up.
@@ -87,9 +93,17 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
     let mut room = MAX_REBUILDS.saturating_sub(running);
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
     let mut building = building(map);
-    for info in map.segments.values().filter(|info| is_served(map, info)) {
+    let mut to_move = Vec::new();
+    'segments: for info in map.segments.values().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
         let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
+        let is_lost = |copy: &ReplicaRef| reason(map, info.key, copy, given_up).is_some();
+        if drop.is_none()
+            && let Some(command) = finish_move(map, info, is_lost)
+        {
+            plan.drops.extend(may_drop.then_some(command));
+            continue;
+        }
         // If this plan drops a copy from the segment's in-sync set, postpone the segment's replacements until
         // that grant is activated.
         let drops = drop.is_some();
@@ -115,17 +129,63 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
                 continue;
             }
             room -= 1;
-            disks.iter_mut().filter(|d| d.replica == to).for_each(|d| d.copies += 1);
-            *building.entry(to.disk).or_default() += 1;
+            count_new_copy(to, disks, &mut building);
             let (segment, expect) = (info.key, info.granted.epoch);
             let command = SingleCommand::ReplaceCopy { segment, expect, from: *from, to };
             plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
             // Plan at most one replacement per segment. The map does not show this replacement yet, so a
             // second one could choose the same node.
-            break;
+            continue 'segments;
+        }
+        if !drops && copies_to_move(map, info).next().is_some() {
+            to_move.push(info);
         }
     }
+    // Volumes with few copies go first, because they suffer most if the disk fails.
+    to_move.sort_by_cached_key(|info| wanted_copies(map, info));
+    let moves = to_move.into_iter().filter_map(|info| {
+        let pool = &map.volumes.get(&info.key.segment.volume)?.pool;
+        let disks = pools.entry(pool).or_insert_with(|| candidates(map, pool));
+        let reason = ReplacementReason::Evacuating;
+        let (from, to) = copies_to_move(map, info)
+            .filter(|from| map.reachable(from))
+            .find_map(|from| Some((*from, place(map, info, from, reason, disks, &building)?)))?;
+        count_new_copy(to, disks, &mut building);
+        let (segment, expect) = (info.key, info.granted.epoch);
+        let command = SingleCommand::MoveCopy { segment, expect, from, to };
+        Some(Replacement { command, segment, from, to, reason })
+    });
+    plan.replacements.extend(moves.take(room));
     plan
+}
+
+/// Counts, for each evacuating disk, the copies that no other disk can take.
+pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
+    let mut unmovable = BTreeMap::new();
+    let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+    for info in map.segments.values() {
+        for from in copies_to_move(map, info) {
+            let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
+            let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
+            // Ignore the space reserved for copies that are being built. They may need far less of it.
+            let to = place(map, info, from, ReplacementReason::Evacuating, disks, &BTreeMap::new());
+            if to.is_none() {
+                *unmovable.entry(from.disk).or_default() += 1;
+            }
+        }
+    }
+    unmovable
+}
+
+/// Returns the segment's copies on evacuating disks, unless one of its copies is already moving.
+fn copies_to_move<'a>(map: &'a ClusterMap, info: &'a SegmentInfo) -> impl Iterator<Item = &'a ReplicaRef> {
+    info.members.iter().filter(|m| map.evacuating.contains(&m.disk) && !has_extra_member(map, info))
+}
+
+/// Accounts for a planned copy, so that the rest of the plan sees the added load.
+fn count_new_copy(to: ReplicaRef, disks: &mut [Candidate], building: &mut BTreeMap<DiskId, u64>) {
+    disks.iter_mut().filter(|d| d.replica == to).for_each(|d| d.copies += 1);
+    *building.entry(to.disk).or_default() += 1;
 }
 
 /// Returns the reason why the copy is lost, or `None` if it is healthy or may return soon.
@@ -185,7 +245,7 @@ fn building(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
 }
 
 /// Chooses a replacement disk with space for a whole segment. Falls back to any disk that is not full, unless
-/// the copy is moving for lack of space.
+/// the copy is moving for lack of space or is still working.
 fn place(
     map: &ClusterMap,
     info: &SegmentInfo,
@@ -203,7 +263,8 @@ fn place(
         map.disks.get(&disk).is_some_and(|d| d.free_lower_bound() / SEGMENT_BYTES >= copies)
     };
     let roomy: Vec<Candidate> = any.iter().filter(|d| takes_whole(d.replica.disk)).copied().collect();
-    let fallback = || replacement(&any, from, &others).filter(|_| reason != ReplacementReason::NoRoom);
+    let needs_room = matches!(reason, ReplacementReason::NoRoom | ReplacementReason::Evacuating);
+    let fallback = || replacement(&any, from, &others).filter(|_| !needs_room);
     replacement(&roomy, from, &others).or_else(fallback)
 }
 

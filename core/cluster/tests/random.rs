@@ -27,7 +27,13 @@ enum Step {
     Create(u8, u8),
     Grow(u8),
     Delete(u8),
-    Grant { segment: u8, owner: u16, mask: u16, reason: u8, late: bool },
+    Grant {
+        segment: u8,
+        owner: u16,
+        mask: u16,
+        reason: u8,
+        late: bool,
+    },
     Activate(u8),
     Freed(u8, u16),
     Plan,
@@ -38,6 +44,11 @@ enum Step {
     Lost(u16, bool),
     LostDisk(u16, bool),
     Salvage(u8),
+    /// Adds a second disk to a node.
+    Spare(u16),
+    Evacuate(u16, bool),
+    /// Proposes to add a learner, as its owner would.
+    Resynced(u8),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -68,6 +79,9 @@ fn step() -> impl Strategy<Value = Step> {
         1 => node.clone().prop_map(Step::RemoveDisk),
         1 => (0..3u8, node.clone(), any::<u8>()).prop_map(|(x, n, s)| Step::Session(x, n, s)),
         1 => (node.clone(), any::<bool>()).prop_map(|(n, accept)| Step::Lost(n, accept)),
+        1 => node.clone().prop_map(Step::Spare),
+        2 => (node.clone(), prop::bool::weighted(0.7)).prop_map(|(n, on)| Step::Evacuate(n, on)),
+        4 => any::<u8>().prop_map(Step::Resynced),
         1 => (node, any::<bool>()).prop_map(|(n, accept)| Step::LostDisk(n, accept)),
         1 => (0..8u8).prop_map(Step::Salvage),
     ]
@@ -115,8 +129,8 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         Step::Down(n) => SingleCommand::NodeDown { node: NodeId(n), incarnation: run(n) },
         Step::Up(n) => SingleCommand::NodeUp { node: NodeId(n), incarnation: run(n) },
         Step::Stopping(n) => SingleCommand::NodeStopping { node: NodeId(n), incarnation: run(n) },
-        Step::Disk(n) => SingleCommand::AddDisk {
-            disk: disk(n),
+        Step::Disk(n) | Step::Spare(n) => SingleCommand::AddDisk {
+            disk: disk(if matches!(step, Step::Spare(_)) { n + 10 } else { n }),
             node: NodeId(n),
             size: 10 << 30,
             path: "p".into(),
@@ -172,6 +186,19 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
                 owner_incarnation: run(owner),
                 set,
                 reason: reasons[usize::from(reason)],
+            })
+        }
+        Step::Evacuate(n, on) => SingleCommand::EvacuateDisk { disk: disk(n), on },
+        Step::Resynced(n) => {
+            let Some(SegmentInfo { key, granted, members, .. }) = pick(map, n) else { return vec![] };
+            let Some(copy) = members.into_iter().rfind(|m| !granted.set.contains(m)) else { return vec![] };
+            SingleCommand::Segment(SegmentCommand::Grant {
+                segment: key,
+                expect: granted.epoch,
+                owner: granted.owner,
+                owner_incarnation: granted.owner_incarnation,
+                set: granted.set.into_iter().filter(|r| r.node != copy.node).chain([copy]).collect(),
+                reason: GrantReason::Add,
             })
         }
         Step::Activate(n) => {

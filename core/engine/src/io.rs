@@ -222,6 +222,8 @@ pub enum Output {
         /// The cause, and advice for the operator.
         error: OpenError,
     },
+    /// The disk was removed from the cluster. The shell closes it, so that it can be unplugged or reused.
+    CloseDisk(DiskId),
     /// A check has finished.
     Checked {
         /// The number from [`Input::Check`].

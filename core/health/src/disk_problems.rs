@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
     ClusterMap, Disk, DiskState, ExpiredOutages, NodeState, ReplacementReason, Unplaced, plan_replacements,
-    segments_to_salvage,
+    segments_to_salvage, unmovable_copies,
 };
 
 pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
@@ -83,6 +83,19 @@ pub(crate) fn problem(code: Code, disk: &Disk, what: String) -> Problem {
 pub(crate) fn unplaceable_copies(map: &ClusterMap) -> Vec<Problem> {
     let down = map.nodes.values().filter(|n| n.state == NodeState::Down).map(|n| n.id).collect();
     unplaced_problems(&plan_replacements(map, &ExpiredOutages::without_grace_period(map, down)).unplaced)
+}
+
+/// Returns a problem for each evacuating disk with copies that no other disk can take.
+pub(crate) fn blocked_evacuations(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
+    unmovable_copies(map).into_iter().filter_map(|(disk, copies)| {
+        let disk = map.disks.get(&disk)?;
+        let what = format!("cannot be evacuated: no other disk can take {copies} of its copies");
+        Some(problem(Code::CopiesUnplaceable, disk, what).advice(format!(
+            "a copy needs 1 GiB free on a disk in pool '{}', on node {} or on a running node without a copy \
+             of its segment; add such a disk with `holdfast disk add`",
+            disk.pool, disk.node
+        )))
+    })
 }
 
 /// Summarises the copies for which no new disk was found. Returns at most two problems: one for lost copies,

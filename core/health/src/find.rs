@@ -1,6 +1,6 @@
 //! Collects all problems from a node's view of the cluster.
 
-use crate::disk_problems::{damaged_volumes, disks, unplaceable_copies};
+use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
 use crate::host_problems::{HostFacts, SpaceHistory, hosts};
 use crate::vm_problems::check_vms;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -176,6 +176,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(map.nodes.values().filter_map(|n| node(map, n)));
     found.extend(disks(map));
     found.extend(unplaceable_copies(map));
+    found.extend(blocked_evacuations(map));
     found.extend(by_health.get(&Health::Degraded).map(|found| {
         let what = found.count_phrase(
             "segment has fewer copies than it should",

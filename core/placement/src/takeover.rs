@@ -78,10 +78,9 @@ pub enum NextGrant {
 pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<NodeId, u64>) -> NextGrant {
     let reachable: Vec<CopyAvailability> = segment.active.iter().copied().filter(|c| c.reachable).collect();
     let is_reachable = |r: &ReplicaRef| reachable.iter().any(|c| c.replica == *r);
-    let owner_has_copy = segment.granted.iter().any(|r| r.node == segment.owner && is_reachable(r))
-        // Only the active set needs to be searched for a reachable copy on the owner's node. A pending grant
-        // may add copies, but never the owner's own.
-        || (segment.activated && segment.active.iter().any(|c| c.replica.node == segment.owner && c.reachable));
+    // The granted copy on the owner's node may be the successor of the active one. It is trusted like any
+    // added copy, so only the active set is searched.
+    let owner_has_copy = reachable.iter().any(|c| c.replica.node == segment.owner);
     let owner_ok = segment.owner_lives && owner_has_copy;
     // A granted copy outside the active set is being added by a live owner. Trust the owner and count the
     // copy as reachable.

@@ -31,6 +31,10 @@ pub enum DiskState {
     Slow,
     /// The node is initialising the disk before its first use. The disk has no ID or size yet.
     Preparing,
+    /// In use, while its copies move to other disks. The disk receives no new copies.
+    Evacuating,
+    /// All copies have moved to other disks, so the disk can be removed.
+    Evacuated,
 }
 
 /// A disk.
@@ -55,6 +59,25 @@ pub struct Disk {
     pub free: u64,
     /// Number of segment copies on the disk.
     pub copies: u64,
+    /// The disk's evacuation; null if none was requested.
+    #[serde(default)]
+    pub evacuation: Option<Evacuation>,
+}
+
+/// The state of a disk's evacuation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Evacuation {
+    /// Number of copies that no other disk can take. A copy needs 1 GiB free on a disk of the same pool, on
+    /// the same node or on a running node without a copy of its segment.
+    pub unmovable_copies: u64,
+}
+
+/// A request to start or cancel the evacuation of a disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetEvacuation {
+    /// True to start the evacuation, false to cancel it. Copies that have already moved do not return.
+    pub on: bool,
 }
 
 /// A request to add a disk.
@@ -86,10 +109,16 @@ const LOSE: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "Declare a disk that is out of service permanently lost",
 )
 .dry_run();
+const EVACUATE: Endpoint<String, Empty, SetEvacuation, Disk> = Endpoint::put(
+    "/v1/disks/{disk}/evacuation",
+    Role::Admin,
+    "Start or cancel moving all copies off a working disk",
+)
+.dry_run();
 const REMOVE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/disks/{disk}",
     Role::Admin,
-    "Permanently remove a disk that is out of service and holds no copies",
+    "Permanently remove a disk that is evacuated or out of service, and holds no copies",
 );
 
 /// Operations on disks.
@@ -101,7 +130,9 @@ pub trait Disks {
     fn add_disk(&self, request: AddDisk) -> Answer<'_, Disk>;
     /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
     fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()>;
-    /// Permanently removes an out-of-service disk that holds no copies. `disk` is resolved as in
+    /// Starts or cancels an evacuation. `disk` is resolved as in [`Disks::disk`].
+    fn evacuate_disk(&self, disk: String, request: SetEvacuation) -> Answer<'_, Disk>;
+    /// Permanently removes an evacuated or out-of-service disk that holds no copies. `disk` is resolved as in
     /// [`Disks::disk`].
     fn remove_disk(&self, disk: String) -> Answer<'_, ()>;
 }
@@ -112,6 +143,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&DISK, |ask| async move { ask.node.disk(ask.path).await })
         .on(&ADD, |ask| async move { ask.node.add_disk(ask.body).await })
         .on(&LOSE, |ask| async move { ask.node.lose_disk(ask.path, ask.body).await.map(done) })
+        .on(&EVACUATE, |ask| async move { ask.node.evacuate_disk(ask.path, ask.body).await })
         .on(&REMOVE, |ask| async move { ask.node.remove_disk(ask.path).await.map(done) })
 }
 
@@ -131,6 +163,10 @@ impl Client {
     /// See [`Disks::lose_disk`].
     pub async fn lose_disk(&self, disk: &str, accept_loss: bool) -> Result<Empty, ApiError> {
         self.send(&LOSE, disk.into(), &DeclareLost { accept_loss }).await
+    }
+    /// See [`Disks::evacuate_disk`].
+    pub async fn evacuate_disk(&self, disk: &str, on: bool) -> Result<Disk, ApiError> {
+        self.send(&EVACUATE, disk.into(), &SetEvacuation { on }).await
     }
     /// See [`Disks::remove_disk`].
     pub async fn remove_disk(&self, disk: &str) -> Result<Empty, ApiError> {

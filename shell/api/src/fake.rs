@@ -10,7 +10,7 @@ use crate::backend::{Answer, Backend, EventStream};
 use crate::chap::{Logins, SetChap};
 use crate::checks::{CheckFinding, CheckReport};
 use crate::cluster::{Cluster, Clusters, Health, SegmentCounts, Status};
-use crate::disks::{AddDisk, Disk, Disks};
+use crate::disks::{AddDisk, Disk, Disks, Evacuation, SetEvacuation};
 use crate::endpoint::{Caller, Role};
 use crate::error::{ApiError, ErrorKind};
 use crate::event_log::{EventLog, LogQuery};
@@ -354,6 +354,10 @@ impl Disks for Fake {
     fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()> {
         self.state().removed.push(format!("{disk}, accepting {}", request.accept_loss));
         answer(Ok(()))
+    }
+    fn evacuate_disk(&self, disk: String, request: SetEvacuation) -> Answer<'_, Disk> {
+        let evacuation = request.on.then_some(Evacuation::default());
+        Box::pin(async move { Ok(Disk { evacuation, ..self.disk(disk).await? }) })
     }
     fn remove_disk(&self, disk: String) -> Answer<'_, ()> {
         self.state().removed.push(disk);

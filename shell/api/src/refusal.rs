@@ -94,9 +94,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         ),
         E::DiskServes { .. } => (
             Refused,
-            "a working disk cannot be removed or declared lost; to replace it, add the new disk, wait until \
-             `holdfast status` is healthy and detach the old one (not if it holds a one-copy volume); for a \
-             slow or silent disk, run `holdfast disk lost` first",
+            "a working disk cannot be removed or declared lost; move its copies away first with `holdfast \
+             disk evacuate`; for a slow or silent disk, you can also run `holdfast disk lost`",
         ),
         E::WouldLose { .. } => (
             Refused,

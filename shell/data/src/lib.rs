@@ -473,6 +473,7 @@ impl DataThread {
                 self.close_disk(disk);
                 Report::DiskRefused { disk, error }
             }
+            Output::CloseDisk(disk) => return self.close_disk(disk),
             Output::Checked { number, report } => Report::Checked { number, report },
             Output::Event(event) => Report::Event(event),
         };

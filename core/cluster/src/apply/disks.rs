@@ -134,12 +134,20 @@ pub(super) fn free(map: &mut ClusterMap, disk: DiskId, size: u64, free: u64) -> 
     Ok((SingleResult::Done, changed))
 }
 
-/// Removes a disk that holds no copies and is failed, missing, or on a node that is down. If the disk
-/// reappears, it must be added as a new disk.
+pub(super) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome {
+    if !map.disks.contains_key(&disk) {
+        return Err(CommandError::NoSuchDisk(disk));
+    }
+    let changed = if on { map.evacuating.insert(disk) } else { map.evacuating.remove(&disk) };
+    Ok((SingleResult::Done, if changed { Changed::Yes } else { Changed::No }))
+}
+
+/// Removes a disk that holds no copies and is evacuated, failed, missing, or on a node that is down. If the
+/// disk reappears, it must be added as a new disk.
 pub(super) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
-    let lost = matches!(d.state, DiskState::Failed | DiskState::Missing);
-    if !lost && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive()) {
+    let is_out = matches!(d.state, DiskState::Failed | DiskState::Missing) || map.evacuating.contains(&disk);
+    if !is_out && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive()) {
         return Err(CommandError::DiskServes { disk });
     }
     match count_segments_with_copy(map, |copy| copy.disk == disk) {
@@ -147,6 +155,7 @@ pub(super) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
         copies => return Err(CommandError::DiskInUse { disk, copies }),
     }
     map.disks.remove(&disk);
+    map.evacuating.remove(&disk);
     forget_tombstones(map, |copy| copy.disk == disk);
     Ok((SingleResult::Done, Changed::Yes))
 }

@@ -2,6 +2,7 @@
 //! property tests check them after each command. Release builds rely on the handlers' own checks.
 
 use crate::{ClusterMap, DiskState};
+use alloc::collections::BTreeSet;
 use holdfast_types::{ReplicaRef, SegmentInfo};
 
 /// Panics when an invariant does not hold.
@@ -10,7 +11,10 @@ pub(crate) fn check(map: &ClusterMap) {
         assert_eq!(*id, info.key.segment, "a segment is listed under its id");
         let volume = map.volumes.get(&id.volume);
         let volume = volume.unwrap_or_else(|| panic!("segment {id} belongs to a volume"));
-        assert!(info.members.len() <= usize::from(volume.copies), "no more members than copies");
+        let extra = info.members.len().saturating_sub(volume.copies.into());
+        assert!(extra <= 1, "{id}: only one copy moves at a time");
+        let nodes: BTreeSet<_> = info.members.iter().map(|m| m.node).collect();
+        assert!(nodes.len() + extra >= info.members.len(), "{id}: only an extra member shares a node");
         check_segment(map, info);
     }
     for (key, tombstone) in &map.tombstones {
@@ -27,6 +31,7 @@ pub(crate) fn check(map: &ClusterMap) {
         assert!(map.nodes.contains_key(&disk.node), "a disk belongs to a node");
         assert!(disk.state == DiskState::Failed || disk.incarnation.0 > 0, "incarnations count from one");
     }
+    assert!(map.evacuating.iter().all(|disk| map.disks.contains_key(disk)), "an evacuating disk exists");
     for node in map.nodes.values() {
         assert!(node.incarnation.0 <= node.highest_incarnation, "no run that was not given out");
         assert!(node.id.0 < map.next_node, "numbers are never reused");
@@ -50,9 +55,8 @@ fn check_segment(map: &ClusterMap, info: &SegmentInfo) {
         let disk = map.disks.get(&member.disk);
         let current = disk.is_some_and(|d| d.node == member.node && d.incarnation == member.incarnation);
         assert!(current, "{id}: members are named by their disk's current incarnation");
-        let alone =
-            info.members.iter().filter(|o| o.node == member.node || o.disk == member.disk).count() == 1;
-        assert!(alone, "{id}: no two members share a node");
+        let on_disk = info.members.iter().filter(|o| o.disk == member.disk).count();
+        assert_eq!(on_disk, 1, "{id}: no two members share a disk");
     }
 }
 

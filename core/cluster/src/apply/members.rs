@@ -1,15 +1,21 @@
-//! Replaces a lost copy in a segment's member list with a copy on another disk.
+//! Command handlers that change a segment's member list: they replace a lost copy, or move a working one.
 //!
-//! The active and granted in-sync sets do not change. The old copy must be in neither set. The new copy is a
-//! learner until a grant adds it after its resync (replication.md §1).
+//! The active and granted in-sync sets do not change. A copy that leaves must be in neither set. A new copy is
+//! a learner until a grant adds it after its resync (replication.md §1).
 //!
-//! The old copy is listed in a tombstone, so it is freed if its disk returns. Until then, no copy of the
-//! segment is placed on that disk.
+//! A copy that leaves is listed in a tombstone, so it is freed even if its disk returns later. Until then, no
+//! copy of the segment is placed on that disk.
 
 use super::Changed;
+use crate::evacuate::{has_extra_member, is_dispensable};
 use crate::{ClusterMap, DiskState, NodeState, SingleResult, Tombstone};
 use alloc::{sync::Arc, vec::Vec};
 use holdfast_types::{Epoch, ReplicaRef, SegmentCommandResult, SegmentInfo, SegmentKey};
+
+const DONE: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
+/// The result of retrying a command that was already applied.
+const REPEATED: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Done), Changed::No);
+const REFUSED: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Refused), Changed::No);
 
 pub(super) fn replace(
     map: &mut ClusterMap,
@@ -18,28 +24,81 @@ pub(super) fn replace(
     from: ReplicaRef,
     to: ReplicaRef,
 ) -> (SingleResult, Changed) {
-    let answer = |result, changed| (SingleResult::Segment(result), changed);
-    let Some(info) = map.segments.get(&segment.segment).filter(|info| info.key == segment) else {
-        return answer(SegmentCommandResult::Refused, Changed::No);
+    let info = match at_epoch(map, segment, expect) {
+        Ok(info) => info,
+        Err(result) => return (SingleResult::Segment(result), Changed::No),
     };
-    if info.granted.epoch != expect {
-        return answer(SegmentCommandResult::Stale { granted: info.granted.epoch }, Changed::No);
-    }
-    let replaced = info.members.contains(&to) && !info.members.iter().any(|m| m.disk == from.disk);
-    if replaced {
-        // This is a retry of a replacement that was already applied.
-        return answer(SegmentCommandResult::Done, Changed::No);
+    if info.members.contains(&to) && !info.members.iter().any(|m| m.disk == from.disk) {
+        return REPEATED;
     }
     if !may_leave(info, &from) || !may_enter(map, info, &from, &to) {
-        return answer(SegmentCommandResult::Refused, Changed::No);
+        return REFUSED;
     }
-    // The segment was looked up above.
-    let info = map.segments.get_mut(&segment.segment).expect("the segment exists");
-    let members = &mut Arc::make_mut(info).members;
-    members.iter_mut().filter(|m| **m == from).for_each(|m| *m = to);
-    let tombstone = map.tombstones.entry(segment).or_insert_with(|| Tombstone { copies: Vec::new() });
-    tombstone.copies.push(from);
-    answer(SegmentCommandResult::Done, Changed::Yes)
+    members(map, segment).iter_mut().filter(|m| **m == from).for_each(|m| *m = to);
+    release(map, segment, from);
+    DONE
+}
+
+pub(super) fn start_move(
+    map: &mut ClusterMap,
+    segment: SegmentKey,
+    expect: Epoch,
+    from: ReplicaRef,
+    to: ReplicaRef,
+) -> (SingleResult, Changed) {
+    let info = match at_epoch(map, segment, expect) {
+        Ok(info) => info,
+        Err(result) => return (SingleResult::Segment(result), Changed::No),
+    };
+    if has_extra_member(map, info) {
+        return if info.members.contains(&to) { REPEATED } else { REFUSED };
+    }
+    let must_move = info.members.contains(&from) && map.evacuating.contains(&from.disk);
+    if !must_move || !may_enter(map, info, &from, &to) {
+        return REFUSED;
+    }
+    members(map, segment).push(to);
+    DONE
+}
+
+pub(super) fn remove(
+    map: &mut ClusterMap,
+    segment: SegmentKey,
+    expect: Epoch,
+    copy: ReplicaRef,
+) -> (SingleResult, Changed) {
+    match at_epoch(map, segment, expect) {
+        Err(result) => (SingleResult::Segment(result), Changed::No),
+        Ok(info) if info.members.iter().all(|m| m.disk != copy.disk) => REPEATED,
+        Ok(info) if !is_dispensable(map, info, &copy) => REFUSED,
+        Ok(_) => {
+            release(map, segment, copy);
+            DONE
+        }
+    }
+}
+
+/// Removes a copy from the members of an existing segment, and lists it in a tombstone.
+pub(super) fn release(map: &mut ClusterMap, segment: SegmentKey, copy: ReplicaRef) {
+    members(map, segment).retain(|m| *m != copy);
+    map.tombstones.entry(segment).or_insert_with(|| Tombstone { copies: Vec::new() }).copies.push(copy);
+}
+
+fn at_epoch(
+    map: &ClusterMap,
+    segment: SegmentKey,
+    expect: Epoch,
+) -> Result<&SegmentInfo, SegmentCommandResult> {
+    match map.segments.get(&segment.segment).filter(|info| info.key == segment) {
+        None => Err(SegmentCommandResult::Refused),
+        Some(info) if info.granted.epoch == expect => Ok(info),
+        Some(info) => Err(SegmentCommandResult::Stale { granted: info.granted.epoch }),
+    }
+}
+
+fn members(map: &mut ClusterMap, segment: SegmentKey) -> &mut Vec<ReplicaRef> {
+    // Every caller has looked up the segment.
+    &mut Arc::make_mut(map.segments.get_mut(&segment.segment).expect("the segment exists")).members
 }
 
 /// Returns true if `from` is a member and no incarnation of its disk is in the active or granted in-sync set.
@@ -50,8 +109,8 @@ fn may_leave(info: &SegmentInfo, from: &ReplicaRef) -> bool {
 
 /// Returns true if the copy `to` may replace `from` as a member of the segment.
 ///
-/// The disk of `to` must be healthy, in the volume's pool and not full. It must hold no unfreed copy of this
-/// segment. Its node must be up and have no other copy of the segment.
+/// The disk of `to` must be healthy, in the volume's pool, and neither full nor evacuating. It must hold no
+/// unfreed copy of this segment. Its node must be up and have no copy of the segment other than `from`.
 fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &ReplicaRef) -> bool {
     let Some(volume) = map.volumes.get(&info.key.segment.volume) else { return false };
     let disk = map.disks.get(&to.disk);
@@ -60,10 +119,11 @@ fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &Repli
             && d.incarnation == to.incarnation
             && d.state == DiskState::Ok
             && d.pool == volume.pool
+            && !map.evacuating.contains(&d.id)
     });
     let up = map.nodes.get(&to.node).is_some_and(|n| n.incarnation.0 > 0 && n.state == NodeState::Up);
-    let others = info.members.iter().filter(|m| *m != from);
-    let apart = others.chain(&info.active.set).chain(&info.granted.set).all(|m| m.node != to.node);
+    // The in-sync sets need no check, because they list only disks of members.
+    let apart = info.members.iter().all(|m| m == from || m.node != to.node);
     let unfreed = map.tombstones.get(&info.key).is_some_and(|t| t.copies.iter().any(|c| c.disk == to.disk));
     serves && up && apart && to.disk != from.disk && !unfreed
 }

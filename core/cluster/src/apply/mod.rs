@@ -174,6 +174,11 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::ReportUnreadable { segment, unreadable } => {
             damage::report_unreadable(map, segment, unreadable)
         }
+        CommandOf::EvacuateDisk { disk, on } => disks::evacuate(map, disk, on),
+        CommandOf::MoveCopy { segment, expect, from, to } => {
+            Ok(members::start_move(map, segment, expect, from, to))
+        }
+        CommandOf::RemoveCopy { segment, expect, copy } => Ok(members::remove(map, segment, expect, copy)),
     }
 }
 

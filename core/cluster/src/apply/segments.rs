@@ -2,7 +2,8 @@
 //! against the rules of replication.md §1 without trusting the proposer. A lost race yields `Stale`;
 //! `Refused` always means a rule violation.
 
-use super::{Changed, damage};
+use super::{Changed, damage, members};
+use crate::evacuate::{is_dispensable, may_join, wanted_copies};
 use crate::{ClusterMap, SingleResult};
 use alloc::{sync::Arc, vec::Vec};
 use holdfast_types::{
@@ -78,7 +79,8 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
 /// Returns true if `set` may succeed the active in-sync set S.
 ///
 /// The set must contain a copy on the owner's node and must not list a node or disk twice. Only the active
-/// owner may add copies, and only resynced members on intact disks.
+/// owner may add copies, and only resynced members on intact disks. An added copy displaces a copy on the same
+/// node, which must be on an evacuating disk.
 fn set_allowed(
     map: &ClusterMap,
     info: &SegmentInfo,
@@ -98,9 +100,9 @@ fn set_allowed(
             info.granted.epoch == info.active.epoch
                 && owner == info.granted.owner
                 && !added.is_empty()
-                && added.iter().all(|r| info.members.contains(r) && map.intact(r))
+                && added.iter().all(|r| info.members.contains(r) && map.intact(r) && may_join(map, info, r))
+                && info.active.set.iter().all(|r| set.iter().any(|new| new.node == r.node))
                 && !added.iter().any(|r| map.has_tombstone(info.key, r))
-                && info.active.set.iter().all(|r| set.contains(r))
         }
         GrantReason::FollowIo | GrantReason::Handover | GrantReason::SlowDisk => {
             info.granted.epoch == info.active.epoch && added.is_empty() && set.len() == info.active.set.len()
@@ -124,8 +126,20 @@ fn execute(map: &mut ClusterMap, command: SegmentCommand) {
             // `decide` found the segment.
             let info = Arc::make_mut(map.segments.get_mut(&segment.segment).expect("the segment exists"));
             assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
-            info.active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
+            let active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
+            let before = core::mem::replace(&mut info.active, active);
+            if let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
+                members::release(map, segment, copy);
+            }
             damage::activated(map, segment.segment);
         }
     }
+}
+
+/// Returns the copy that has left the in-sync set `before`, if the new set is complete without it. The copy is
+/// freed at once, because the owner would otherwise start to resync it.
+fn superseded(map: &ClusterMap, info: &SegmentInfo, before: &[ReplicaRef]) -> Option<ReplicaRef> {
+    let copy = before.iter().find(|copy| is_dispensable(map, info, copy))?;
+    let reachable = info.active.set.iter().filter(|r| map.reachable(r)).count();
+    (reachable >= wanted_copies(map, info)).then_some(*copy)
 }

@@ -7,7 +7,7 @@ use crate::io::{DiskOpen, EngineEvent, Output, Outputs};
 use crate::timers::TimerKey;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_cluster::DiskState;
+use holdfast_cluster::{ClusterMap, DiskState};
 use holdfast_store::{DiskExpected, Store, StoreEvent, StoreOutput, Usage};
 use holdfast_types::{DiskDone, DiskId, DiskIncarnation, SegmentKey, Time};
 
@@ -68,6 +68,17 @@ impl Engine {
         self.disks.slots.insert(disk, Slot { store, phase: DiskPhase::Opening });
         self.disks.touched.insert(disk);
         self.store_outputs(now, disk, orders, out);
+    }
+
+    /// Closes the disks that were in the map `before` and are not in the current one. Absence alone is not
+    /// enough, because a new disk may be attached before the map that lists it arrives.
+    pub(crate) fn close_removed_disks(&mut self, before: &ClusterMap, out: &mut Outputs) {
+        for disk in before.disks_of(self.config.node).map(|d| d.id) {
+            if !self.map.disks.contains_key(&disk) && self.disks.slots.remove(&disk).is_some() {
+                self.timers.set(TimerKey::Store(disk), None);
+                out.push(Output::CloseDisk(disk));
+            }
+        }
     }
 
     /// Passes a completed disk operation to the disk's store.

@@ -443,8 +443,11 @@ impl Owner {
 
     /// Updates the list of copies to match the control plane's.
     fn set_members(&mut self, now: Time, info: &SegmentInfo) {
+        // The previous in-sync set is needed only for the activation. A copy that was freed afterwards must be
+        // forgotten, or its resync would be retried for the rest of the epoch.
+        let base = self.base.set.iter().filter(|_| info.active.epoch != self.epoch);
         let listed: BTreeSet<ReplicaRef> =
-            info.members.iter().chain(&self.set).chain(&self.base.set).copied().collect();
+            info.members.iter().chain(&self.set).chain(base).copied().collect();
         self.members = info.members.iter().copied().collect();
         self.copies.retain(|r, _| listed.contains(r));
         self.resyncs.retain(|r, _| listed.contains(r));

@@ -547,8 +547,11 @@ impl Events {
                             format!("node {} has been unavailable for too long", r.from.node)
                         }
                         ReplacementReason::NoRoom => "its disk is full, and it was not in sync".into(),
+                        ReplacementReason::Evacuating => "its disk is being evacuated".into(),
                     };
-                    self.append(EventLevel::Warning, "control", "copy-replaced", what, why);
+                    let is_planned = r.reason == ReplacementReason::Evacuating;
+                    let level = if is_planned { EventLevel::Info } else { EventLevel::Warning };
+                    self.append(level, "control", "copy-replaced", what, why);
                 }
             }
             DirectorEvent::Unplaced(unplaced) => {

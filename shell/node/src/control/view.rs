@@ -7,7 +7,7 @@ use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
 use holdfast_api::token::to_hex;
 use holdfast_api::volumes::{CopyState, VolumeUrls};
 use holdfast_api::{disks, nodes as api_nodes, pools as api_pools, volumes};
-use holdfast_cluster::{ClusterMap, DiskState, NodeState};
+use holdfast_cluster::{ClusterMap, DiskState, NodeState, unmovable_copies};
 use holdfast_health::{Health, health, segment_health};
 use holdfast_net::pin::sha256;
 use holdfast_types::{NodeId, ReplicaRef, SegmentInfo};
@@ -55,11 +55,16 @@ pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<Node
 
 pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
     let copies = map.segments.values().flat_map(|s| &s.members).filter(|r| r.disk == disk.id).count();
+    let evacuation = map.evacuating.contains(&disk.id).then(|| disks::Evacuation {
+        unmovable_copies: unmovable_copies(map).get(&disk.id).copied().unwrap_or(0),
+    });
     disks::Disk {
         id: disk.id.to_string(),
         node: disk.node.0,
         path: disk.path.clone(),
         state: match disk.state {
+            _ if evacuation.is_some() && copies == 0 => disks::DiskState::Evacuated,
+            DiskState::Ok | DiskState::Full if evacuation.is_some() => disks::DiskState::Evacuating,
             DiskState::Ok if disk.slow => disks::DiskState::Slow,
             DiskState::Ok => disks::DiskState::Ok,
             DiskState::Full if disk.free == 0 => disks::DiskState::Full,
@@ -73,6 +78,7 @@ pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
         size: disk.size,
         free: disk.free,
         copies: copies as u64,
+        evacuation,
     }
 }
 

@@ -510,8 +510,9 @@ impl Owner {
         if !self.active() {
             return;
         }
-        let mut set = self.set.clone();
-        set.push(copy);
+        // A learner takes the place of an in-sync copy on its node, because S never lists a node twice. The
+        // control plane accepts this only if that copy's disk is evacuating (decision 0050).
+        let set = self.set.iter().filter(|r| r.node != copy.node).copied().chain([copy]).collect();
         let (node, incarnation) = (self.node, self.incarnation);
         self.propose_grant(now, node, incarnation, set, GrantReason::Add, out);
     }

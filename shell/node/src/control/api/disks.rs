@@ -6,7 +6,7 @@ use crate::control::preparing::PreparingDisk;
 use crate::control::view;
 use crate::setup::{DiskRefused, DiskSpec, new_disk_id};
 use holdfast_api::backend::Answer;
-use holdfast_api::disks::{AddDisk, Disk, Disks};
+use holdfast_api::disks::{AddDisk, Disk, Disks, SetEvacuation};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
@@ -151,6 +151,17 @@ impl Disks for NodeBackend {
             );
             self.audit("disk-lost", what);
             Ok(())
+        })
+    }
+    fn evacuate_disk(&self, disk: String, request: SetEvacuation) -> Answer<'_, Disk> {
+        Box::pin(async move {
+            let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
+            self.propose(Command::EvacuateDisk { disk, on: request.on }).await?;
+            let outcome = if request.on { "started" } else { "cancelled" };
+            let what = format!("the evacuation of disk {disk} at {path} on node {node} was {outcome}");
+            self.audit_with("disk-evacuation", what, [("disk", &disk), ("on", &request.on)]);
+            let map = self.newest_map().await;
+            map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
         })
     }
     fn remove_disk(&self, disk: String) -> Answer<'_, ()> {

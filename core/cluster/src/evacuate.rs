@@ -1,0 +1,84 @@
+//! The rules for moving copies off a working disk (docs/decisions/0050).
+//!
+//! A moving segment has one member more than its volume has copies. The extra member is resynced like any
+//! learner, while the old copy stays in the in-sync set S. On the same node, the new copy then takes the old
+//! one's place in a single grant. On another node, it is added first, and a second grant drops the old copy.
+//! S therefore never shrinks below the volume's number of copies, and never lists a node twice.
+//!
+//! The map records only which disks are evacuating. Every step follows from the segment's current state, so
+//! a move survives faults, a new leader and a cancellation.
+
+use crate::{ClusterMap, NodeState, SingleCommand};
+use alloc::vec::Vec;
+use holdfast_types::{GrantReason, ReplicaRef, SegmentCommand, SegmentInfo};
+
+/// Returns the number of copies that the segment's volume should have.
+pub(crate) fn wanted_copies(map: &ClusterMap, info: &SegmentInfo) -> usize {
+    map.volumes.get(&info.key.segment.volume).map_or(info.members.len(), |v| v.copies.into())
+}
+
+pub(crate) fn has_extra_member(map: &ClusterMap, info: &SegmentInfo) -> bool {
+    info.members.len() > wanted_copies(map, info)
+}
+
+/// Returns true if the in-sync set lacks a copy, or if `learner` relieves an evacuating disk in the set.
+pub(crate) fn may_join(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> bool {
+    let set = &info.active.set;
+    let relieves =
+        |copy: &ReplicaRef| map.evacuating.contains(&copy.disk) && !map.evacuating.contains(&learner.disk);
+    match set.iter().find(|copy| copy.node == learner.node) {
+        Some(on_same_node) => relieves(on_same_node),
+        None => set.len() < wanted_copies(map, info) || set.iter().any(relieves),
+    }
+}
+
+/// Returns true if the segment keeps enough members without `copy`, all on different nodes. The copy must be
+/// outside the active and the granted in-sync set.
+pub(crate) fn is_dispensable(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
+    let others = || info.members.iter().filter(|m| *m != copy);
+    has_extra_member(map, info)
+        && info.members.contains(copy)
+        && info.active.set.iter().chain(&info.granted.set).all(|r| r.disk != copy.disk)
+        && others().all(|a| others().filter(|b| b.node == a.node).count() == 1)
+}
+
+/// Returns the next command that rids a segment of its extra member, or `None` while the move needs it.
+pub(crate) fn finish_move(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    is_lost: impl Fn(&ReplicaRef) -> bool,
+) -> Option<SingleCommand> {
+    if !has_extra_member(map, info) {
+        return None;
+    }
+    // Try the newest member first, because it is likely to hold the least data.
+    let mut dispensable = info.members.iter().rev().filter(|m| is_dispensable(map, info, m));
+    match dispensable.find(|m| is_lost(m) || !may_join(map, info, m)) {
+        Some(copy) => {
+            Some(SingleCommand::RemoveCopy { segment: info.key, expect: info.granted.epoch, copy: *copy })
+        }
+        None => drop_extra_copy(map, info),
+    }
+}
+
+/// Returns a grant that shrinks an oversized in-sync set, provided that all remaining copies are available.
+/// It drops the copy on the evacuating disk or, after a cancellation, the copy that was added last.
+fn drop_extra_copy(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleCommand> {
+    let active = &info.active.set;
+    let leaving = active.iter().find(|r| map.evacuating.contains(&r.disk)).or(active.last())?;
+    let set: Vec<ReplicaRef> = active.iter().filter(|r| *r != leaving).copied().collect();
+    let is_up = |r: &ReplicaRef| map.nodes.get(&r.node).is_some_and(|n| n.state == NodeState::Up);
+    if set.len() < wanted_copies(map, info) || !set.iter().all(|r| is_up(r) && map.reachable(r)) {
+        return None;
+    }
+    // The newest copy inherits the ownership, which keeps the number of segments per owner balanced.
+    let owner = set.iter().rev().min_by_key(|r| (r.node != info.granted.owner, map.is_slow(r.disk)))?.node;
+    Some(SingleCommand::Segment(SegmentCommand::Grant {
+        segment: info.key,
+        expect: info.granted.epoch,
+        owner,
+        owner_incarnation: map.nodes.get(&owner)?.incarnation,
+        set,
+        reason: GrantReason::Drop,
+    }))
+}
