@@ -79,7 +79,9 @@ fn text(status: &HaStatus) -> String {
         None => "Armed: VMs of a failed node restart on other nodes while the control plane has a majority."
             .into(),
     }];
-    if status.unprotected_vms.is_empty() {
+    if status.failure_loses_majority {
+        lines.push("If a node fails now, the control plane has no majority, and no VM restarts.".into());
+    } else if status.unprotected_vms.is_empty() {
         lines.push("There is capacity to restart the VMs of any one node.".into());
     }
     for loss in &status.unprotected_vms {

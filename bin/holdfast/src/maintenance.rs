@@ -63,19 +63,38 @@ fn print_result(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Resul
             now.vms.iter().map(row).collect(),
         ))?;
     }
-    let needed = match now.stop_blocks_writes {
-        true => format!(
-            "\nSome volumes need this node for their write quorum. Run `holdfast node stop {}` before you \
-             power it off, so that they continue without it.",
-            now.node
-        ),
-        false => String::new(),
-    };
     let said = match (dry_run, now.vms.is_empty()) {
         (true, true) => "would enter maintenance and has no VMs to migrate. Nothing was changed",
         (true, false) => "would enter maintenance. Nothing was changed",
         (false, true) => "is in maintenance and has no virtual machines",
         (false, false) => "is in maintenance; the VMs above cannot migrate and stay on it",
     };
-    output::line(&format!("Node {} {said}.{needed}", now.node))
+    output::line(&format!("Node {} {said}.", now.node))?;
+    warnings(now).iter().try_for_each(|warning| output::line(warning))
+}
+
+/// Returns what the operator must know before stopping the node.
+fn warnings(now: &Maintenance) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !now.degraded_volumes.is_empty() {
+        warnings.push(format!(
+            "Do not stop it yet: these volumes would wait for it, because too few of their other copies are in \
+             sync: {}. Wait until `holdfast status` is healthy.",
+            now.degraded_volumes.join(", ")
+        ));
+    }
+    if !now.single_copy_volumes.is_empty() {
+        warnings.push(format!(
+            "These volumes have their only copy on this node, and wait while it is stopped: {}.",
+            now.single_copy_volumes.join(", ")
+        ));
+    }
+    if now.stop_loses_majority {
+        warnings.push(
+            "The control plane has no majority while this node is stopped: nothing can be changed, and nothing \
+             fails over."
+                .into(),
+        );
+    }
+    warnings
 }

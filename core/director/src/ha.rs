@@ -2,6 +2,7 @@
 //! all fit. Also lets an isolated host determine whether its VMs may have been restarted elsewhere.
 
 use crate::migration::{PlannedMigration, place_in_order};
+use crate::outage::has_majority_without;
 use crate::vms::{PendingReason, place};
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -11,7 +12,23 @@ use holdfast_cluster::{
 };
 use holdfast_types::{NodeId, write_quorum};
 
-/// Predicts where the VMs of `node` would restart if it died now.
+/// Predicts where the VMs of `node` would restart if it died now. None restarts unless the other `voters`
+/// keep a majority.
+pub fn predict_failover(
+    map: &ClusterMap,
+    voters: &[NodeId],
+    node: NodeId,
+    clock: UnixSeconds,
+) -> Vec<PlannedMigration> {
+    let mut vms = simulate_host_failure(map, node, clock);
+    if !has_majority_without(map, voters, node) {
+        let reason = "the control plane would have no majority without this node";
+        vms.iter_mut().for_each(|vm| vm.to = Err(reason.to_string()));
+    }
+    vms
+}
+
+/// Predicts where the VMs of `node` would fit if it died now. Considers only the hosts' capacity.
 pub fn simulate_host_failure(map: &ClusterMap, node: NodeId, clock: UnixSeconds) -> Vec<PlannedMigration> {
     let mut next = map.clone();
     next.nodes.get_mut(&node).into_iter().for_each(|n| n.state = NodeState::Down);
@@ -24,14 +41,28 @@ pub fn simulate_host_failure(map: &ClusterMap, node: NodeId, clock: UnixSeconds)
     })
 }
 
-/// Returns each VM that could not be restarted if its host died, paired with that host. Pinned VMs are
-/// excluded.
-pub fn unprotected_vms(map: &ClusterMap, clock: UnixSeconds) -> Vec<(NodeId, PlannedMigration)> {
+/// Returns each VM that would not restart if its host died, paired with that host. Pinned VMs are excluded.
+pub fn unprotected_vms(
+    map: &ClusterMap,
+    voters: &[NodeId],
+    clock: UnixSeconds,
+) -> Vec<(NodeId, PlannedMigration)> {
+    left_behind(map, |node| predict_failover(map, voters, node, clock))
+}
+
+/// Returns the part of [`unprotected_vms`] that no other host has the capacity for.
+pub fn vms_without_capacity(map: &ClusterMap, clock: UnixSeconds) -> Vec<(NodeId, PlannedMigration)> {
+    left_behind(map, |node| simulate_host_failure(map, node, clock))
+}
+
+fn left_behind(
+    map: &ClusterMap,
+    predict: impl Fn(NodeId) -> Vec<PlannedMigration>,
+) -> Vec<(NodeId, PlannedMigration)> {
     let hosts = map.hosts.keys().filter(|node| map.nodes.get(node).is_some_and(|n| n.state.is_responsive()));
     let stays = |leaves: &PlannedMigration| map.vms.get(&leaves.vm).is_some_and(|vm| vm.pinned);
     let of = |node: &NodeId| {
-        let waits =
-            simulate_host_failure(map, *node, clock).into_iter().filter(|l| l.to.is_err() && !stays(l));
+        let waits = predict(*node).into_iter().filter(|l| l.to.is_err() && !stays(l));
         waits.map(|leaves| (*node, leaves)).collect::<Vec<_>>()
     };
     hosts.flat_map(of).collect()
@@ -53,7 +84,7 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
     };
     let start = Command::StartVm { vm: id, expect: None, node, now: clock };
     apply(&mut next, start).is_err()
-        || unprotected_vms(&next, clock).len() <= unprotected_vms(map, clock).len()
+        || vms_without_capacity(&next, clock).len() <= vms_without_capacity(map, clock).len()
 }
 
 /// Returns true if other nodes may have restarted this node's VM elsewhere. `hears` reports whether this node

@@ -15,6 +15,7 @@ pub mod ha;
 mod hearing;
 mod leader;
 pub mod migration;
+pub mod outage;
 pub mod vms;
 
 pub use decision::{Decision, DecisionOutcome};

@@ -6,8 +6,10 @@ use common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
 use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::ha::{
-    has_failover_capacity_for, may_run_elsewhere, simulate_host_failure, unprotected_vms,
+    has_failover_capacity_for, may_run_elsewhere, predict_failover, simulate_host_failure, unprotected_vms,
+    vms_without_capacity,
 };
+use holdfast_director::outage::volumes_blocked_without;
 use holdfast_types::*;
 
 fn start(map: &mut ClusterMap, vm: u64, node: u16) {
@@ -25,7 +27,7 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
         goes.iter().all(|l| l.to.as_ref().is_err_and(|why| why.contains("no host has 400 MiB"))),
         "{goes:?}"
     );
-    assert_eq!(unprotected_vms(&map, CLOCK).len(), 6);
+    assert_eq!(vms_without_capacity(&map, CLOCK).len(), 6);
     let ended = VmExit { at: CLOCK, ..VmExit::default() };
     let process = map.vms[&VmId(6)].run.unwrap().process;
     must_apply(
@@ -109,4 +111,43 @@ fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
     );
     map.vms.get_mut(&VmId(1)).unwrap().make_mut().pinned = true;
     assert!(!may_run_elsewhere(&map, elsewhere, |_| false, &map.vms[&VmId(1)]), "nobody starts it elsewhere");
+}
+
+fn down(map: &mut ClusterMap, node: NodeId) {
+    let incarnation = map.nodes[&node].incarnation;
+    must_apply(map, Command::NodeDown { node, incarnation });
+}
+
+#[test]
+fn no_restart_is_promised_if_the_failure_would_leave_no_majority() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 100);
+    start(&mut map, 1, 2);
+    let voters = [1, 2, 3].map(NodeId);
+    assert!(unprotected_vms(&map, &voters, CLOCK).is_empty());
+    down(&mut map, NodeId(1));
+    assert!(vms_without_capacity(&map, CLOCK).is_empty(), "node 3 has the memory");
+    let goes = predict_failover(&map, &voters, NodeId(2), CLOCK);
+    assert!(goes[0].to.as_ref().is_err_and(|why| why.contains("no majority")), "{goes:?}");
+    assert_eq!(unprotected_vms(&map, &voters, CLOCK).len(), 1);
+    assert!(unprotected_vms(&map, &[NodeId(3)], CLOCK).is_empty(), "only voters count");
+}
+
+#[test]
+fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
+    // Each case lists the copies, how many others are down, and whether stopping one more node blocks I/O.
+    for (copies, absent, blocks) in
+        [(1, 0, true), (2, 0, false), (2, 1, true), (3, 0, false), (3, 1, true), (5, 1, false), (5, 2, true)]
+    {
+        let mut map = cluster(5, 5, 5);
+        let (name, pool) = ("v".into(), "default".into());
+        must_apply(&mut map, Command::CreateVolume { name, size: 1 << 30, copies, pool, created: CLOCK });
+        let volume = map.volume_named("v").unwrap().id;
+        let members = map.segments_of(volume).next().unwrap().members.clone();
+        members[1..=absent].iter().for_each(|copy| down(&mut map, copy.node));
+        let is_blocked = |node| volumes_blocked_without(&map, node).contains(&volume);
+        assert_eq!(is_blocked(members[0].node), blocks, "{copies} copies, {absent} down");
+        let mut uninvolved = map.nodes.keys().filter(|node| members.iter().all(|copy| copy.node != **node));
+        assert!(!uninvolved.any(|node| is_blocked(*node)));
+    }
 }

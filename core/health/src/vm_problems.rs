@@ -56,7 +56,7 @@ fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Probl
     if map.hosts.len() < 2 {
         return None;
     }
-    let losses = ha::unprotected_vms(map, now);
+    let losses = ha::vms_without_capacity(map, now);
     let (node, first) = losses.first()?;
     let of_first = losses.iter().filter(|(of, _)| of == node).count();
     let more = if of_first > 1 { format!(" and {} more", of_first - 1) } else { String::new() };

@@ -18,6 +18,10 @@ pub struct HaStatus {
     /// Virtual machines that could not be restarted elsewhere if their host failed, grouped by host.
     #[serde(alias = "without_a_place")]
     pub unprotected_vms: Vec<HostLoss>,
+    /// True if the control plane has no majority, or would lose it with one more node. No virtual machine
+    /// restarts without a majority.
+    #[serde(default)]
+    pub failure_loses_majority: bool,
 }
 
 /// The predicted effect of a host failure.

@@ -17,10 +17,18 @@ pub struct Maintenance {
     pub since_ms: Option<u64>,
     /// The virtual machines that are still on the node.
     pub vms: Vec<VmRelocation>,
-    /// True if stopping the node would block writes to some volumes, because too few other copies are in
-    /// sync.
+    /// True if I/O to some volumes would wait while the node is stopped. The next two fields name them.
     #[serde(alias = "is_needed")]
     pub stop_blocks_writes: bool,
+    /// Volumes with one copy that have data on this node.
+    #[serde(default)]
+    pub single_copy_volumes: Vec<String>,
+    /// Volumes with several copies that need this node, because too few of their other copies are in sync.
+    #[serde(default)]
+    pub degraded_volumes: Vec<String>,
+    /// True if the control plane would have no majority while the node is stopped.
+    #[serde(default)]
+    pub stop_loses_majority: bool,
 }
 
 /// The planned destination of a virtual machine that has to leave its node.

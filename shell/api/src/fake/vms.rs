@@ -183,7 +183,7 @@ impl Maintenances for Fake {
         let why = "node 3: it has 100 MiB of memory free, not 256";
         let vms = vec![leaving("mail", None, Some(why)), leaving("web", Some(3), None)];
         let since_ms = is_done.then_some(FIXED_TIME_MS);
-        answer(Ok(Maintenance { node: 2, since_ms, vms, stop_blocks_writes: false }))
+        answer(Ok(Maintenance { node: 2, since_ms, vms, ..Maintenance::default() }))
     }
 }
 
@@ -191,7 +191,7 @@ impl HighAvailability for Fake {
     fn ha(&self) -> Answer<'_, HaStatus> {
         let why = Some("no host has 256 MiB of memory free for it".to_owned());
         let vms = vec![VmRelocation { vm: "web".into(), reason: why, ..VmRelocation::default() }];
-        answer(Ok(HaStatus { disarmed_until_ms: None, unprotected_vms: vec![HostLoss { node: 2, vms }] }))
+        answer(Ok(HaStatus { unprotected_vms: vec![HostLoss { node: 2, vms }], ..HaStatus::default() }))
     }
     fn what_if(&self, _node: String) -> Answer<'_, HostLoss> {
         let vms = vec![VmRelocation { vm: "web".into(), to: Some(3), ..VmRelocation::default() }];
@@ -199,7 +199,7 @@ impl HighAvailability for Fake {
     }
     fn disarm(&self, request: Disarm) -> Answer<'_, HaStatus> {
         let disarmed_until_ms = (request.seconds > 0).then_some(FIXED_TIME_MS + request.seconds * 1000);
-        answer(Ok(HaStatus { disarmed_until_ms, unprotected_vms: Vec::new() }))
+        answer(Ok(HaStatus { disarmed_until_ms, ..HaStatus::default() }))
     }
 }
 

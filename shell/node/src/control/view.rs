@@ -195,6 +195,10 @@ impl Connectivity {
         Self { age, silent, voters }
     }
 
+    pub fn hears_majority(&self) -> bool {
+        2 * self.voters.0 > self.voters.1
+    }
+
     /// Returns true if this node had contact with a majority of voters and has lost it. Querying the control
     /// plane is then pointless.
     pub fn lost_majority(&self) -> bool {

@@ -91,7 +91,7 @@ impl NodeBackend {
         );
         let ((reports, raw), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
         for vm in map.vms.values() {
-            add(&mut all, ObjectType::Vm, &vm.name, &vm_view::vm(&map, vm, &reports, clock));
+            add(&mut all, ObjectType::Vm, &vm.name, &vm_view::vm(&map, vm, &reports, clock, alone.is_none()));
         }
         for alarm in map.alarms.iter().flat_map(|book| recent_alarms(book, clock)) {
             let until = map.alarms.as_ref().and_then(|book| book.muted_until(alarm, clock));

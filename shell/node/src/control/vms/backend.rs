@@ -62,7 +62,8 @@ impl NodeBackend {
     pub(in crate::control) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
         let vm = self.find_vm(map, name)?;
         let (reports, _) = self.fetch_vm_reports(map).await;
-        Ok(view::vm(map, vm, &reports, unix_seconds()))
+        let has_majority = cluster_view::Connectivity::now(&self.0).hears_majority();
+        Ok(view::vm(map, vm, &reports, unix_seconds(), has_majority))
     }
 
     async fn make_vm(&self, request: CreateVm) -> Result<Task, ApiError> {
@@ -391,7 +392,9 @@ impl Vms for NodeBackend {
         Box::pin(async move {
             let map = cluster_view::observed_map(&self.0);
             let ((reports, _), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
-            let mut all: Vec<Vm> = map.vms.values().map(|vm| view::vm(&map, vm, &reports, clock)).collect();
+            let has_majority = cluster_view::Connectivity::now(&self.0).hears_majority();
+            let mut all: Vec<Vm> =
+                map.vms.values().map(|vm| view::vm(&map, vm, &reports, clock, has_majority)).collect();
             all.sort_by(|a, b| a.name.cmp(&b.name));
             query.page(all, map.version, |vm| vm.name.clone())
         })

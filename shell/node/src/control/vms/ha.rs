@@ -7,11 +7,13 @@ use holdfast_api::backend::Answer;
 use holdfast_api::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
 use holdfast_cluster::{ClusterMap, Command, UnixSeconds};
 use holdfast_director::ha;
+use holdfast_director::outage::has_majority_without;
+use holdfast_types::NodeId;
 
-fn status(map: &ClusterMap) -> HaStatus {
+fn status(map: &ClusterMap, voters: &[NodeId]) -> HaStatus {
     let now = unix_seconds();
     let mut losses: Vec<HostLoss> = Vec::new();
-    for (node, leaves) in ha::unprotected_vms(map, now) {
+    for (node, leaves) in ha::unprotected_vms(map, voters, now) {
         match losses.last_mut().filter(|loss| loss.node == node.0) {
             Some(loss) => loss.vms.push(leaving(leaves)),
             None => losses.push(HostLoss { node: node.0, vms: vec![leaving(leaves)] }),
@@ -20,17 +22,18 @@ fn status(map: &ClusterMap) -> HaStatus {
     HaStatus {
         disarmed_until_ms: Some(map.disarmed_until.as_millis()).filter(|_| map.disarmed_until > now),
         unprotected_vms: losses,
+        failure_loses_majority: voters.iter().any(|node| !has_majority_without(map, voters, *node)),
     }
 }
 
 impl HighAvailability for NodeBackend {
     fn ha(&self) -> Answer<'_, HaStatus> {
-        Box::pin(async move { Ok(status(&view::observed_map(&self.0))) })
+        Box::pin(async move { Ok(status(&view::observed_map(&self.0), &self.0.control.metrics().voters)) })
     }
     fn what_if(&self, node: String) -> Answer<'_, HostLoss> {
         Box::pin(async move {
             let (map, node) = (view::observed_map(&self.0), self.find_node(&node)?);
-            let vms = ha::simulate_host_failure(&map, node, unix_seconds());
+            let vms = ha::predict_failover(&map, &self.0.control.metrics().voters, node, unix_seconds());
             Ok(HostLoss { node: node.0, vms: vms.into_iter().map(leaving).collect() })
         })
     }
@@ -46,7 +49,8 @@ impl HighAvailability for NodeBackend {
                 seconds => format!("high availability is disarmed for {seconds} s"),
             };
             self.audit("ha-disarmed", what);
-            Ok(status(&*self.newest_map().await))
+            let voters = self.0.control.metrics().voters;
+            Ok(status(&*self.newest_map().await, &voters))
         })
     }
 }

@@ -7,6 +7,7 @@ use holdfast_api::backend::Answer;
 use holdfast_api::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
 use holdfast_cluster::{ClusterMap, Command, Vm};
 use holdfast_director::migration::{PlannedMigration, evacuation};
+use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
 use holdfast_types::NodeId;
 
 /// Converts a planned migration to its API representation: the target node, or the reason why the VM stays.
@@ -15,7 +16,7 @@ pub(super) fn leaving(leaves: PlannedMigration) -> VmRelocation {
     VmRelocation { vm: leaves.name, to, task: None, reason: leaves.to.err() }
 }
 
-fn maintenance(map: &ClusterMap, node: NodeId) -> Maintenance {
+fn maintenance(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> Maintenance {
     let on_its_way = |vm: &Vm| {
         let target = vm.migration.filter(|_| vm.run.is_some_and(|run| run.node == node))?;
         Some(VmRelocation {
@@ -26,17 +27,28 @@ fn maintenance(map: &ClusterMap, node: NodeId) -> Maintenance {
         })
     };
     let waits = evacuation(map, node, unix_seconds()).into_iter().map(leaving);
+    let blocked = volumes_blocked_without(map, node);
+    let names = |is_single: bool| {
+        let volumes = blocked.iter().filter_map(|id| map.volumes.get(id));
+        volumes.filter(|v| (v.copies == 1) == is_single).map(|v| v.name.clone()).collect()
+    };
     Maintenance {
         node: node.0,
         since_ms: map.maintenance.get(&node).map(|since| since.as_millis()),
         vms: map.vms.values().filter_map(|vm| on_its_way(vm)).chain(waits).collect(),
-        stop_blocks_writes: map.is_needed(node),
+        stop_blocks_writes: !blocked.is_empty(),
+        single_copy_volumes: names(true),
+        degraded_volumes: names(false),
+        stop_loses_majority: !has_majority_without(map, voters, node),
     }
 }
 
 impl Maintenances for NodeBackend {
     fn maintenance(&self, node: String) -> Answer<'_, Maintenance> {
-        Box::pin(async move { Ok(maintenance(&view::observed_map(&self.0), self.find_node(&node)?)) })
+        Box::pin(async move {
+            let voters = self.0.control.metrics().voters;
+            Ok(maintenance(&view::observed_map(&self.0), &voters, self.find_node(&node)?))
+        })
     }
     fn maintain(&self, node: String, request: SetMaintenance) -> Answer<'_, Maintenance> {
         Box::pin(async move {
@@ -47,7 +59,8 @@ impl Maintenances for NodeBackend {
                 false => format!("node {node} is no longer in maintenance"),
             };
             self.audit_with("maintenance", what, [("node", &node), ("on", &request.on)]);
-            Ok(maintenance(&*self.newest_map().await, node))
+            let voters = self.0.control.metrics().voters;
+            Ok(maintenance(&*self.newest_map().await, &voters, node))
         })
     }
 }

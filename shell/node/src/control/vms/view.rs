@@ -20,8 +20,14 @@ use std::collections::BTreeMap;
 /// Process reports by node. `None` means that the node did not reply.
 pub(crate) type Reports = BTreeMap<NodeId, Option<Vec<ProcessReport>>>;
 
-pub(crate) fn vm(map: &ClusterMap, vm: &holdfast_cluster::Vm, reports: &Reports, clock: UnixSeconds) -> Vm {
-    let (state, reason) = state(map, vm, reports, clock);
+pub(crate) fn vm(
+    map: &ClusterMap,
+    vm: &holdfast_cluster::Vm,
+    reports: &Reports,
+    clock: UnixSeconds,
+    has_majority: bool,
+) -> Vm {
+    let (state, reason) = state(map, vm, reports, clock, has_majority);
     let disk = |disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
@@ -125,6 +131,7 @@ fn state(
     vm: &holdfast_cluster::Vm,
     reports: &Reports,
     clock: UnixSeconds,
+    has_majority: bool,
 ) -> (VmState, Option<String>) {
     if let Some(task) = vm.creation_task {
         return (VmState::Creating, Some(format!("task {} is creating its disks", task.0)));
@@ -132,6 +139,9 @@ fn state(
     let Some(run) = vm.run else {
         return match (vm.wanted, place(map, vm, clock)) {
             (DesiredState::Stopped | DesiredState::ShutDown, _) => (VmState::Stopped, None),
+            (DesiredState::Running, _) if !has_majority => {
+                (VmState::Pending, Some("no VM starts until the control plane has a majority".into()))
+            }
             (DesiredState::Running, Ok(node)) => {
                 (VmState::Pending, Some(format!("{} on node {node}", Vm::ABOUT_TO_START)))
             }
@@ -148,10 +158,8 @@ fn state(
             (Some(NodeState::Stopped), _) => {
                 "its daemon was stopped; the VM continues when the daemon is back"
             }
-            _ => {
-                "the VM will restart on another node if the control plane has a majority and a node has \
-                capacity"
-            }
+            _ if !has_majority => "the VM cannot restart elsewhere until the control plane has a majority",
+            _ => "the VM will restart on another node that has capacity",
         };
         return (VmState::Unknown, Some(format!("node {node} does not answer: {next}")));
     }

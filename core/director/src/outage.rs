@@ -1,0 +1,24 @@
+//! Predicts what a node's absence means for the control plane and for the volumes.
+
+use alloc::collections::BTreeSet;
+use holdfast_cluster::ClusterMap;
+use holdfast_types::{NodeId, VolumeId, seal_quorum};
+
+/// Returns true if more than half of the `voters` would still respond without `node`.
+pub fn has_majority_without(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> bool {
+    let responds = |voter: &&NodeId| map.nodes.get(voter).is_some_and(|n| n.state.is_responsive());
+    2 * voters.iter().filter(|voter| **voter != node).filter(responds).count() > voters.len()
+}
+
+/// Returns the volumes whose I/O would wait for as long as `node` is stopped.
+///
+/// A segment continues if its other in-sync copies can activate a smaller set, and are enough for writes.
+/// Two copies therefore continue on one, although they lose their write quorum.
+pub fn volumes_blocked_without(map: &ClusterMap, node: NodeId) -> BTreeSet<VolumeId> {
+    let blocked = map.segments.values().filter(|info| {
+        let reachable = || info.active.set.iter().filter(|copy| map.reachable(copy));
+        let needed = seal_quorum(info.active.set.len()).max(info.min_copies.into());
+        reachable().any(|copy| copy.node == node) && reachable().count() <= needed
+    });
+    blocked.map(|info| info.key.segment.volume).collect()
+}
