@@ -24,6 +24,17 @@ fn activate(mut command: Command, cluster: &Cluster, address: &str) -> ChildGuar
     ChildGuard::spawn_quiet(command.arg(binary()).args(["node", "run", "--dir"]).arg(cluster.dir(1)))
 }
 
+/// Returns whether clients on `host` are served over NBD and over iSCSI at the address `at`. `login` is empty,
+/// or the CHAP part of an iSCSI URL.
+fn served(host: usize, login: &str, at: &str) -> [bool; 2] {
+    let (nbd, iscsi) =
+        (format!("nbd://{at}:10809/{VOLUME}"), format!("iscsi://{login}{at}:3260/{IQN}:{VOLUME}/0"));
+    let asked = [["nbdinfo", "--size", &nbd], ["iscsi-readcapacity16", "-s", &iscsi]];
+    // A socket that nobody serves would let the client wait for ever.
+    let on_host = ["netns", "exec", &hosts::name(host), "timeout", "30"];
+    asked.map(|ask| output_of("ip", &[&on_host[..], &ask].concat()).status.success())
+}
+
 #[test]
 fn a_daemon_takes_the_sockets_that_systemd_listens_on() {
     let mut cluster = Cluster::start(1);
@@ -51,15 +62,30 @@ fn a_socket_that_others_reach_serves_only_whom_the_configuration_has() {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &hosts::name(1), "systemd-socket-activate"]);
         let _activated = activate(command, &cluster, "0.0.0.0");
-        let served = |host: usize, at: &str| {
-            let (nbd, iscsi) =
-                (format!("nbd://{at}:10809/{VOLUME}"), format!("iscsi://{at}:3260/{IQN}:{VOLUME}/0"));
-            let asked = [["nbdinfo", "--size", &nbd], ["iscsi-readcapacity16", "-s", &iscsi]];
-            let host = hosts::name(host);
-            asked.map(|ask| output_of("ip", &[&["netns", "exec", &host][..], &ask].concat()).status.success())
-        };
-        until("its own host is served", LIMIT, || served(1, "127.0.0.1") == [true, true]);
-        assert_eq!(served(2, &hosts::address(1)), [false, false], "another host is let in");
+        until("its own host is served", LIMIT, || served(1, "", "127.0.0.1") == [true, true]);
+        assert_eq!(served(2, "", &hosts::address(1)), [false, false], "another host is let in");
+    });
+}
+
+/// systemd holds 127.0.0.1, as with the packaged unit. iSCSI is opened on all addresses and NBD on one.
+#[test]
+fn listen_addresses_are_served_beside_the_sockets_of_the_packaged_unit() {
+    isolated("listen_addresses_are_served_beside_the_sockets_of_the_packaged_unit", || {
+        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
+        let (secret, login) = (cluster.folder().join("secret"), "user%0123456789abcdef@");
+        std::fs::write(&secret, "0123456789abcdef").expect("the folder can be written");
+        cluster.cli(1, &["chap", "set", "--user", "user", "--secret-file", &secret.to_string_lossy()]);
+        cluster.kill(1);
+        let config = cluster.dir(1).join("holdfast.toml");
+        let text = std::fs::read_to_string(&config).expect("the node has a configuration");
+        let head = text.split("\n[listen]").next().unwrap_or_default();
+        let text = format!("{head}\n[listen]\niscsi = \"0.0.0.0\"\nnbd = \"{}\"\n", hosts::address(1));
+        std::fs::write(&config, text).expect("the configuration can be written");
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &hosts::name(1), "systemd-socket-activate"]);
+        let _activated = activate(command, &cluster, "127.0.0.1");
+        until("its own host is served", LIMIT, || served(1, login, "127.0.0.1") == [true, true]);
+        until("another host is served", LIMIT, || served(2, login, &hosts::address(1)) == [true, true]);
     });
 }
 

@@ -1,10 +1,12 @@
 //! systemd socket activation (sd_listen_fds(3)). Initiators that connect during a daemon restart wait in the
 //! kernel instead of being refused.
 //!
-//! Take the sockets once at startup, before spawning any thread. Then pick each by its name
-//! (`FileDescriptorName=` in the unit) or its address.
+//! Take the sockets once at startup, before spawning any thread. A socket belongs to a service by its
+//! name (`FileDescriptorName=` in the unit) or its port. The unit need not list every address of the service,
+//! because the others are bound beside the inherited sockets.
 
 use listenfd::ListenFd;
+use rustix::net::sockopt::set_socket_reuseport;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 
@@ -41,45 +43,22 @@ impl ActivatedSockets {
         Self { sockets }
     }
 
-    /// Removes and returns a socket, set to non-blocking mode. Matches first by `name`, then by exact
-    /// `address`, then by a wildcard address with the same port.
-    pub fn pick(&mut self, name: &str, address: SocketAddr) -> Option<TcpListener> {
-        let bound = |s: &Socket| s.listener.local_addr().ok();
-        let by_name = |s: &Socket| !name.is_empty() && s.name == name;
-        let exact = |s: &Socket| bound(s) == Some(address);
-        let wildcard =
-            |s: &Socket| bound(s).is_some_and(|b| b.port() == address.port() && b.ip().is_unspecified());
-        let index = self
-            .sockets
-            .iter()
-            .position(by_name)
-            .or_else(|| self.sockets.iter().position(exact))
-            .or_else(|| self.sockets.iter().position(wildcard))?;
-        let listener = self.sockets.swap_remove(index).listener;
-        match listener.set_nonblocking(true) {
-            Ok(()) => Some(listener),
-            Err(error) => {
-                tracing::warn!(%address, %error, "cannot use a socket passed by systemd");
-                None
+    /// Returns non-blocking listeners for a service. These are all inherited sockets with this `name` or with
+    /// the port of an address, and a new socket for each address that no earlier listener covers.
+    pub fn listen(&mut self, name: &str, addresses: &[SocketAddr]) -> io::Result<Vec<TcpListener>> {
+        let has_port = |bound: SocketAddr| addresses.iter().any(|a| a.port() == bound.port());
+        let belongs = |s: &mut Socket| s.name == name || s.listener.local_addr().is_ok_and(has_port);
+        let mut listeners: Vec<_> = self.sockets.extract_if(.., belongs).map(|s| s.listener).collect();
+        for address in addresses {
+            if !listeners.iter().any(|l| l.local_addr().is_ok_and(|bound| covers(bound, *address))) {
+                listeners.push(bind_beside(*address, &listeners)?);
             }
         }
+        listeners.iter().try_for_each(|listener| listener.set_nonblocking(true))?;
+        Ok(listeners)
     }
 
-    /// Returns the socket that systemd passed for `address`, or binds a new one.
-    pub fn listen(&mut self, name: &str, address: SocketAddr) -> io::Result<tokio::net::TcpListener> {
-        if let Some(listener) = self.pick(name, address) {
-            return tokio::net::TcpListener::from_std(listener);
-        }
-        let socket = match address {
-            SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
-            SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
-        };
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    }
-
-    /// Describes the sockets that were not picked, for logging.
+    /// Describes the sockets that belong to no service, for logging.
     pub fn left_over(&self) -> Vec<String> {
         let name = |s: &Socket| match s.listener.local_addr() {
             Ok(address) => format!("{} ({address})", s.name),
@@ -87,6 +66,31 @@ impl ActivatedSockets {
         };
         self.sockets.iter().map(name).collect()
     }
+}
+
+/// Returns true if a socket bound to `bound` receives the connections to `address`. The IPv6 wildcard also
+/// receives IPv4 connections.
+fn covers(bound: SocketAddr, address: SocketAddr) -> bool {
+    let is_wildcard = bound.ip().is_unspecified() && (bound.is_ipv6() || address.is_ipv4());
+    bound.port() == address.port() && (is_wildcard || bound.ip() == address.ip())
+}
+
+/// Binds `address`, even if it is a wildcard that overlaps some of the `others`.
+///
+/// Linux allows the overlap only if both sockets have SO_REUSEPORT. It then passes each connection to the
+/// socket with the more specific address, so local clients still wait in systemd's socket during a restart.
+fn bind_beside(address: SocketAddr, others: &[TcpListener]) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    for other in others.iter().filter(|other| other.local_addr().is_ok_and(|bound| covers(address, bound))) {
+        set_socket_reuseport(other, true)?;
+        socket.set_reuseport(true)?;
+    }
+    socket.bind(address)?;
+    socket.listen(BACKLOG)?.into_std()
 }
 
 /// Length of the kernel's accept queue.

@@ -22,11 +22,9 @@ impl Drop for Killed {
 /// Runs in the activated process. Serves one connection on the second socket, picked by name.
 fn inside(address: SocketAddr) {
     let mut sockets = ActivatedSockets::take();
-    let other: SocketAddr = "127.0.0.1:1".parse().unwrap();
-    assert!(sockets.pick("", other).is_none());
-    let by_name = sockets.pick("second", other).expect("picked by name");
-    let by_address = sockets.pick("none of this name", address).expect("picked by address");
-    assert_eq!(by_address.local_addr().unwrap(), address);
+    let by_name = sockets.listen("second", &[]).unwrap().pop().expect("found by name");
+    let by_address = sockets.listen("none of this name", &[address]).unwrap();
+    assert_eq!(by_address.iter().map(|l| l.local_addr().unwrap()).collect::<Vec<_>>(), [address]);
     assert!(sockets.left_over().is_empty());
     by_name.set_nonblocking(false).unwrap();
     by_name.accept().unwrap().0.write_all(b"taken over").unwrap();
@@ -69,6 +67,6 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
 #[tokio::test]
 async fn without_systemd_a_socket_is_made() {
     let address = free_address();
-    let listener = ActivatedSockets::default().listen("iscsi", address).unwrap();
-    assert_eq!(listener.local_addr().unwrap(), address);
+    let listeners = ActivatedSockets::default().listen("iscsi", &[address]).unwrap();
+    assert_eq!(listeners[0].local_addr().unwrap(), address);
 }

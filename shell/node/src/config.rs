@@ -325,6 +325,13 @@ impl Config {
     pub fn nbd_address(&self) -> SocketAddr {
         SocketAddr::new(self.nbd, self.ports.nbd)
     }
+    /// Returns a `[listen]` address, followed by the address of this host's own clients unless both are local.
+    pub fn with_local_address(&self, listen: SocketAddr) -> Vec<SocketAddr> {
+        match listen.ip().is_loopback() {
+            true => vec![listen],
+            false => vec![listen, SocketAddr::new(local_address(self.address), listen.port())],
+        }
+    }
     /// Returns true if other hosts can reach iSCSI, in which case CHAP is required.
     pub fn iscsi_needs_chap(&self) -> bool {
         !self.iscsi.is_loopback()

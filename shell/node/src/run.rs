@@ -27,7 +27,7 @@ use holdfast_store::StoreConfig;
 use holdfast_types::NodeId;
 use std::fs::{DirBuilder, Permissions};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
@@ -75,14 +75,14 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
         (FrontEndKind::Iscsi, "iscsi", config.iscsi_address()),
         (FrontEndKind::Nbd, "nbd", config.nbd_address()),
     ] {
-        front_ends.push(portal(activated, kind, name, address)?);
+        front_ends.extend(portals(activated, kind, name, &config.with_local_address(address))?);
     }
     front_ends.push(vms_portal(&dir.vm_disks())?);
     for left in activated.left_over() {
         tracing::warn!(
             left,
-            "a socket passed by systemd is not served: make ListenStream= in holdfast.socket match [listen] \
-             in holdfast.toml"
+            "a socket passed by systemd is not served: make the ports in holdfast.socket match [ports] in \
+             holdfast.toml"
         );
     }
     let refusals = Refusals::default();
@@ -173,31 +173,31 @@ async fn start_control(dir: &DataDir, node: NodeId, caller: &RpcClient) -> anyho
     Ok(control)
 }
 
-/// Creates a listener for initiators. If `address` is a loopback address, only this host is served, even if
-/// systemd passed a socket that other hosts can reach.
-fn portal(
+/// Creates the listeners for one protocol. If all `addresses` are loopback addresses, only this host is
+/// served, even if systemd passed a socket that other hosts can reach.
+fn portals(
     activated: &mut ActivatedSockets,
     kind: FrontEndKind,
     name: &str,
-    address: SocketAddr,
-) -> anyhow::Result<Portal> {
-    let listener = activated.listen(name, address).with_context(|| {
-        if activated.left_over().is_empty() {
-            return format!("cannot listen on {address}");
-        }
-        format!(
-            "cannot listen on {address} (holdfast.socket must list this address; see `holdfast config explain`)"
-        )
+    addresses: &[SocketAddr],
+) -> anyhow::Result<Vec<Portal>> {
+    let listeners = activated.listen(name, addresses).with_context(|| {
+        let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+        let addresses = addresses.join(" and ");
+        format!("cannot listen on {addresses} (this host must have the address, and the port must be free)")
     })?;
-    let listener = listener.into_std()?;
-    let (socket, this_host_only) = (listener.local_addr()?, address.ip().is_loopback());
-    if this_host_only && !socket.ip().is_loopback() {
-        tracing::warn!(
-            %socket, "the {name} socket passed by systemd is reachable from other hosts, but [listen] in \
-                 holdfast.toml allows only this host: their connections will be closed"
-        );
-    }
-    Ok(Portal { kind, listener: PortalSocket::Tcp(listener), this_host_only })
+    let this_host_only = addresses.iter().all(|address| address.ip().is_loopback());
+    let portal = |listener: TcpListener| {
+        let socket = listener.local_addr()?;
+        if this_host_only && !socket.ip().is_loopback() {
+            tracing::warn!(
+                %socket, "the {name} socket passed by systemd is reachable from other hosts, but [listen] in \
+                     holdfast.toml allows only this host: their connections will be closed"
+            );
+        }
+        Ok(Portal { kind, listener: PortalSocket::Tcp(listener), this_host_only })
+    };
+    listeners.into_iter().map(portal).collect()
 }
 
 /// Creates the NBD socket that serves the disks of local VMs. The socket can be world-writable because only

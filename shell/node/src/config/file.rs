@@ -38,14 +38,8 @@ iscsi = 3260      # iSCSI
 nbd = 10809       # NBD
 
 # Addresses on which initiators connect. The default serves this host only: 127.0.0.1, or the node's
-# address if that is a loopback address. 0.0.0.0 serves both this host and other hosts.
-#
-# With systemd, holdfast.socket must list the same addresses and ports. For iscsi = \"0.0.0.0\", run
-# `systemctl edit holdfast.socket`, enter these lines, then stop and start holdfast.service:
-#   [Socket]
-#   ListenStream=
-#   ListenStream=0.0.0.0:3260
-#   ListenStream=127.0.0.1:10809
+# address if that is a loopback address. Name one of this host's addresses, or 0.0.0.0 for all of them,
+# to serve other hosts as well. Then restart the daemon; holdfast.socket needs no change.
 [listen]
 iscsi = \"127.0.0.1\"   # On a non-loopback address, logins are refused until you run `holdfast chap set`.
 nbd = \"127.0.0.1\"     # NBD has no authentication: anyone who reaches this address can read and write.
