@@ -16,6 +16,11 @@ impl SmallFs {
         SmallFs(at.to_owned())
     }
 
+    /// Changes the size to `mib` MiB, which must hold the current content.
+    pub fn resize(&self, mib: u32) {
+        succeed("mount", &["-o", &format!("remount,size={mib}m"), &self.0.display().to_string()]);
+    }
+
     /// Returns the mount point.
     pub fn path(&self) -> &Path {
         &self.0

@@ -1,4 +1,4 @@
-//! Creation of a file to serve as a disk, and prewriting of its journal before first use.
+//! Creation and allocation of a file to serve as a disk, and prewriting of its journal before first use.
 
 use crate::{
     buffer::BufferPool,
@@ -59,6 +59,27 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
             Some(libc::ENOSPC) => DiskError::new(path, DiskErrorKind::NoSpace { need: size, free }),
             _ => DiskError::os(path, "reserve its space", e),
         }
+    })
+}
+
+/// Allocates the holes of the existing disk file at `path`, without changing its content. A sparse file would
+/// promise space that its file system may not have. A block device is left unchanged.
+pub fn fill_holes(disk: &OpenDisk, path: &Path) -> Result<(), DiskError> {
+    let meta = disk.file().metadata().map_err(|e| DiskError::os(path, "read its metadata", e))?;
+    let holes = disk.size().saturating_sub(meta.blocks() * SECTOR_BYTES as u64);
+    if !meta.is_file() || holes == 0 {
+        return Ok(());
+    }
+    let free = free_bytes(path).map_err(|e| DiskError::os(path, "query its free space", e))?;
+    let too_sparse = || DiskError::new(path, DiskErrorKind::HolesTooLarge { holes, free });
+    if holes > free {
+        return Err(too_sparse());
+    }
+    let filled = reserve(disk.file(), disk.size(), &mut |_| {}).and_then(|()| disk.file().sync_all());
+    filled.map_err(|e| match e.raw_os_error() {
+        Some(libc::ENOSPC) => too_sparse(),
+        Some(libc::EOPNOTSUPP) => DiskError::new(path, DiskErrorKind::HolesUnfillable),
+        _ => DiskError::os(path, "fill its holes", e),
     })
 }
 

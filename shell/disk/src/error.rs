@@ -61,6 +61,20 @@ pub enum DiskErrorKind {
         /// Free space in bytes.
         free: u64,
     },
+    /// The file system cannot hold the whole of a sparse file. Sizes are in bytes.
+    #[error(
+        "is a sparse file with {} of holes, but its file system has only {} free; free some space, or use a \
+         smaller file",
+        Size(*.holes),
+        Size(*.free)
+    )]
+    HolesTooLarge { holes: u64, free: u64 },
+    /// The file is sparse, and its file system does not support fallocate(2).
+    #[error(
+        "is a sparse file, and its file system cannot reserve space; write zeros to the whole file, or use \
+         ext4, xfs or a block device"
+    )]
+    HolesUnfillable,
     /// A range extends beyond the end of the disk.
     #[error("has {size} bytes, but a range ends at byte {end}")]
     OutOfRange {

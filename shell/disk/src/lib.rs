@@ -26,7 +26,7 @@ mod threads;
 mod uring;
 
 pub use backend::Backend;
-pub use create::{create_file, prewrite};
+pub use create::{create_file, fill_holes, prewrite};
 pub use disks::{DiskSlot, Disks};
 pub use error::{DiskError, DiskErrorKind};
 pub use open::OpenDisk;

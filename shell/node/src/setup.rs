@@ -296,7 +296,7 @@ fn prepare(
     let mut done = 0;
     let mut disks = Vec::new();
     for (spec, disk) in options.disks.iter().zip(claimed) {
-        let path = disk.create_if_missing(&mut |bytes| progress(done + bytes, total))?;
+        let path = disk.allocate(&mut |bytes| progress(done + bytes, total))?;
         done += spec.size.unwrap_or(0);
         disks.push(LocalDisk { path, id: new_disk_id() });
     }

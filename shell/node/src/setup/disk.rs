@@ -5,7 +5,7 @@
 
 use crate::config::LocalDisk;
 use holdfast_api::size::{self, SizeError};
-use holdfast_disk::{DiskErrorKind, OpenDisk};
+use holdfast_disk::{DiskError, DiskErrorKind, OpenDisk};
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::Superblock;
 use holdfast_types::{BLOCK_BYTES, DiskId};
@@ -187,17 +187,19 @@ impl ClaimedDisk {
         }
     }
 
-    /// Creates the file if it does not exist, and returns the absolute path. `progress` receives the bytes
-    /// reserved so far.
-    pub fn create_if_missing(&self, progress: &mut dyn FnMut(u64)) -> Result<PathBuf, DiskRefused> {
+    /// Creates the file, or fills the holes of an existing one, and returns the absolute path. `progress`
+    /// receives the bytes reserved so far for a new file.
+    pub fn allocate(&self, progress: &mut dyn FnMut(u64)) -> Result<PathBuf, DiskRefused> {
         let spec = &self.spec;
         let path = std::path::absolute(&spec.path).map_err(|e| spec.refused(e))?;
-        if let (None, Some(size)) = (&self.existing, spec.size) {
+        let unusable = |error: DiskError| spec.refused(RefusedReason::Unusable(error.kind));
+        if let Some((disk, _)) = &self.existing {
+            holdfast_disk::fill_holes(disk, &path).map_err(unusable)?;
+        } else if let Some(size) = spec.size {
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent).map_err(|e| spec.refused(e))?;
             }
-            holdfast_disk::create_file(&path, size, progress)
-                .map_err(|e| spec.refused(RefusedReason::Unusable(e.kind)))?;
+            holdfast_disk::create_file(&path, size, progress).map_err(unusable)?;
         }
         Ok(path)
     }

@@ -70,7 +70,7 @@ impl NodeBackend {
             check_may_wipe(&map, id)?;
         }
         let path = on_disk_thread(move || {
-            let path = claimed.create_if_missing(&mut |_| {})?;
+            let path = claimed.allocate(&mut |_| {})?;
             claimed.wipe().map(|()| path)
         });
         let path = path.await?;
