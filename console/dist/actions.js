@@ -158,7 +158,8 @@ const volumeActions = [
     },
 ];
 /** Lists the VMs that maintenance evacuates, with their destinations. */
-const evacuationPlan = ({ vms, stop_blocks_writes }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason }) => (_jsx("li", { children: to ? `${vm} migrates to ${nodeName(to)}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), stop_blocks_writes && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Some volumes need this host for their write quorum. Stop its daemon before you power it off, so that they continue without it."] })] }));
+const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason }) => (_jsx("li", { children: to ? `${vm} migrates to ${nodeName(to)}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), !!degraded_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: ", degraded_volumes.join(", "), "."] }), !!single_copy_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " These volumes have their only copy on this host, and wait while it is stopped: ", single_copy_volumes.join(", "), "."] }), stop_loses_majority && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " The control plane has no majority while this host is stopped."] })] }));
+const diskEvacuationPlan = ({ copies, evacuation, pool }) => (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["Copies to move: ", copies, "."] }), !!evacuation?.unmovable_copies && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " No other disk can take ", evacuation.unmovable_copies, " of them. They stay until you add a disk to pool ", pool, ", on this host or on a host without a copy of their segments."] })] }));
 const giveUp = (what, path, typed) => ({
     title: `Mark ${what} as lost?`,
     about: "Its copies are rebuilt on other disks. If it comes back, its data is discarded.",
@@ -205,11 +206,24 @@ export const actions = {
     ],
     disk: [
         {
-            label: "Mark as lost…", role: "admin", isDangerous: true, fits: (disk) => !["ok", "preparing", "nearly-full"].includes(disk.state),
+            label: "Evacuate…", role: "admin", fits: (disk) => !disk.evacuation && ["ok", "nearly-full", "full", "slow"].includes(disk.state),
+            run: (disk) => openDialog({
+                title: `Evacuate disk ${disk.path} of ${nodeName(disk.node)}?`,
+                about: "Each copy is rebuilt on another disk before it is dropped. The disk keeps serving and receives no new copies.",
+                plan: async () => diskEvacuationPlan(await dryRun("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
+                verb: "Evacuate", act: async () => void (await callApi("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
+            }),
+        },
+        {
+            label: "Cancel evacuation", role: "admin", fits: (disk) => !!disk.evacuation,
+            order: (disk) => ["PUT", `/disks/${disk.id}/evacuation`, "The disk accepts new copies again", { on: false }],
+        },
+        {
+            label: "Mark as lost…", role: "admin", isDangerous: true, fits: (disk) => !["ok", "preparing", "nearly-full", "evacuating", "evacuated"].includes(disk.state),
             run: (disk) => openDialog(giveUp(`disk ${disk.path} of ${nodeName(disk.node)}`, `/disks/${disk.id}`, disk.id.slice(0, 8))),
         },
         {
-            label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing"].includes(disk.state),
+            label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing", "evacuated"].includes(disk.state),
             order: (disk) => ["DELETE", `/disks/${disk.id}`, "Disk removed"],
         },
     ],

@@ -5,7 +5,7 @@ const TONES = {
     // hosts, disks
     up: "ok", ok: "ok", down: "critical", stopping: "busy", maintenance: "info",
     full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", slow: "warning",
-    preparing: "busy",
+    preparing: "busy", evacuating: "busy", evacuated: "off",
     // volumes and their copies
     healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", unavailable: "warning", resyncing: "busy", behind: "warning",
     // VMs and tasks

@@ -7,7 +7,7 @@ import { palette } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
-import type { HaStatus, Maintenance, NewApiToken, Role, Task, Token, Vm, Volume } from "./types.js";
+import type { Disk, HaStatus, Maintenance, NewApiToken, Role, Task, Token, Vm, Volume } from "./types.js";
 
 export interface Action<T> {
   label: string;
@@ -199,7 +199,7 @@ const volumeActions: Action<Volume>[] = [
 ];
 
 /** Lists the VMs that maintenance evacuates, with their destinations. */
-const evacuationPlan = ({ vms, stop_blocks_writes }: Maintenance) => (
+const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority }: Maintenance) => (
   <>
     {vms.length === 0 && <p>No VMs run on this host.</p>}
     <ul>
@@ -207,7 +207,16 @@ const evacuationPlan = ({ vms, stop_blocks_writes }: Maintenance) => (
         <li key={vm}>{to ? `${vm} migrates to ${nodeName(to)}` : <>{vm} stays: <Text of={reason ?? "no other host can run it"} /></>}</li>
       ))}
     </ul>
-    {stop_blocks_writes && <p class="wrong"><Icon of="warning" /> Some volumes need this host for their write quorum. Stop its daemon before you power it off, so that they continue without it.</p>}
+    {!!degraded_volumes?.length && <p class="wrong"><Icon of="warning" /> Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: {degraded_volumes.join(", ")}.</p>}
+    {!!single_copy_volumes?.length && <p class="wrong"><Icon of="warning" /> These volumes have their only copy on this host, and wait while it is stopped: {single_copy_volumes.join(", ")}.</p>}
+    {stop_loses_majority && <p class="wrong"><Icon of="warning" /> The control plane has no majority while this host is stopped.</p>}
+  </>
+);
+
+const diskEvacuationPlan = ({ copies, evacuation, pool }: Disk) => (
+  <>
+    <p>Copies to move: {copies}.</p>
+    {!!evacuation?.unmovable_copies && <p class="wrong"><Icon of="warning" /> No other disk can take {evacuation.unmovable_copies} of them. They stay until you add a disk to pool {pool}, on this host or on a host without a copy of their segments.</p>}
   </>
 );
 
@@ -261,11 +270,25 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
   ],
   disk: [
     {
-      label: "Mark as lost…", role: "admin", isDangerous: true, fits: (disk) => !["ok", "preparing", "nearly-full"].includes(disk.state),
+      label: "Evacuate…", role: "admin", fits: (disk) => !disk.evacuation && ["ok", "nearly-full", "full", "slow"].includes(disk.state),
+      run: (disk) =>
+        openDialog({
+          title: `Evacuate disk ${disk.path} of ${nodeName(disk.node)}?`,
+          about: "Each copy is rebuilt on another disk before it is dropped. The disk keeps serving and receives no new copies.",
+          plan: async () => diskEvacuationPlan(await dryRun<Disk>("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
+          verb: "Evacuate", act: async () => void (await callApi("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
+        }),
+    },
+    {
+      label: "Cancel evacuation", role: "admin", fits: (disk) => !!disk.evacuation,
+      order: (disk) => ["PUT", `/disks/${disk.id}/evacuation`, "The disk accepts new copies again", { on: false }],
+    },
+    {
+      label: "Mark as lost…", role: "admin", isDangerous: true, fits: (disk) => !["ok", "preparing", "nearly-full", "evacuating", "evacuated"].includes(disk.state),
       run: (disk) => openDialog(giveUp(`disk ${disk.path} of ${nodeName(disk.node)}`, `/disks/${disk.id}`, disk.id.slice(0, 8))),
     },
     {
-      label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing"].includes(disk.state),
+      label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing", "evacuated"].includes(disk.state),
       order: (disk) => ["DELETE", `/disks/${disk.id}`, "Disk removed"],
     },
   ],

@@ -85,7 +85,7 @@ export type DeclareLost = { accept_loss?: boolean; };
 export type Disarm = { seconds: number; };
 
 /** A disk. */
-export type Disk = { copies: number; free: number; id: string; incarnation: number; node: number; path: string; pool: string; size: number; state: DiskState; };
+export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; id: string; incarnation: number; node: number; path: string; pool: string; size: number; state: DiskState; };
 
 /** The bus through which a guest sees a disk. */
 export type DiskBus = "virtio" | "sata";
@@ -94,13 +94,16 @@ export type DiskBus = "virtio" | "sata";
 export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
 
 /** State of a disk. */
-export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing";
+export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing" | "evacuating" | "evacuated";
 
 /** An empty query, request body or success response. */
 export type Empty = Record<string, unknown>;
 
 /** The category of an API error. */
 export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unknown" | "unreachable" | "internal";
+
+/** The state of a disk's evacuation. */
+export type Evacuation = { unmovable_copies: number; };
 
 /** An entry in a node's event log. */
 export type Event = { actor: string; kind: string; level: EventLevel; message: string; node: number; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
@@ -124,7 +127,7 @@ export type FreezeVm = { seconds: number; };
 export type Frozen = { file_systems: number; };
 
 /** The current state of high availability. */
-export type HaStatus = { disarmed_until_ms?: number | null; unprotected_vms: (HostLoss)[]; };
+export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority?: boolean; unprotected_vms: (HostLoss)[]; };
 
 /** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
@@ -154,7 +157,7 @@ export type Line = { name: string; points: (number | null)[]; };
 export type LoginLink = { expires_ms: number; role: Role; url: string; };
 
 /** The maintenance state of a node. For a dry run, this is a prediction. */
-export type Maintenance = { node: number; since_ms?: number | null; stop_blocks_writes: boolean; vms: (VmRelocation)[]; };
+export type Maintenance = { degraded_volumes?: (string)[]; node: number; since_ms?: number | null; single_copy_volumes?: (string)[]; stop_blocks_writes: boolean; stop_loses_majority?: boolean; vms: (VmRelocation)[]; };
 
 /** The identity of the caller. */
 export type Me = { actor: string; role: Role; until_ms?: number | null; };
@@ -236,6 +239,9 @@ export type Session = { initiator: string; node: number; protocol: string; volum
 
 /** A request to require CHAP for iSCSI logins. The API never returns the secret. */
 export type SetChap = { secret: string; user: string; };
+
+/** A request to start or cancel the evacuation of a disk. */
+export type SetEvacuation = { on: boolean; };
 
 /** A request to enter or leave maintenance mode. */
 export type SetMaintenance = { on: boolean; };

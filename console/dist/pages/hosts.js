@@ -26,15 +26,23 @@ export const Hosts = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id:
         { title: "Copies", by: (node) => node.copies, right: true, wide: true },
         { title: "Address", by: (node) => node.address, wide: true },
     ] }));
+/** Says how many of a host's VMs would restart if it failed, and why the first of the others would not. */
+function failover({ vms }) {
+    const stay = vms.filter((vm) => !vm.to);
+    return vms.length > 0 && `${vms.length - stay.length} of ${vms.length} VMs restart elsewhere${stay[0] ? `; ${stay[0].vm}: ${stay[0].reason}` : ""}`;
+}
 export function Host({ id }) {
     const node = all("node").find((node) => String(node.id) === id || node.name === id);
     const detail = useAnswer(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
+    const placement = [...all("node").map((node) => node.state), ...all("vm").map((vm) => vm.node)];
+    const loss = useAnswer(`/ha/what-if/${encodeURIComponent(id)}`, placement);
     if (!node)
         return _jsx(NotFound, { what: "host", name: id, list: "/hosts" });
     const disks = all("disk").filter((disk) => disk.node === node.id);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: node.name }), hostState(node), _jsx(Buttons, { of: "node", it: node })] }), _jsx(Facts, { of: [
                     ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
                     ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
+                    ["If it fails", node.state === "up" && loss.is && failover(loss.is)],
                 ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === node.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
                         { title: "Path", by: (disk) => disk.path },
                         { title: "State", by: diskState, show: (disk) => _jsx(State, { of: diskState(disk) }) },

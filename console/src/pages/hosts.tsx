@@ -7,7 +7,7 @@ import { History } from "../history.js";
 import { Facts, NotFound, Section, State, UsageBar } from "../parts.js";
 import { type Objects, all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
-import type { Disk, Node, NodeDetail } from "../types.js";
+import type { Disk, HostLoss, Node, NodeDetail } from "../types.js";
 import { machineColumns } from "./vms.js";
 
 export const hostState = (node: Node) => (
@@ -50,9 +50,17 @@ export const Hosts = () => (
     ]} />
 );
 
+/** Says how many of a host's VMs would restart if it failed, and why the first of the others would not. */
+function failover({ vms }: HostLoss) {
+  const stay = vms.filter((vm) => !vm.to);
+  return vms.length > 0 && `${vms.length - stay.length} of ${vms.length} VMs restart elsewhere${stay[0] ? `; ${stay[0].vm}: ${stay[0].reason}` : ""}`;
+}
+
 export function Host({ id }: { id: string }) {
   const node = all("node").find((node) => String(node.id) === id || node.name === id);
   const detail = useAnswer<NodeDetail>(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
+  const placement = [...all("node").map((node) => node.state), ...all("vm").map((vm) => vm.node)];
+  const loss = useAnswer<HostLoss>(`/ha/what-if/${encodeURIComponent(id)}`, placement);
   if (!node) return <NotFound what="host" name={id} list="/hosts" />;
   const disks = all("disk").filter((disk) => disk.node === node.id);
   return (
@@ -65,6 +73,7 @@ export function Host({ id }: { id: string }) {
       <Facts of={[
         ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
         ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
+        ["If it fails", node.state === "up" && loss.is && failover(loss.is)],
       ]} />
       <Section title="Disks" tools={cluster.value?.answered_by === node.id && <Creations of="disk" />}>
         <Table rows={disks} id={(disk) => disk.id} empty="No disks." sort="path"
