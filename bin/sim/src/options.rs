@@ -160,10 +160,11 @@ impl Options {
             [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
         let mut rng = Rng(seed);
         let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
-        // Evacuations have their own tests. Drawing them here would change the runs in failed_seeds.txt.
         let harmless = harmless.filter(|kind| *kind != FaultKind::Evacuate);
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[FaultKind::Crash]));
+        // Decide this without a draw, so that the seeds in failed_seeds.txt keep their runs.
+        faults.extend(seed.is_multiple_of(4).then_some(FaultKind::Evacuate));
         let wide = rng.one_in(3);
         Self {
             seed,
