@@ -190,7 +190,8 @@ wait_ready() {
     until holdfast "$n" status --json >/dev/null 2>&1; do
         if ! daemon_pid "$n" >/dev/null || [ $SECONDS -ge $deadline ]; then
             tail -n 5 "$(node_dir "$n")/daemon.log" >&2
-            fail "node $n did not come up; its log is $(node_dir "$n")/daemon.log"
+            daemon_pid "$n" >/dev/null || fail "node $n's daemon ended; its log is $(node_dir "$n")/daemon.log"
+            fail "node $n did not come up within $READY_SECONDS s; its log is $(node_dir "$n")/daemon.log"
         fi
         sleep 0.1
     done

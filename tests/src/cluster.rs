@@ -5,8 +5,8 @@ use crate::hosts::{self, Hosts};
 use crate::nbd::Client;
 use crate::pattern::BLOCK;
 use crate::process::{Daemon, Signal, Usage, binary, clusters_dir};
-use crate::record::fail_run;
-use crate::wait::LIMIT;
+use crate::record::{fail_run, record_violation};
+use crate::wait::{LIMIT, TIMEOUT_MARK};
 use crate::{command, preload, socket, until, vms, wait_for};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -328,10 +328,15 @@ impl Cluster {
 
     /// Runs a command that must fail and returns its error output.
     pub fn refused(&self, n: usize, arguments: &[&str]) -> String {
-        match self.try_cli(n, arguments) {
-            Err(said) => said,
+        let has_quorum = || self.try_json(n, &["status"]).is_some_and(|s| s["control_quorum"] == true);
+        wait_for(&format!("a refusal of {arguments:?}"), LIMIT, || match self.try_cli(n, arguments) {
+            // The control plane was only late, so this is not yet the refusal that the test expects.
+            Err(said) if said.contains(TIMEOUT_MARK) && said.contains("control plane") && has_quorum() => {
+                None
+            }
+            Err(said) => Some(said),
             Ok(said) => panic!("{arguments:?} is not refused: {said}"),
-        }
+        })
     }
 
     /// Returns what `holdfast --json` prints for a node, if it succeeds. The most frequent queries go to the
@@ -468,7 +473,8 @@ impl Cluster {
         let output = command::output_of(&bin, &["volume", "check", VOLUME, "--json", "--dir", &dir]);
         let text = String::from_utf8_lossy(&output.stdout);
         serde_json::from_str(&text).unwrap_or_else(|e| {
-            panic!("volume check printed no report: {e}\n{text}\n{}", String::from_utf8_lossy(&output.stderr))
+            let said = command::mark_if_late(String::from_utf8_lossy(&output.stderr).into_owned());
+            panic!("volume check printed no report: {e}\n{text}\n{said}")
         })
     }
 
@@ -543,6 +549,11 @@ impl Drop for Cluster {
         if failed {
             for n in 1..=self.size() {
                 eprintln!("---- the end of node {n}'s log ----\n{}", self.log_tail(n));
+                // A daemon's panic often makes the test time out. A retry must not hide it.
+                let log = std::fs::read_to_string(self.log(n)).unwrap_or_default();
+                if let Some(line) = log.lines().find(|line| line.contains(" panicked at ")) {
+                    record_violation(format!("node {n}'s daemon panicked: {line}"));
+                }
             }
         }
         self.nodes.iter_mut().for_each(|n| n.daemon = None);

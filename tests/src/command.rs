@@ -3,8 +3,10 @@
 
 use crate::process::binary;
 use crate::record::record_if_corrupt;
+use crate::wait::{TIMEOUT_MARK, timed_out};
 use serde_json::Value;
 use std::process::{Command, Output, Stdio};
+use std::time::Instant;
 
 /// External programs that the tests call, each with the Debian package that provides it.
 const PACKAGES: &[(&str, &str)] = &[
@@ -24,16 +26,40 @@ const PACKAGES: &[(&str, &str)] = &[
 ];
 /// Timeout for a single command.
 pub const LIMIT_SECONDS: u32 = 540;
+/// Messages with which `holdfast` and `./x` report that something ran late.
+const LATE: &[&str] = &[
+    "the control plane did not answer in time",
+    "the control plane has no majority at present",
+    "timed out adding node",
+    "no answer within",
+    "no answer in time",
+    "try again in a moment",
+    "has no owner that can check it now",
+    "the disk handover timed out",
+    "the guest agent did not answer",
+    "QEMU did not answer",
+    "did not come up within",
+];
 
-/// Runs a program and returns its output, regardless of the exit status.
+/// Returns the output of a failed command, marked as a timeout if it reports one.
+pub fn mark_if_late(said: String) -> String {
+    if LATE.iter().any(|words| said.contains(words)) { format!("{TIMEOUT_MARK} {said}") } else { said }
+}
+
+/// Runs a program and returns its output, regardless of the exit status. Panics on timeout.
 pub fn output_of(program: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new("timeout");
     command.args(["-k", "2", &LIMIT_SECONDS.to_string(), program]).args(arguments).stdin(Stdio::null());
+    let start = Instant::now();
     // proof: timeout(1) is part of coreutils, which all tests require.
     let output = command.output().expect("timeout(1) of coreutils runs");
     if output.status.code() == Some(127) {
         let package = PACKAGES.iter().find(|p| p.0 == program).map_or(program, |p| p.1);
         panic!("{program} is not installed; its package is {package}");
+    }
+    if start.elapsed().as_secs() >= LIMIT_SECONDS.into() && !output.status.success() {
+        record_if_corrupt(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+        timed_out(format!("{program} {arguments:?} did not end within {LIMIT_SECONDS} s"));
     }
     output
 }
@@ -49,7 +75,7 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let said =
         format!("{program} {line}: {}\n{text}{}", output.status, String::from_utf8_lossy(&output.stderr));
     record_if_corrupt(&said);
-    Err(said)
+    Err(mark_if_late(said))
 }
 
 /// Runs a program and returns its stdout. Panics on failure.

@@ -60,6 +60,7 @@ impl DiskImage {
     /// disk.
     pub fn offset_in_journal(&self, content: &[u8]) -> u64 {
         let places = self.find_offsets(0, content);
+        crate::wait::assert_in_time(places.len() < 2, "the block was written back before the daemon ended");
         assert!(matches!(places[..], [at] if at < self.journal_end()), "it is at {places:?}");
         places[0]
     }

@@ -7,10 +7,11 @@
 use crate::hosts;
 use crate::process::{ChildGuard, target_dir};
 use crate::until;
+use crate::wait::assert_in_time;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{ChildStdin, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// Timeout for one guest operation. The CPU is emulated, and on a busy host both guests share a fraction of
@@ -81,7 +82,8 @@ impl Guest {
     pub fn wait_booted(&mut self, host: usize) {
         let ready = std::iter::from_fn(|| self.lines.recv_timeout(GUEST_TIMEOUT).ok())
             .any(|line| line.trim_end() == "ready");
-        assert!(ready, "guest {host} does not boot");
+        assert!(self.is_running(), "guest {host} ended while it booted");
+        assert_in_time(ready, format!("guest {host} does not boot"));
         self.run(&format!(
             "ip link set eth0 up && ip addr add 10.0.2.15/24 dev eth0 && \
              ip link set eth1 up && ip addr add 10.78.0.{host}/24 dev eth1 && hostname host{host}"
@@ -99,7 +101,8 @@ impl Guest {
         loop {
             let limit = end.saturating_duration_since(Instant::now());
             let line = self.lines.recv_timeout(limit);
-            let line = line.unwrap_or_else(|e| panic!("the guest does not end this ({e}): {script}\n{said}"));
+            assert_in_time(line != Err(RecvTimeoutError::Timeout), format!("the guest's {script}\n{said}"));
+            let line = line.unwrap_or_else(|_| panic!("the guest ended during {script}\n{said}"));
             match line.trim_end().strip_prefix(MARK) {
                 Some("0") => return said,
                 Some(code) => panic!("the guest's {script} ended with {code}:\n{said}"),

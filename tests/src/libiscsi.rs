@@ -5,6 +5,7 @@
 //! thread only.
 #![allow(unsafe_code)]
 
+use crate::wait::TIMEOUT_MARK;
 use std::ffi::{CStr, CString, c_char, c_int, c_uchar, c_void};
 use std::time::{Duration, Instant};
 
@@ -149,6 +150,10 @@ extern "C" fn on_task_management_response(
         let response = if response.is_null() { status } else { *response.cast::<u32>() as c_int };
         *answer.cast::<Option<c_int>>() = Some(if status == 0 { response } else { status });
     }
+}
+
+fn no_answer(limit: Duration) -> String {
+    format!("{TIMEOUT_MARK} no answer within {limit:?}")
 }
 
 impl Session {
@@ -309,7 +314,7 @@ impl Session {
             match *self.answer {
                 Some(0) => return Ok(()),
                 Some(answer) => return Err(format!("answer {answer:#x}: {}", self.error())),
-                None if Instant::now() >= end => return Err(format!("no answer within {limit:?}")),
+                None if Instant::now() >= end => return Err(no_answer(limit)),
                 None => self.serve(BOTH, 20)?,
             }
         }
@@ -327,7 +332,7 @@ impl Session {
                 [Slot::Done { status, .. }] => {
                     return Err(format!("SCSI status {status:#x}: {}", self.error()));
                 }
-                _ if Instant::now() >= end => return Err(format!("no answer within {limit:?}")),
+                _ if Instant::now() >= end => return Err(no_answer(limit)),
                 _ => self.serve(BOTH, 20)?,
             }
         }
@@ -391,7 +396,7 @@ impl Session {
         let end = Instant::now() + limit;
         while self.slots.iter().any(|s| matches!(s, Slot::InFlight { .. })) {
             if Instant::now() >= end {
-                return Err(format!("no answer within {limit:?}"));
+                return Err(no_answer(limit));
             }
             self.serve(BOTH, 20)?;
         }

@@ -2,6 +2,7 @@
 //! not on Holdfast's server, so each checks the other.
 
 use crate::hosts;
+use crate::wait::TIMEOUT_MARK;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -66,9 +67,16 @@ impl Client {
         Ok(client)
     }
 
+    fn receive(&mut self, into: &mut [u8]) -> io::Result<()> {
+        self.stream.read_exact(into).map_err(|error| match error.kind() {
+            kind @ io::ErrorKind::WouldBlock => io::Error::new(kind, format!("{TIMEOUT_MARK} no answer")),
+            _ => error,
+        })
+    }
+
     fn negotiate(&mut self, export: &str) -> io::Result<()> {
         let mut greeting = [0; 18];
-        self.stream.read_exact(&mut greeting)?;
+        self.receive(&mut greeting)?;
         if greeting[..8] != MAGIC.to_be_bytes() || greeting[8..16] != OPTION_MAGIC.to_be_bytes() {
             return Err(io::Error::other("this is no NBD server of the newstyle"));
         }
@@ -82,13 +90,13 @@ impl Client {
         self.stream.write_all(&go)?;
         loop {
             let mut head = [0; 20];
-            self.stream.read_exact(&mut head)?;
+            self.receive(&mut head)?;
             let (kind, len) = (be32(&head[12..]), be32(&head[16..]));
             if head[..8] != OPTION_REPLY_MAGIC.to_be_bytes() || len > OPTION_MAX {
                 return Err(io::Error::other("an option reply is malformed"));
             }
             let mut data = vec![0; len as usize];
-            self.stream.read_exact(&mut data)?;
+            self.receive(&mut data)?;
             match kind {
                 REP_ACK => return Ok(()),
                 REP_INFO if data.len() == 12 && data[..2] == [0, 0] => {
@@ -123,7 +131,7 @@ impl Client {
     /// Waits for the next reply, which must match `cookie`, and reads `len` bytes of payload.
     pub fn reply(&mut self, cookie: u64, len: usize) -> io::Result<Vec<u8>> {
         let mut head = [0; 16];
-        self.stream.read_exact(&mut head)?;
+        self.receive(&mut head)?;
         if be32(&head) != REPLY_MAGIC || head[8..] != cookie.to_be_bytes() {
             return Err(io::Error::other("this is not the reply to the request"));
         }
@@ -132,7 +140,7 @@ impl Client {
             error => return Err(io::Error::other(Refused(error))),
         }
         let mut data = vec![0; len];
-        self.stream.read_exact(&mut data)?;
+        self.receive(&mut data)?;
         Ok(data)
     }
 
@@ -141,9 +149,9 @@ impl Client {
         let mut data = vec![0; len];
         for _ in 0..count {
             let mut head = [0; 16];
-            self.stream.read_exact(&mut head)?;
+            self.receive(&mut head)?;
             match (be32(&head), be32(&head[4..])) {
-                (REPLY_MAGIC, 0) => self.stream.read_exact(&mut data)?,
+                (REPLY_MAGIC, 0) => self.receive(&mut data)?,
                 (REPLY_MAGIC, error) => return Err(io::Error::other(Refused(error))),
                 _ => return Err(io::Error::other("this is no reply")),
             }

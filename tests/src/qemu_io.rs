@@ -3,6 +3,7 @@
 
 use crate::process::ChildGuard;
 use crate::record::record_if_corrupt;
+use crate::wait::TIMEOUT_MARK;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -57,7 +58,10 @@ impl QemuIo {
                     self.nudge();
                     continue;
                 }
-                Err(e) => return Err(format!("qemu-io says nothing for {limit:?}: {e}")),
+                Err(RecvTimeoutError::Timeout) => {
+                    return Err(format!("{TIMEOUT_MARK} qemu-io says nothing for {limit:?}"));
+                }
+                Err(RecvTimeoutError::Disconnected) => return Err("qemu-io has ended".to_owned()),
             };
             if line.contains("ops;") {
                 return Ok(());

@@ -4,8 +4,8 @@
 //! because a busy host can miss any goal. `./x stalls` runs the measuring tests one at a time and enforces
 //! the goals.
 //!
-//! A violation (lost or stale data, an error seen by an initiator) fails the test. It also fails the whole
-//! run, even if the test passes when `./x test` retries it.
+//! A violation (lost or stale data, an error seen by an initiator) fails the run like any assertion. It is
+//! also listed at the end of the run, and prevents a retry even if the test has timed out as well.
 
 use std::fmt::{Debug, Display};
 use std::io::Write;
@@ -23,10 +23,24 @@ pub fn record_measurement<T: PartialOrd + Debug>(what: impl Display, measured: T
 }
 
 /// Reports a correctness violation, which fails the test and the whole run.
+#[track_caller]
 pub fn fail_run(what: impl Display) -> ! {
-    let test = std::thread::current().name().unwrap_or("a test").to_owned();
-    append("wrong", &format!("{test}: {what}"));
+    record_violation(&what);
     panic!("{what}");
+}
+
+/// Records a correctness violation without panicking, for destructors and worker threads.
+pub(crate) fn record_violation(what: impl Display) {
+    let test = std::thread::current().name().unwrap_or("a test").to_owned();
+    // `tests/attempt.sh` looks for this line.
+    eprintln!("\nwrong result: {what}");
+    append("wrong", &format!("{test}: {what}"));
+}
+
+/// Records that this host cannot run a part of a test. `./x test` lists it at its end, with `how` to run it.
+pub fn record_skipped(what: &str, how: &str) {
+    println!("skipped: {what}: {how}");
+    append("skipped", &format!("{what}: {how}"));
 }
 
 /// Messages that fio, qemu-io and qemu-img print when data verification fails.
@@ -36,7 +50,7 @@ const WRONG_DATA: [&str; 3] = ["verify: bad ", "Pattern verification failed", "C
 /// test.
 pub fn record_if_corrupt(said: &str) {
     if WRONG_DATA.iter().any(|words| said.contains(words)) {
-        append("wrong", said);
+        record_violation(said);
     }
 }
 

@@ -9,15 +9,16 @@ use crate::cluster::{Cluster, VOLUME};
 use crate::initiator::{Initiator, Protocol};
 use crate::nbd::{Client, is_refusal};
 use crate::pattern::{BLOCK, content, next, version_of};
-use crate::record::fail_run;
+use crate::record::{fail_run, record_violation};
+use crate::wait::{TIMEOUT_MARK, timed_out};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Number of connections per writer.
-const WORKERS: u64 = 4;
+pub const WORKERS: u64 = 4;
 /// Number of blocks that each connection repeatedly overwrites.
 const BLOCKS_PER_WORKER: u64 = 1024;
 /// Frequency of reads: one in this many requests of a worker reads back one of its blocks.
@@ -98,6 +99,30 @@ struct Shared {
     done: AtomicU64,
     waits: Mutex<Vec<(Instant, Duration)>>,
     errors: Mutex<Vec<String>>,
+    /// The first read that returned wrong data.
+    wrong_read: OnceLock<String>,
+}
+
+/// Returns the first error that is not a timeout.
+fn first_violation(errors: &[String]) -> Option<String> {
+    let error = errors.iter().find(|error| !error.contains(TIMEOUT_MARK))?;
+    Some(format!("an initiator saw an error: {error}"))
+}
+
+fn assert_no_errors(errors: &[String]) {
+    if let Some(violation) = first_violation(errors) {
+        fail_run(violation);
+    }
+    if let Some(error) = errors.first() {
+        timed_out(format!("a request of the writer: {error}"));
+    }
+}
+
+/// Records the errors that a failing test had not checked yet, so that a retry cannot hide them.
+fn record_if_failing(errors: &[String]) {
+    if let Some(violation) = first_violation(errors).filter(|_| std::thread::panicking()) {
+        record_violation(violation);
+    }
 }
 
 /// A running verifying writer.
@@ -145,23 +170,57 @@ impl Writer {
     pub fn wait_more(&self, count: u64, limit: Duration) {
         let goal = self.done() + count;
         crate::until(&format!("{count} more answers to the writer"), limit, || {
-            let errors = self.shared.errors.lock().expect("no worker panicked");
-            if !errors.is_empty() {
-                fail_run(format!("an initiator saw errors: {errors:?}"));
-            }
+            self.assert_reads_were_right();
+            let errors = self.shared.errors.lock().expect("no worker panicked").clone();
+            assert_no_errors(&errors);
             self.done() >= goal
         });
     }
 
-    /// Stops sending requests and waits for those in flight.
-    pub fn stop(self) -> Report {
+    fn assert_reads_were_right(&self) {
+        if let Some(wrong) = self.shared.wrong_read.get() {
+            fail_run(wrong);
+        }
+    }
+
+    /// Stops sending requests, without waiting for those in flight.
+    pub fn begin_stop(&self) {
         self.shared.stop.store(true, Ordering::Relaxed);
+    }
+
+    /// Stops sending requests and waits for those in flight. Fails the run if any read returned wrong data.
+    pub fn stop(mut self) -> Report {
+        self.begin_stop();
         let blocks =
-            self.workers.into_iter().flat_map(|w| w.join().expect("a worker does not panic")).collect();
+            self.workers.drain(..).flat_map(|w| w.join().expect("a worker does not panic")).collect();
+        self.assert_reads_were_right();
         let waits = std::mem::take(&mut *self.shared.waits.lock().expect("no worker panicked"));
         let errors = std::mem::take(&mut *self.shared.errors.lock().expect("no worker panicked"));
         Report { blocks, waits, start: self.start, errors }
     }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.begin_stop();
+        if let Ok(errors) = self.shared.errors.lock() {
+            record_if_failing(&errors);
+        }
+    }
+}
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        record_if_failing(&self.errors);
+    }
+}
+
+/// The reason why a worker ends.
+enum Failure {
+    /// The writer was stopped while the request waited for a connection. This is not an error.
+    Abandoned,
+    WrongData(String),
+    Error(String),
 }
 
 struct Worker {
@@ -203,14 +262,17 @@ impl Worker {
             } else {
                 self.write_sequential()
             };
-            if let Err(error) = worked {
-                // Once a stop is requested, an incomplete write is not an error.
-                if !self.shared.stop.load(Ordering::Relaxed) {
-                    self.shared
-                        .errors
-                        .lock()
-                        .expect("no worker panicked")
-                        .push(format!("block {block}: {error}"));
+            if let Err(failure) = worked {
+                match failure {
+                    Failure::Abandoned => {}
+                    Failure::WrongData(wrong) => {
+                        record_violation(&wrong);
+                        self.shared.wrong_read.get_or_init(|| wrong);
+                    }
+                    Failure::Error(error) => {
+                        let mut errors = self.shared.errors.lock().expect("no worker panicked");
+                        errors.push(format!("block {block}: {error}"));
+                    }
                 }
                 break;
             }
@@ -235,13 +297,13 @@ impl Worker {
     }
 
     /// Writes the next range of blocks in sequence.
-    fn write_sequential(&mut self) -> Result<(), String> {
+    fn write_sequential(&mut self) -> Result<(), Failure> {
         let first = self.plan.first + self.number * BLOCKS_PER_WORKER + self.next_block;
         self.next_block = (self.next_block + self.plan.blocks_per_write) % BLOCKS_PER_WORKER;
         self.write(first, self.plan.blocks_per_write)
     }
 
-    fn write(&mut self, first: u64, count: u64) -> Result<(), String> {
+    fn write(&mut self, first: u64, count: u64) -> Result<(), Failure> {
         let mut data = Vec::with_capacity(count as usize * BLOCK);
         for block in first..first + count {
             let known = self.blocks.entry(block).or_default();
@@ -255,9 +317,10 @@ impl Worker {
         Ok(())
     }
 
-    fn read(&mut self, block: u64) -> Result<(), String> {
+    fn read(&mut self, block: u64) -> Result<(), Failure> {
         let bytes = self.with_retry(|client| client.read(block * BLOCK as u64, BLOCK))?;
         check_block(block, self.blocks.get(&block).copied().unwrap_or_default(), &bytes)
+            .map_err(Failure::WrongData)
     }
 
     /// Executes a request. Like a real initiator, reconnects and retries after a connection failure if the
@@ -265,7 +328,7 @@ impl Worker {
     fn with_retry<T>(
         &mut self,
         mut request: impl FnMut(&mut Initiator) -> std::io::Result<T>,
-    ) -> Result<T, String> {
+    ) -> Result<T, Failure> {
         let start = Instant::now();
         loop {
             let tried = match self.client.take() {
@@ -283,9 +346,14 @@ impl Worker {
                 }
                 Err(error) => error,
             };
-            let over = start.elapsed() > REQUEST_TIMEOUT || self.shared.stop.load(Ordering::Relaxed);
-            if is_refusal(&error) || !self.plan.reconnect || over {
-                return Err(error.to_string());
+            if is_refusal(&error) || !self.plan.reconnect {
+                return Err(Failure::Error(error.to_string()));
+            }
+            if self.shared.stop.load(Ordering::Relaxed) {
+                return Err(Failure::Abandoned);
+            }
+            if start.elapsed() > REQUEST_TIMEOUT {
+                return Err(Failure::Error(format!("{TIMEOUT_MARK} no node served it: {error}")));
             }
             self.turn += 1;
             std::thread::sleep(RECONNECT_DELAY);
@@ -376,10 +444,9 @@ impl Report {
     /// Asserts that no initiator saw an error and that every acknowledged write is readable through each of
     /// `nodes`.
     pub fn assert_intact(&self, cluster: &Cluster, nodes: &[usize]) {
-        if !self.errors.is_empty() {
-            fail_run(format!("an initiator saw errors: {:?}", self.errors));
-        }
-        assert!(self.answered() > 0, "nothing was written");
+        // Verify the data first, so that a request that timed out does not hide a lost write.
         nodes.iter().for_each(|n| self.verify(cluster.address(*n)));
+        assert_no_errors(&self.errors);
+        assert!(self.answered() > 0, "nothing was written");
     }
 }

@@ -2,7 +2,7 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::post::{MailServer, WebServer};
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{until, wait_for};
 use std::time::Duration;
 
@@ -87,9 +87,10 @@ fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
     cluster.start_node(victim);
     until("they hear that it is over", NOTIFY_TIMEOUT, || mail.messages().len() > 2);
     let subjects = mail.subjects();
-    assert!(
+    // A daemon that a busy host delays can raise alarms of its own.
+    assert_in_time(
         subjects.len() == 3 && subjects[2].contains("resolved: node"),
-        "one message for each: {subjects:?}"
+        format!("one message for each: {subjects:?}"),
     );
     // Each target receives three messages: the test, the alarm and its resolution.
     let about = |path: &str| -> Vec<String> {

@@ -3,8 +3,10 @@
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::command::output_of;
 use holdfast_tests::until;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use serde_json::{Value, json};
+
+const CURL_TIMED_OUT: i32 = 28;
 
 /// An API client with its own token.
 struct Script<'a> {
@@ -31,9 +33,11 @@ impl Script<'_> {
         ];
         arguments.extend(more);
         let output = output_of("curl", &arguments);
+        assert_in_time(output.status.code() != Some(CURL_TIMED_OUT), format!("no answer to {method} {path}"));
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let (body, last) = text.rsplit_once('\n').expect("curl says the status");
         let (status, version) = last.split_once(' ').expect("and the version");
+        assert_in_time(!["503", "504"].contains(&status), format!("the control plane was late: {body}"));
         // Accept status `000` (no response), because a node that has just started may not be listening yet.
         assert!(version == "2" || status == "000", "HTTP/2 is spoken, not {version}");
         (status.parse().expect("a number"), serde_json::from_str(body).unwrap_or_default())

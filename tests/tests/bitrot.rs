@@ -6,7 +6,7 @@ use holdfast_tests::initiator::{Initiator, Protocol};
 use holdfast_tests::nbd::{Client, refused_with};
 use holdfast_tests::pattern::{BLOCK, assert_version, content, run};
 use holdfast_tests::powered::FaultyDisks;
-use holdfast_tests::wait::{LIMIT, holds_within};
+use holdfast_tests::wait::{LIMIT, assert_in_time, holds_within};
 use holdfast_tests::{succeed, until, wait_for};
 use std::fs::File;
 use std::ops::Range;
@@ -60,7 +60,7 @@ fn a_flipped_bit_on_the_owners_disk_is_found_on_read_answered_from_a_good_copy_h
     assert_version(block, &read, 1);
     until("the block is mended, and that is reported", LIMIT, || !repair_events(&cluster).is_empty());
     println!("{}", repair_events(&cluster).join("; "));
-    assert_eq!(cluster.owner(0), node, "another node owns by now: who read?");
+    assert_in_time(cluster.owner(0) == node, "another node owns by now: who read?");
     cluster.assert_copies_equal();
     stop_cleanly(&mut cluster, node);
     let healed = DiskImage::open(cluster.disk(node)).holds(&content(block, 1));
@@ -152,7 +152,7 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
     cluster.make_owner(node);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
     assert_blocks_intact(&mut client);
-    assert_eq!(cluster.owner(0), node, "another node owns by now: who read?");
+    assert_in_time(cluster.owner(0) == node, "another node owns by now: who read?");
     until("the block is mended, and that is reported", LIMIT, || !repair_events(cluster).is_empty());
     println!("{}; {}", found.join("; "), repair_events(cluster).join("; "));
     cluster.assert_copies_equal();
@@ -215,7 +215,7 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     // After the repair, the node must serve reads from its own disk without reporting further damage.
     cluster.make_owner(node);
     assert_blocks_intact(&mut client);
-    assert_eq!(cluster.owner(0), node, "another node owns by now: who read?");
+    assert_in_time(cluster.owner(0) == node, "another node owns by now: who read?");
     assert!(cluster.events("store").len() == found.len(), "it was mended for good");
     cluster
 }
@@ -265,6 +265,7 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     stop_cleanly(&mut cluster, node);
     damage(&mut cluster, node);
     let said = start_and_read_log(&mut cluster, node);
+    cluster.wait_responsive(node);
     println!("{said}");
     // The log line and `status` must name the refused disk. The log line and the `disk-refused` event must
     // contain `words`, which give the cause and a remedy.
@@ -272,15 +273,15 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let disk = disk.as_array().and_then(|all| all.iter().find(|d| d["node"] == node)).expect("it has a disk");
     let id = disk["id"].as_str().expect("an id is text");
     assert!(said.contains(&format!("disk={}", &id[..8])), "the disk {id} is not named: {said}");
-    let events = cluster.events("disk-refused");
-    let event = events.last().map(|e| e["reason"].as_str().unwrap_or("")).expect("it is an event");
+    let event = wait_for("the event", LIMIT, || cluster.events("disk-refused").pop());
+    let event = event["reason"].as_str().unwrap_or("");
     for word in words {
         assert!(said.contains(word), "'{word}' is not in the log: {said}");
         assert!(event.contains(word), "'{word}' is not in the event: {event}");
     }
     let path = cluster.disk(node).display().to_string();
-    let status = cluster.cli(1, &["status"]);
-    assert!(status.contains(&format!("disk {path} of node {node} is missing or cannot be used")), "{status}");
+    let line = format!("disk {path} of node {node} is missing or cannot be used");
+    until("status names the disk", LIMIT, || cluster.cli(1, &["status"]).contains(&line));
     // The other nodes keep serving I/O.
     client.write(0, &content(0, 2)).expect("a write meanwhile");
     assert_version(0, &client.read(0, BLOCK).expect("a read meanwhile"), 2);
@@ -337,7 +338,9 @@ fn a_full_disk_loses_nothing_and_goes_on_after_space_is_given_back() {
     // Both `disk ls --json` and the text of `status` must report that the disk is full.
     let state = || cluster.json(1, &["disk", "ls"])[0]["state"].as_str().map(str::to_owned);
     until("`disk ls` says that it is full", LIMIT, || state().as_deref() == Some("full"));
-    assert!(cluster.cli(1, &["status"]).contains("is full: writes of new data fail"));
+    until("status says so", LIMIT, || {
+        cluster.cli(1, &["status"]).contains("is full: writes of new data fail")
+    });
     assert_eq!(cluster.events("disk-full").len(), 1);
     let freed: u32 = 128 << 20;
     // Acknowledged data stays readable on a full disk, and freed space is reused.

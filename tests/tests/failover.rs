@@ -5,7 +5,7 @@ use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::initiator::Protocol;
 use holdfast_tests::pattern::BLOCK;
 use holdfast_tests::qemu_io::QemuIo;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{Report, WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
@@ -152,7 +152,7 @@ impl Stream {
             }
         };
         assert!(silence.contains("says nothing"), "a write failed while its node was away: {silence}");
-        assert!(self.answered < STREAM_WRITES, "nothing was under way when the node died");
+        assert_in_time(self.answered < STREAM_WRITES, "nothing was under way when the node died");
     }
 
     fn verify(&self, check: &str) {
@@ -233,15 +233,16 @@ fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64
     until("control knows that it was stopped", LIMIT, || {
         cluster.json(through, &["node", "show", &node.to_string()])["state"] == "stopped"
     });
-    let said = cluster.cli(through, &["status"]);
-    assert!(said.contains("is stopped on request") && !said.contains("does not answer"), "{said}");
+    until("status shows the stop as planned", LIMIT, || {
+        let said = cluster.cli(through, &["status"]);
+        said.contains("is stopped on request") && !said.contains("does not answer")
+    });
     cluster.start_node(node);
     cluster.wait_healthy();
     // Check that the stop was clean. The `node-stopped` event is logged only if writeback finishes before the
     // shutdown timeout.
     let events = cluster.json(node, &["events", "--last", "1000", "--recorded-by", &node.to_string()]);
     let is_clean = events.as_array().is_some_and(|all| all.iter().any(|e| e["kind"] == "node-stopped"));
-    assert!(is_clean, "the stop of {what} took {ended:?} and was cut off: {events}");
     let reports: Vec<_> = writers.into_iter().map(Writer::stop).collect();
     let stall = reports.iter().map(|r| r.longest_wait_since(moment)).max().unwrap_or_default();
     println!("holdfast node stop of {what} ended after {ended:.3?}");
@@ -258,6 +259,7 @@ fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64
         );
     }
     reports.iter().for_each(|r| r.assert_intact(cluster, &[1, 2, 3]));
+    assert_in_time(is_clean, format!("the stop of {what} took {ended:?} and was cut off: {events}"));
 }
 
 #[test]

@@ -1,15 +1,18 @@
 //! Tests a new user's first steps with `./x`: up, every printed client command, kill, start, down, up again
 //! and clean. Bad input must produce one line and exit code 2.
 
-use holdfast_tests::command::json;
+use holdfast_tests::command::{json, mark_if_late};
 use holdfast_tests::hosts::isolated;
 use holdfast_tests::process::clusters_dir;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::record::record_if_corrupt;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{until, wait_for};
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
 const X: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../x");
+/// Exit code of timeout(1) when it has ended its command.
+const TIMED_OUT: i32 = 124;
 /// The programs for which `./x up` prints example commands.
 const CLIENTS: [&str; 6] = ["iscsi-ls ", "nbdinfo ", "qemu-io ", "qemu-img ", "nbdcopy ", "fio "];
 
@@ -31,7 +34,8 @@ fn x(arguments: &[&str]) -> Output {
 fn works(arguments: &[&str]) -> String {
     let output = x(arguments);
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{arguments:?}: {said}{}", String::from_utf8_lossy(&output.stderr));
+    let errors = mark_if_late(String::from_utf8_lossy(&output.stderr).into_owned());
+    assert!(output.status.success(), "{arguments:?}: {said}{errors}");
     said
 }
 
@@ -114,6 +118,7 @@ fn up_on_a_terminal(dir: &str, folder: &std::path::Path) {
     let mut keys = terminal.stdin.take().expect("it is piped");
     until("the state is shown, and shown anew", LIMIT, || {
         let ended = terminal.try_wait().expect("it is our child");
+        assert_in_time(ended.is_none_or(|e| e.code() != Some(TIMED_OUT)), shown());
         assert!(ended.is_none(), "./x up left by itself: {}", shown());
         shown().matches("Ctrl-C to exit").count() > 1
     });
@@ -239,5 +244,7 @@ fn shell(line: &str, folder: &std::path::Path) {
     let output = output.expect("timeout(1) and sh run");
     let said =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && !said.contains("failed"), "{line}\n{said}");
+    record_if_corrupt(&said);
+    assert_in_time(output.status.code() != Some(TIMED_OUT), format!("{line}\n{said}"));
+    assert!(output.status.success() && !said.contains("failed"), "{line}\n{}", mark_if_late(said));
 }

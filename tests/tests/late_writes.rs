@@ -10,7 +10,7 @@ use holdfast_tests::nbd::{Client, Command};
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
 use holdfast_tests::process::Signal;
 use holdfast_tests::until;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use std::time::Duration;
 
 const ISID: u32 = 0x00ab_cdef;
@@ -198,7 +198,7 @@ fn sessions_of_initiators_that_died_while_they_wrote_are_not_kept_for_ever() {
     drop(dies);
     others.iter().for_each(|other| cluster.signal(*other, Signal::Cont));
     cluster.wait_healthy();
-    assert_eq!(kept(&cluster), 2.0);
+    assert_in_time(kept(&cluster) == 2.0, "the session was forgotten before the test looked");
     until("one is kept", Duration::from_secs(120), || kept(&cluster) == 1.0);
     lives.write(BLOCK as u64, &content(1, 2), LIMIT).expect("the other session goes on");
 }

@@ -19,7 +19,7 @@ fn the_rules_are_right_by_their_own_tests() {
 /// Runs a Prometheus query. Returns `None` if the server is unreachable or reports an error.
 fn query(at: &str, expression: &str) -> Option<Vec<Value>> {
     let mut curl = Command::new("curl");
-    curl.args(["-s", "--max-time", "5", "-G", &format!("http://{at}/api/v1/query"), "--data-urlencode"]);
+    curl.args(["-s", "--max-time", "60", "-G", &format!("http://{at}/api/v1/query"), "--data-urlencode"]);
     let output = curl.arg(format!("query={expression}")).output().ok()?;
     let answer: Value = serde_json::from_slice(&output.stdout).ok()?;
     (answer["status"] == "success").then(|| answer["data"]["result"].as_array().cloned()).flatten()

@@ -116,7 +116,7 @@ fn a_bridge_is_made_on_each_host_and_again_and_never_of_what_the_host_needs() {
                 (cluster.vm("web"), "net has the host's own address 10.77.0.1: make a bridge yourself");
             vm["state"] == "pending" && vm["reason"].as_str().is_some_and(|said| said.contains(why))
         });
-        assert!(cluster.is_healthy());
+        cluster.wait_healthy();
 
         cluster.cli(1, &["network", "rm", "dmz", "--yes"]);
         until("it is taken away", LIMIT, || (1..=2).all(|host| devices(&cluster, host, "hfb").is_empty()));

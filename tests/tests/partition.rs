@@ -5,7 +5,7 @@
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated};
 use holdfast_tests::initiator::Protocol;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{Report, WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
@@ -183,7 +183,7 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
         until("the third node's status tells of both directions", LIMIT, || {
             count_lossy_paths(&cluster, third, "is relayed through another node") == 2
         });
-        assert_eq!(cluster.events("path-lossy").len(), 2);
+        assert_in_time(cluster.events("path-lossy").len() == 2, "each direction was found lossy once");
         record_false_positives(&cluster, directed);
 
         // Make all paths to `other` lossy, as if its own cable were bad. Relaying no longer avoids the loss,
@@ -243,7 +243,8 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
         });
         // The isolated node must reply promptly with its local view and must not report itself healthy.
         until("the one that is alone notices", LIMIT, || {
-            cluster.json(owner, &["status"])["control_quorum"] == false
+            let status = cluster.json(owner, &["status"]);
+            status["control_quorum"] == false && status["unreachable_nodes"] == serde_json::json!(others)
         });
         let asked = Instant::now();
         let (status, nodes) = (cluster.json(owner, &["status"]), cluster.json(owner, &["node", "ls"]));
@@ -304,7 +305,7 @@ fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_d
         });
         cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M", "--copies", "2"]);
         wait_more(&writers, 200);
-        assert!(is_led_by_another());
+        assert_in_time(is_led_by_another(), "the new leader has kept the lead");
         assert_eq!(decisions(), before, "the deaf node judged the others");
         cluster.hosts().heal(deaf);
         cluster.wait_healthy();

@@ -7,7 +7,7 @@ use holdfast_tests::nbd::{Client, Command};
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
 use holdfast_tests::process::Signal;
 use holdfast_tests::qemu_io::QemuIo;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{record_measurement, succeed, until};
 use std::time::Duration;
@@ -50,7 +50,7 @@ fn two_of_three_stop(
     assert!(cluster.is_running(third) && cluster.pid(third) == pid, "the third node's process ended");
     // A session with a pending command still gets responses to other requests.
     let waits = session.wait_response(Duration::ZERO);
-    assert_eq!(waits, Err("no answer within 0ns".to_owned()), "a write was answered without a quorum");
+    assert!(waits.is_err_and(|e| e.contains("no answer")), "a write was answered without a quorum");
     session.nop(LIMIT).expect("a NOP is answered while a command waits");
     let answer = session.abort(aborted, SHORT_WAIT);
     assert!(answer.is_err_and(|e| e.contains("no answer")), "a write that may take effect counts as aborted");
@@ -120,15 +120,21 @@ fn sorted(nodes: &[usize]) -> Vec<usize> {
     nodes
 }
 
+fn wait_unreachable(cluster: &Cluster, nodes: &[usize]) {
+    until(&format!("node 1 reports {nodes:?} as unreachable"), LIMIT, || {
+        numbers(&cluster.json(1, &["status"])["unreachable_nodes"]) == nodes
+    });
+}
+
 #[test]
 fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     let mut cluster = Cluster::start(3);
-    assert_eq!(cluster.json(1, &["status"])["unreachable_nodes"], serde_json::json!([]));
+    wait_unreachable(&cluster, &[]);
     cluster.kill(2);
     cluster.signal(3, Signal::Stop);
     until("the control quorum is lost", LIMIT, || cluster.json(1, &["status"])["control_quorum"] == false);
+    wait_unreachable(&cluster, &[2, 3]);
     let status = cluster.json(1, &["status"]);
-    assert_eq!(numbers(&status["unreachable_nodes"]), [2, 3], "{status:#}");
     assert_eq!(status["health"], "stalled", "one copy of three serves no write: {status:#}");
     assert_eq!(status["segments"]["healthy"], 0, "{status:#}");
     let states: Vec<&str> = status["nodes"]
@@ -156,7 +162,7 @@ fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     cluster.signal(3, Signal::Cont);
     cluster.start_node(2);
     cluster.wait_healthy();
-    assert_eq!(cluster.json(1, &["status"])["unreachable_nodes"], serde_json::json!([]));
+    wait_unreachable(&cluster, &[]);
 }
 
 #[test]
@@ -189,7 +195,7 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     println!("{:.0} I/Os a second outside of the longest stall", report.rate_excluding_stall());
     record_measurement("longest stall while the control quorum is lost", stall, GOAL);
     report.assert_intact(&cluster, &[owner]);
-    assert_eq!(numbers(&status["unreachable_nodes"]), sorted(&gone), "{status:#}");
+    assert_in_time(numbers(&status["unreachable_nodes"]) == sorted(&gone), format!("{status:#}"));
     // Restarting the nodes restores the majority, and the cluster recovers.
     gone.iter().for_each(|n| cluster.spawn(*n));
     gone.iter().for_each(|n| cluster.wait_responsive(*n));

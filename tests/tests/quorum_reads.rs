@@ -39,7 +39,7 @@ fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
         "answered within {MIN_BLOCKED:?}, with both others frozen"
     );
     others.iter().for_each(|n| cluster.signal(*n, Signal::Cont));
-    let read = answered.recv_timeout(LIMIT).expect("an answer once they go on");
+    let read = answered.recv().expect("the reader gets an answer or times out");
     assert_eq!(read.expect("a read"), content(0, 1));
     reader.join().expect("the reader ends").expect("its answer was taken");
 }

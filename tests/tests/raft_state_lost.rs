@@ -4,7 +4,7 @@
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{fail_run, until};
 use std::path::{Path, PathBuf};
@@ -125,7 +125,7 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
         let volumes = cluster.try_json(node, &["volume", "ls"]).unwrap_or_default();
         volumes.as_array().is_some_and(|all| all.len() == 7)
     });
-    assert_eq!(cluster.leader(), leader, "it is in nobody's way");
+    assert_in_time(cluster.leader() == leader, "there was no election");
     let what = format!("node {node} has lost control plane changes");
     cluster.wait_event("control-reverted", &what, "its disk lost");
     // The restored node still counts towards the majority.

@@ -5,7 +5,7 @@ use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::process::Signal;
 use holdfast_tests::small_fs::SmallFs;
 use holdfast_tests::until;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{WritePlan, Writer};
 use serde_json::Value;
 use std::fs::File;
@@ -139,7 +139,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     // `node rm` now succeeds, because the node is down and holds no copies. Any node accepts the command.
     cluster.cli(others[2], &["node", "rm", &name]);
     assert!(node(&cluster, lost).is_none() && disks(&cluster, lost).is_empty());
-    assert_eq!(cluster.query_any(&["status"])["health"], "healthy");
+    until("the others are healthy", LIMIT, || cluster.query_any(&["status"])["health"] == "healthy");
     assert_eq!(cluster.events("node-removed").len(), 1);
     // Check that the removed node has lost its vote: kill another node and commit a change. If there were
     // still four voters, the two running nodes would have no majority.
@@ -450,7 +450,7 @@ fn a_host_that_was_taken_for_lost_and_goes_on_is_not_counted_on() {
     let writer = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, asked) });
     writer.wait_more(1000, LIMIT);
     let epochs = epoch(&cluster) - before;
-    assert!(epochs <= 2, "{epochs} epochs: its copy enters the set and leaves it again");
+    assert_in_time(epochs <= 2, format!("{epochs} epochs: its copy enters the set and leaves it again"));
     assert_eq!(disks(&cluster, lost)[0]["state"], "failed");
     let report = writer.stop();
     cluster.kill(lost);

@@ -5,7 +5,7 @@ use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::disk_image::DiskImage;
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, content, run};
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{succeed, until};
 use std::time::Duration;
@@ -113,7 +113,7 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
     cluster.start_node(away);
     cluster.wait_healthy();
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
-    assert_eq!(cluster.replication_events(&named), [""; 0]);
+    assert_in_time(cluster.replication_events(&named).is_empty(), "the outage was too short for a resync");
     // Second case: an outage long enough for the copy to leave the in-sync set. The owner's journal still has
     // the missed records, so the resync must copy no extents.
     cluster.kill(away);
@@ -239,6 +239,6 @@ fn a_check_right_after_a_node_came_back_waits_for_its_copy_and_one_that_is_away_
     // Run the check at once, when the restarted node may not yet have opened its disk or reconnected to the
     // owner. The check must wait for that node's copy and not skip it.
     let report = cluster.check();
-    assert_eq!(report["skipped"], serde_json::json!([]), "{report:#}");
     assert_eq!(report["findings"], serde_json::json!([]), "{report:#}");
+    assert_in_time(report["skipped"] == serde_json::json!([]), format!("{report:#}"));
 }

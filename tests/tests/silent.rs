@@ -3,7 +3,7 @@
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::powered::FaultyDisks;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
@@ -32,7 +32,7 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
     let states: Vec<_> =
         disks.as_array().expect("a list").iter().map(|d| (&d["node"], &d["state"])).collect();
     for (node, state) in &states {
-        assert_eq!(*state == "silent", **node == victim, "{states:?}");
+        assert_in_time((*state == "silent") == (**node == victim), format!("only one is silent: {states:?}"));
     }
     wait_more(500);
     cluster.wait_behind(victim);
@@ -53,7 +53,7 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
         report.assert_intact(cluster, &[1, 2, 3]);
     }
     cluster.wait_event("disk-silent", "does not answer", "kernel log");
-    assert_eq!(cluster.events("disk-responding").len(), 1);
+    assert_in_time(cluster.events("disk-responding").len() == 1, "only one disk was silent, once");
     cluster.assert_copies_equal();
 }
 

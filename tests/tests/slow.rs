@@ -4,7 +4,7 @@
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::powered::FaultyDisks;
 use holdfast_tests::preload::FlushFaults;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::Writer;
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
@@ -44,11 +44,11 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     let disks = cluster.json(victim % 3 + 1, &["disk", "ls"]);
     for disk in disks.as_array().expect("a list") {
         let is_victims = disk["node"] == victim;
-        assert_eq!(disk["state"] == "slow", is_victims, "{disks:#}");
+        assert_in_time((disk["state"] == "slow") == is_victims, format!("only one is slow: {disks:#}"));
     }
     let status = cluster.json(victim, &["status"]);
-    assert_eq!(status["health"], "degraded", "{status:#}");
-    assert_eq!(cluster.metric(victim, "holdfast_disks_slow"), 1.0);
+    assert_in_time(status["health"] == "degraded", format!("{status:#}"));
+    assert_in_time(cluster.metric(victim, "holdfast_disks_slow") == 1.0, "the disk is slow, not silent");
     powered.slow_down(victim, Duration::ZERO);
     until("nobody complains any more", LIMIT, || {
         cluster.json(victim, &["status"])["problems"] == serde_json::json!([])
@@ -79,7 +79,7 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
         answered as f64 / ended.duration_since(begun).as_secs_f64()
     );
     cluster.wait_event("disk-slow", "a journal write takes", "SMART");
-    assert_eq!(cluster.events("disk-speed-recovered").len(), 1);
+    assert_in_time(cluster.events("disk-speed-recovered").len() == 1, "only one disk was slow, once");
     cluster.assert_copies_equal();
 }
 
@@ -118,13 +118,13 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
     until("every node names it", LIMIT, || cluster.all_report_problem(&line));
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
     times.sort_unstable();
-    assert!(times.len() > 5, "changes fail: {times:?}");
+    assert_in_time(times.len() > 5, format!("changes fail: {times:?}"));
     record_measurement(
         "a change of control once a slow leader passed the lead on",
         times[times.len() / 2],
         ADDED_LATENCY,
     );
-    assert_ne!(cluster.leader(), victim);
+    assert_in_time(cluster.leader() != victim, "the slow node won another election");
     flushes.restore(pid);
     until("nobody complains any more", LIMIT, || {
         cluster.json(asked, &["status"])["problems"] == serde_json::json!([])

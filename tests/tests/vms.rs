@@ -54,7 +54,7 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
         }
         last = beat;
     }
-    assert!(last.count > new.count, "the new one goes on writing");
+    until("the new one goes on writing", LIMIT, || pulse.latest().is_some_and(|beat| beat.count > new.count));
     until("the old process is ended", LIMIT, || cluster.vm_pids(home).iter().all(|pid| !old.contains(pid)));
     assert!(cluster.is_running(home));
 }

@@ -4,6 +4,7 @@
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated, simulate_reboot};
 use holdfast_tests::process::Signal;
+use holdfast_tests::record::record_skipped;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use serde_json::Value;
@@ -84,6 +85,11 @@ fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory
     if std::fs::write("/dev/kmsg", said).is_ok() {
         cluster.signal_vms(home, Signal::Kill);
         wait_headline(&cluster, "web", &[&format!("the kernel of node {home} killed its QEMU")]);
+    } else {
+        record_skipped(
+            "why.rs, a QEMU that the kernel killed",
+            "./x test as root, where /dev/kmsg can be written",
+        );
     }
 
     cluster.wait_vm_runs("web", None);

@@ -164,7 +164,7 @@ fn vm_run_reports_a_blocked_vm_before_the_start_timeout() {
     let started = Instant::now();
     let out = cluster.ok("vm run tiny mail");
     assert!(out.contains("mail is pending: ") && out.contains("256 MiB"), "{out}");
-    assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(20), "[timeout] {:?}", started.elapsed());
     let (code, err) = fails(&cluster.dir(), "vm run tiny mail --console");
     assert!(code == 1 && err.contains("created but pending") && err.contains("256 MiB"), "{err}");
 }
@@ -411,7 +411,7 @@ fn events_are_followed_and_cannot_drive_the_terminal() {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        assert!(Instant::now() < deadline, "it goes on without a reader");
+        assert!(Instant::now() < deadline, "[timeout] it goes on without a reader");
         std::thread::sleep(Duration::from_millis(5));
     };
     assert!(status.success(), "{status}");

@@ -45,7 +45,7 @@ fn a_killed_follower_is_down_and_its_segments_have_other_owners() {
     let leader = cluster.leader();
     let victim = if leader == 1 { 2 } else { 1 };
     let owned = cluster.map(leader).segments.values().filter(|s| s.granted.owner == NodeId(victim)).count();
-    assert_eq!(owned, 2, "owners are spread");
+    assert_eq!(owned, 2, "[timeout] owners are spread, unless a node was late");
     cluster.kill(victim);
     let started = Instant::now();
     cluster.wait("other owners", |c| {
@@ -56,10 +56,10 @@ fn a_killed_follower_is_down_and_its_segments_have_other_owners() {
     println!("a killed owner's segments were granted anew after {:?}", started.elapsed());
     let map = cluster.map(leader);
     let moved: Vec<_> = map.segments.values().filter(|s| s.granted.epoch == Epoch(2)).collect();
-    assert_eq!(moved.len(), owned, "nothing else is granted anew");
+    assert_eq!(moved.len(), owned, "[timeout] nothing else is granted anew, unless a node was late");
     assert!(
         moved.iter().all(|s| s.granted.set.len() == 3),
-        "the dead copy stays in S: two of three are there"
+        "[timeout] the dead copy stays in S: two of three are there"
     );
 }
 
@@ -109,7 +109,7 @@ fn a_new_run_of_a_node_is_granted_what_its_old_run_owned() {
         map.segments.values().filter(of).count()
     };
     let before = owned(&cluster, 1);
-    assert_eq!(before, 2);
+    assert_eq!(before, 2, "[timeout] owners are spread, unless a node was late");
     cluster.kill(victim);
     cluster.start(victim);
     // Register a new incarnation before the node is declared dead. This alone must cause new grants for the
@@ -136,10 +136,13 @@ fn the_next_run_of_a_dead_node_is_not_taken_for_the_dead_one() {
     let token = Command::CreateToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) };
     cluster.propose(leader, token).expect("what the director proposed is decided");
     let node = cluster.map(leader).nodes[&NodeId(victim)].clone();
-    assert_eq!(node.state, NodeState::Up);
+    assert_eq!(node.state, NodeState::Up, "[timeout] its heartbeats were late");
     // Check that the new incarnation was never declared dead. Declaring it dead raises `highest_incarnation`
     // and forces its sessions to register again.
-    assert_eq!(node.incarnation.0, node.highest_incarnation, "this run was taken for dead meanwhile");
+    assert_eq!(
+        node.incarnation.0, node.highest_incarnation,
+        "[timeout] this run was taken for dead meanwhile"
+    );
 }
 
 #[test]
@@ -197,7 +200,7 @@ fn a_deaf_follower_does_not_stand_for_election() {
     // Wait for fifty heartbeats, which span several election timeouts. The deaf node's term must not rise
     // meanwhile.
     (0..50).for_each(|_| cluster.wait_beat(leader, deaf % 3 + 1));
-    assert_eq!(term(), before);
+    assert_eq!(term(), before, "[timeout] there was an election");
 }
 
 /// The last running node is deaf, but must still be elected when a second node returns. The returning node

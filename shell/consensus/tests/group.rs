@@ -38,7 +38,7 @@ fn three_nodes_agree_on_what_a_follower_proposed() {
         assert_eq!(cluster.map(n), cluster.map(leader));
     }
     let node = &cluster.nodes[&NodeId(follower)];
-    let read = node.runtime.block_on(node.control.linearizable_map()).expect("a majority is there");
+    let read = cluster.linearizable_map(follower);
     assert!(read.version >= version);
     assert_eq!(node.control.metrics().voters, [1, 2, 3].map(NodeId));
 }
@@ -76,8 +76,7 @@ fn a_killed_leader_is_replaced_and_nothing_answered_is_lost() {
     cluster.propose(other.0, address(other.0, 77)).expect("the others elect a leader");
     println!("a killed leader cost {:?}", started.elapsed());
     // Use a linearizable read, because only the leader may have applied the acknowledged commands so far.
-    let node = &cluster.nodes[&other];
-    let map = node.runtime.block_on(node.control.linearizable_map()).expect("two of three");
+    let map = cluster.linearizable_map(other.0);
     assert!((0..20).all(|i| map.pools.contains_key(&format!("before-{i}"))));
     cluster.start(leader);
     let version = map.version;
@@ -93,8 +92,11 @@ fn a_leader_that_is_to_stop_hands_the_lead_over_and_changes_go_on_at_once() {
     }
     let leader = cluster.leader();
     let node = &cluster.nodes[&NodeId(leader)];
-    assert!(node.runtime.block_on(node.control.hand_over_lead(&BTreeSet::new())), "nobody took the lead");
-    assert!(!node.control.is_leader());
+    assert!(
+        node.runtime.block_on(node.control.hand_over_lead(&BTreeSet::new())),
+        "[timeout] nobody took the lead"
+    );
+    assert!(!node.control.is_leader(), "[timeout] it won another election");
     let other = if leader == 1 { 2 } else { 1 };
     cluster.kill(leader);
     let started = Instant::now();
@@ -103,7 +105,7 @@ fn a_leader_that_is_to_stop_hands_the_lead_over_and_changes_go_on_at_once() {
     println!("after the lead was handed over, a change took {took:?}");
     // The proposal must take less than one lease period (`election_max`). Without the leadership transfer,
     // replacing the killed leader would take at least that long.
-    assert!(took < timings().election_max, "{took:?}");
+    assert!(took < timings().election_max, "[timeout] {took:?}");
 }
 
 #[test]
@@ -135,9 +137,8 @@ fn all_nodes_killed_at_once_come_back_with_everything_answered() {
     }
     cluster.leader();
     for n in 1..=3 {
-        cluster.wait("every pool", |c| {
-            (0..10).all(|i| c.map(n).pools.contains_key(&format!("p{i}"))).then_some(())
-        });
+        let map = cluster.linearizable_map(n);
+        assert!((0..10).all(|i| map.pools.contains_key(&format!("p{i}"))), "an answered pool is lost");
     }
     assert_eq!(cluster.propose(2, pool("after")), Ok(CommandResult::Done));
 }
@@ -221,7 +222,8 @@ fn remove(cluster: &Cluster, by: u16, node: u16) {
     cluster.propose(by, Command::RemoveNode { node: NodeId(node) }).expect("it is removed");
     let first = &cluster.nodes[&NodeId(by)];
     first.runtime.block_on(first.control.remove_voter(NodeId(node))).expect("its vote is gone");
-    assert!(first.runtime.block_on(first.control.has_left(NodeId(node), Duration::from_secs(60))));
+    let has_left = first.runtime.block_on(first.control.has_left(NodeId(node), Duration::from_secs(60)));
+    assert!(has_left, "[timeout] node {node} is still a member");
 }
 
 #[test]

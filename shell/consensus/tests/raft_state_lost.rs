@@ -80,6 +80,6 @@ fn a_node_that_lost_its_state_cannot_help_elect_a_leader() {
     assert_eq!(leads, leader, "the only one that has what was answered");
     readmit(&cluster, leads, lost);
     for n in [lost, other] {
-        cluster.wait("what was answered", |c| c.map(n).pools.contains_key("answered").then_some(()));
+        assert!(cluster.linearizable_map(n).pools.contains_key("answered"), "an answered pool is lost");
     }
 }

@@ -125,7 +125,7 @@ fn a_node_that_joins_after_recovery_belongs_to_the_new_group() {
     recover(&cluster, 1, &[2]);
     cluster.start(1);
     let add = Command::AddNode(new_node(3));
-    let Ok(CommandResult::Node(third)) = cluster.propose(1, add) else { panic!("it is not admitted") };
+    let CommandResult::Node(third) = cluster.propose(1, add).unwrap() else { panic!("it is not admitted") };
     cluster.start(third.0);
     let first = &cluster.nodes[&NodeId(1)];
     first.runtime.block_on(first.control.add_voter(third, "10.0.0.3".into())).expect("it is let in");

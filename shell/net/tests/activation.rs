@@ -54,7 +54,7 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
     let mut stream = loop {
         match TcpStream::connect(second) {
             Ok(stream) => break stream,
-            Err(e) => assert!(Instant::now() < deadline, "systemd-socket-activate does not listen: {e}"),
+            Err(e) => assert!(Instant::now() < deadline, "[timeout] nothing listens: {e}"),
         }
         std::thread::sleep(Duration::from_millis(10));
     };

@@ -75,7 +75,7 @@ async fn refused(refusals: &Refusals, refusal: RefusalReason) {
         }
     };
     let in_time = tokio::time::timeout(Duration::from_secs(60), counted).await;
-    assert!(in_time.is_ok(), "no {refusal:?} in {:?}", refusals.snapshot());
+    assert!(in_time.is_ok(), "[timeout] no {refusal:?} in {:?}", refusals.snapshot());
 }
 
 #[tokio::test]

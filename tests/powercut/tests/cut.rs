@@ -204,7 +204,7 @@ fn start(mount: &Path, backing: &Path, socket: &Path) -> (Running, UnixStream) {
     loop {
         match UnixStream::connect(socket) {
             Ok(stream) => return (running, stream),
-            Err(e) => assert!(Instant::now() < deadline, "no control socket: {e}"),
+            Err(e) => assert!(Instant::now() < deadline, "[timeout] no control socket: {e}"),
         }
         std::thread::yield_now();
     }

@@ -1,6 +1,8 @@
 //! A test harness that runs a Raft group in one process. Each node has its own runtime, so dropping the
 //! runtime kills the node. The harness also provides an in-memory network that can be partitioned, and a
 //! clock for the directors.
+//!
+//! A failure with `[timeout]` in its message can be caused by a busy host, and permits a retry (decision 0035).
 #![allow(dead_code, reason = "each test file uses its part")]
 
 use bytes::Bytes;
@@ -233,6 +235,12 @@ impl Cluster {
         self.nodes[&NodeId(n)].control.map().borrow().clone()
     }
 
+    /// Returns a map that holds every change that was answered before the call.
+    pub fn linearizable_map(&self, n: u16) -> Arc<ClusterMap> {
+        let node = &self.nodes[&NodeId(n)];
+        self.wait("a linearizable read", |_| node.runtime.block_on(node.control.linearizable_map()))
+    }
+
     /// Polls `seen` until it returns `Some`. Panics on timeout.
     pub fn wait<T>(&self, what: &str, mut seen: impl FnMut(&Self) -> Option<T>) -> T {
         let deadline = Instant::now() + Duration::from_secs(120);
@@ -242,7 +250,10 @@ impl Cluster {
             }
             if Instant::now() > deadline {
                 let state = |n: &Node| format!("{:?}", n.control.metrics());
-                panic!("{what} is not seen: {:#?}", self.nodes.values().map(state).collect::<Vec<_>>());
+                panic!(
+                    "[timeout] {what} is not seen: {:#?}",
+                    self.nodes.values().map(state).collect::<Vec<_>>()
+                );
             }
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -267,7 +278,7 @@ impl Cluster {
     pub fn run_build(&mut self, n: u16, nonce: u64, knows: Format) -> mpsc::Receiver<DirectorEvent> {
         let node = NodeId(n);
         let started = Command::NodeStarted { node, boot_nonce: nonce, address: format!("10.0.0.{n}") };
-        let Ok(CommandResult::Incarnation(incarnation)) = self.propose(n, started) else {
+        let CommandResult::Incarnation(incarnation) = self.propose(n, started).unwrap() else {
             panic!("node {n} is not started");
         };
         let disk = Command::AddDisk {

@@ -89,7 +89,8 @@ fn launch(process: u64) -> Launch {
 async fn reach(process: &Process, wanted: Lifecycle) {
     let mut state = process.state();
     let reached = timeout(DEADLINE, state.wait_for(|life| *life == wanted)).await;
-    assert!(reached.is_ok_and(|r| r.is_ok()), "{wanted:?} is awaited, it is {:?}", process.state().borrow());
+    let reached = reached.map(|reached| reached.is_ok());
+    assert_eq!(reached, Ok(true), "{wanted:?} is awaited, it is {:?}", process.state().borrow());
 }
 
 async fn ended(process: &Process) -> ExitReason {
@@ -106,7 +107,7 @@ async fn until(what: &str, mut yes: impl AsyncFnMut() -> bool) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(DEADLINE, waiting).await.unwrap_or_else(|_| panic!("{what}"));
+    timeout(DEADLINE, waiting).await.expect(what);
 }
 
 #[tokio::test]
