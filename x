@@ -13,7 +13,7 @@ readonly MAX_NODES=7 DEFAULT_NODES=3 DEFAULT_DISK_SIZE=6G
 readonly READY_SECONDS=60 HEALTHY_SECONDS=5 STOP_SECONDS=20
 # Ports that a node opens on its own loopback address: iSCSI, NBD, control traffic, data traffic, API, metrics.
 readonly PORTS="3260 10809 7400 7401 7402 7403"
-readonly DENY_VERSION=0.20.2
+readonly DENY_VERSION=0.20.2 NEXTEST_VERSION=0.9.143
 readonly MARKER=.holdfast-demo
 readonly BUILD_PACKAGES="gcc libc6-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
@@ -45,10 +45,10 @@ Demo cluster:
   These commands accept --dir D, the cluster's directory (default: ./.holdfast).
 
 Development:
-  test             check formatting, clippy and project conventions, then run the tests
+  test             check formatting, clippy and project conventions, then run the tests; lists those that it skips
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all seeds
-  stalls           measure I/O stalls after host, disk and network failures, and check them against the goals
+  stalls           measure how long I/O and VMs stall after failures, and check that against the goals
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   alarms           test which notifications real faults cause, and when (several minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
@@ -489,20 +489,31 @@ check_habits() {
     cargo test --locked -q --workspace "${WITH_CLIPPY[@]}" --test tidy || fail "a project convention is violated; see the output above"
 }
 
-# Installs cargo-deny if it is missing. An unoptimised build is ready much sooner, and the check takes only a second.
-install_deny() {
-    local log
-    [ "$(cargo deny --version 2>/dev/null)" != "cargo-deny $DENY_VERSION" ] || return 0
+# Installs version $2 of the cargo tool $1. An unoptimised build is ready much sooner, and is fast enough.
+install_cargo_tool() {
+    local tool=$1 version=$2 log
+    shift 2
+    say "Installing $tool $version"
     log=$(mktemp)
     if ! CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=64 \
         CARGO_TARGET_DIR=$(target_dir)/tools \
-        cargo install cargo-deny --version $DENY_VERSION --locked --no-default-features -q >"$log" 2>&1; then
+        cargo install "$tool" --version "$version" --locked "$@" -q >"$log" 2>&1; then
         tail -n 5 "$log" >&2
         rm -f "$log"
-        fail "missing: cargo-deny; get it with: cargo install cargo-deny --version $DENY_VERSION --locked"
+        fail "missing: $tool; get it with: cargo install $tool --version $version --locked"
     fi
     rm -f "$log"
     rm -rf "$(target_dir)/tools"
+}
+
+install_deny() {
+    [ "$(cargo deny --version 2>/dev/null)" = "cargo-deny $DENY_VERSION" ] || install_cargo_tool cargo-deny $DENY_VERSION --no-default-features
+}
+
+# `cargo test` cannot replace nextest: each cluster takes its addresses from the ID of its test's process.
+install_nextest() {
+    # This command fails if nextest is missing, or older than .config/nextest.toml requires.
+    cargo nextest show-config version >/dev/null 2>&1 || install_cargo_tool cargo-nextest $NEXTEST_VERSION
 }
 
 # Skips advisories, so that linting needs no network.
@@ -512,13 +523,12 @@ deny() {
     cargo deny --log-level error --all-features check --hide-inclusion-graph bans licenses sources || fail "a dependency breaks deny.toml"
 }
 
-# Reads a test runner's output; prints its totals as "passed failed skipped".
+# Reads nextest's output; prints its totals as "passed failed".
 totals_of() {
     sed 's/\x1b\[[0-9;]*m//g' "$1" | awk '
         /^ *Summary \[/ { for (i = 2; i <= NF; i++) { if ($i ~ /^passed/) p += $(i - 1); if ($i ~ /^failed/) f += $(i - 1)
-                          if ($i ~ /^timed/) f += $(i - 1); if ($i ~ /^skipped/) s += $(i - 1) } }
-        /^test result:/ { p += $4; f += $6; s += $8 }
-        END { print p + 0, f + 0, s + 0 }'
+                          if ($i ~ /^timed/) f += $(i - 1) } }
+        END { print p + 0, f + 0 }'
 }
 
 # Builds all tests and their dependencies. The daemon under test comes from the same build.
@@ -528,6 +538,7 @@ build_tests() {
     # libvirt's schema has a package of its own since Debian 13.
     if [ -n "$(apt-cache madison libvirt-common)" ]; then install_packages libvirt-common; else install_packages libvirt0; fi
     install_toolchain
+    install_nextest
     check_format
     say "clippy, and the build of the tests"
     cargo build --workspace --all-targets --locked -q "${WITH_CLIPPY[@]}" || fail "$CLIPPY_FAILED"
@@ -584,48 +595,61 @@ try_new_seeds() {
     return 1
 }
 
+# Prints each ignored test that `./x test` did not run, with the way to run it.
+skipped_tests() {
+    local program name
+    cargo nextest list --workspace --locked "${WITH_CLIPPY[@]}" --cargo-quiet --run-ignored only --message-format oneline |
+        while read -r program name; do
+            case ${program#holdfast-tests::} in
+            upgrade) say "$program $name: ./x upgrade BINARY" ;;
+            disasters) say "$program $name: ./x disasters" ;;
+            alarm_faults) say "$program $name: ./x alarms" ;;
+            console_rules) say "$program $name: ./x console" ;;
+            *) [ -n "${HOLDFAST_BROWSER:-}" ] || say "$program $name: HOLDFAST_BROWSER=PATH_OF_CHROMIUM ./x test" ;;
+            esac
+        done
+}
+
 run_tests() {
-    [ $# = 0 ] || bad "test takes no arguments; cargo test -p PACKAGE runs a part"
-    local log failed=0 passed broken skipped flaky all=() rest=()
-    # The test of the HTML report is ignored where there is no browser, and counts as skipped.
-    if [ -n "$(apt-cache madison $BROWSER)" ]; then
+    [ $# = 0 ] || bad "test takes no arguments; cargo nextest run --workspace NAME runs a part"
+    local log failed=0 passed broken skipped flaky all=()
+    if [ -z "${HOLDFAST_BROWSER:-}" ] && [ -n "$(apt-cache madison $BROWSER)" ]; then
         install_packages $BROWSER
         export HOLDFAST_BROWSER=$BROWSER
-        all=(--run-ignored all) rest=(--include-ignored --skip hosts_are_upgraded --skip disasters --skip keeps_its_rules)
     fi
+    # The tests that need a browser are marked as ignored.
+    [ -z "${HOLDFAST_BROWSER:-}" ] || all=(--run-ignored all)
     build_tests
     check_habits
     clusters_in_memory
     log=$(mktemp)
-    if cargo nextest --version >/dev/null 2>&1; then
-        cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-            --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|disasters|alarm_faults|console_rules)$/)' 2>&1 | tee "$log" || failed=1
-    else
-        cargo test --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --lib --bins --tests \
-            -- --show-output "${rest[@]}" 2>&1 | tee "$log" || failed=1
-    fi
+    cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
+        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|disasters|alarm_faults|console_rules)$/)' 2>&1 | tee "$log" || failed=1
+    skipped_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
     try_new_seeds || failed=1
-    read -r passed broken skipped < <(totals_of "$log")
+    read -r passed broken < <(totals_of "$log")
+    skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
     flaky=$(sed 's/\x1b\[[0-9;]*m//g' "$log" | grep -E '^ *FLAKY ' | sort -u || true)
     rm -f "$log"
     # A failed build or a crashed runner reports no failed test, so count it as one.
     if [ $failed = 1 ] && [ "$broken" = 0 ]; then broken=1; fi
+    say "" "Skipped tests, each with the way to run it:" "$skipped" \
+        "Also not run: the package's tests (./x package --test) and most of the simulator's fixed seeds (./x sim)."
     say "" "Measurements taken while other tests ran (./x stalls measures in isolation and enforces the goals):"
     sort -u "$HOLDFAST_RECORD/figures" 2>/dev/null || true
     if [ -s "$HOLDFAST_RECORD/wrong" ]; then
-        say "" "Wrong results (these fail the run even if a retry passed):"
+        say "" "Wrong results:"
         cat "$HOLDFAST_RECORD/wrong"
         [ "$broken" != 0 ] || broken=1
     fi
-    [ -z "$flaky" ] || say "" "Flaky tests that passed only on a retry; fix them:" "$flaky"
+    [ -z "$flaky" ] || say "" "Flaky tests that passed only after a timeout; fix them:" "$flaky"
     say ""
-    [ "$skipped" = 0 ] || say "$skipped skipped: marked #[ignore] in the code, each with its reason there"
-    say "$passed passed, $broken failed, $skipped skipped, $(printf '%s' "$flaky" | grep -c . || true) flaky"
+    say "$passed passed, $broken failed, $(grep -c . <<<"$skipped" || true) skipped, $(printf '%s' "$flaky" | grep -c . || true) flaky"
     [ "$broken" = 0 ] && [ "$passed" -gt 0 ]
 }
 
-# Measures how long requests stall during failures. Runs one test at a time against the release build.
+# Measures how long requests and VMs stall during failures. Runs one test at a time against the release build.
 stalls() {
     [ $# = 0 ] || bad "stalls takes no arguments"
     build_tests
@@ -633,10 +657,14 @@ stalls() {
     build_binary
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN
-    cargo nextest run --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads 1 --retries 0 -p holdfast-tests \
-        -E 'binary(/^(failover|idle|partition|quorum|silent|slow|unwritable)$/)' || say "Some tests failed; their measurements may be missing."
+    local programs failed=0
+    # Run every test program that measures something. Ignored tests, such as those of `./x console`, stay out.
+    programs=$(grep -l record_measurement tests/tests/*.rs | xargs basename -s .rs | paste -sd '|')
+    cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads 1 --retries 0 \
+        -E "package(holdfast-tests) and binary(/^($programs)\$/)" || failed=1
     say "" "Measurements:"
-    sort -u "$HOLDFAST_RECORD/figures"
+    sort -u "$HOLDFAST_RECORD/figures" || fail "nothing was measured; see the output above"
+    [ $failed = 0 ] && [ ! -s "$HOLDFAST_RECORD/wrong" ] || fail "a test failed, so measurements may be missing; see the output above"
     ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"
 }
 

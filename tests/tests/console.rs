@@ -3,7 +3,7 @@
 //!
 //! The tests need Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and are
 //! ignored by default. To run them:
-//! `HOLDFAST_BROWSER=chromium-headless-shell cargo test -p holdfast-tests --test console -- --ignored`
+//! `HOLDFAST_BROWSER=chromium-headless-shell cargo nextest run -p holdfast-tests --test console --run-ignored all`
 
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::{Cluster, VOLUME};
