@@ -468,14 +468,22 @@ impl Cluster {
 
     /// Runs `volume check` and returns its report, even if the check found errors.
     pub fn check(&self) -> Value {
+        wait_for("a report of `volume check`", LIMIT, || self.try_check())
+    }
+
+    /// Returns `None` if a node or the control plane answered too late.
+    fn try_check(&self) -> Option<Value> {
         let dir = self.dir(self.first_running()).to_string_lossy().into_owned();
         let bin = binary().to_string_lossy();
         let output = command::output_of(&bin, &["volume", "check", VOLUME, "--json", "--dir", &dir]);
         let text = String::from_utf8_lossy(&output.stdout);
-        serde_json::from_str(&text).unwrap_or_else(|e| {
-            let said = command::mark_if_late(String::from_utf8_lossy(&output.stderr).into_owned());
-            panic!("volume check printed no report: {e}\n{text}\n{said}")
-        })
+        let said = command::mark_if_late(String::from_utf8_lossy(&output.stderr).into_owned());
+        let report = serde_json::from_str(&text).ok();
+        assert!(
+            report.is_some() || said.contains(TIMEOUT_MARK),
+            "volume check printed no report: {text}\n{said}"
+        );
+        report
     }
 
     /// Retries `volume check` until no copy is skipped. A node that has just restarted may not respond at

@@ -36,7 +36,7 @@ const LATE: &[&str] = &[
     "try again in a moment",
     "has no owner that can check it now",
     "the disk handover timed out",
-    "the guest agent did not answer",
+    " did not answer: ",
     "QEMU did not answer",
     "did not come up within",
 ];

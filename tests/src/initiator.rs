@@ -3,7 +3,7 @@
 
 use crate::cluster::VOLUME;
 use crate::hosts;
-use crate::libiscsi::Session;
+use crate::libiscsi::{INITIATOR, Session};
 use crate::nbd::Client;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -32,12 +32,27 @@ static NEXT_ISID: AtomicU32 = AtomicU32::new(0x1000);
 impl Initiator {
     /// Connects to the volume. `limit` is the response timeout.
     pub fn connect(protocol: Protocol, address: &str, limit: Duration) -> io::Result<Initiator> {
+        Self::connect_as(INITIATOR, protocol, address, limit)
+    }
+
+    /// Connects with the given iSCSI initiator name. NBD has no such name.
+    pub(crate) fn connect_as(
+        name: &str,
+        protocol: Protocol,
+        address: &str,
+        limit: Duration,
+    ) -> io::Result<Initiator> {
         match protocol {
             Protocol::Nbd => Client::connect(address, VOLUME, limit).map(Initiator::Nbd),
             Protocol::Iscsi => {
                 let target = format!("iqn.2026-11.io.holdfast:{VOLUME}");
                 let isid = NEXT_ISID.fetch_add(1, Ordering::Relaxed);
-                let session = Session::login_as(&format!("{}:3260", hosts::enter(address)), &target, isid);
+                let session = Session::login_with(
+                    name,
+                    &format!("{}:3260", hosts::enter(address)),
+                    &target,
+                    Some(isid),
+                );
                 session.map(|s| Initiator::Iscsi(s, limit)).map_err(io::Error::other)
             }
         }

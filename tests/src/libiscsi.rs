@@ -74,6 +74,8 @@ unsafe extern "C" {
     fn scsi_free_scsi_task(task: *mut c_void);
 }
 
+/// The default initiator name.
+pub(crate) const INITIATOR: &str = "iqn.2026-11.io.holdfast.bench:1";
 const SESSION_NORMAL: c_int = 2;
 const SECTOR: u64 = 512;
 const BOTH: libc::c_short = libc::POLLIN | libc::POLLOUT;
@@ -159,19 +161,23 @@ fn no_answer(limit: Duration) -> String {
 impl Session {
     /// Logs in to logical unit 0 of a target.
     pub fn login(portal: &str, target: &str) -> Result<Session, String> {
-        Self::login_with(portal, target, None)
+        Self::login_with(INITIATOR, portal, target, None)
     }
 
     /// Logs in with the given initiator session ID (ISID). The target treats the session as the successor of
     /// any earlier session with that ISID. Automatic reconnection is disabled.
     pub fn login_as(portal: &str, target: &str, isid: u32) -> Result<Session, String> {
-        Self::login_with(portal, target, Some(isid))
+        Self::login_with(INITIATOR, portal, target, Some(isid))
     }
 
-    fn login_with(portal: &str, target: &str, isid: Option<u32>) -> Result<Session, String> {
+    pub(crate) fn login_with(
+        initiator: &str,
+        portal: &str,
+        target: &str,
+        isid: Option<u32>,
+    ) -> Result<Session, String> {
         let text = |s: &str| CString::new(s).map_err(|e| e.to_string());
-        let (initiator, portal, target) =
-            (text("iqn.2026-11.io.holdfast.bench:1")?, text(portal)?, text(target)?);
+        let (initiator, portal, target) = (text(initiator)?, text(portal)?, text(target)?);
         // SAFETY: the strings outlive the calls, and libiscsi copies them.
         let context = unsafe { iscsi_create_context(initiator.as_ptr()) };
         if context.is_null() {

@@ -335,7 +335,10 @@ impl Worker {
                 Some(client) => Ok(client),
                 None => {
                     let address = &self.plan.addresses[self.turn % self.plan.addresses.len()];
-                    Initiator::connect(self.plan.protocol, address, REQUEST_TIMEOUT)
+                    // Each writer has its own name, like a host. If a name has sessions on two nodes, a node
+                    // that was briefly declared down closes its own (decision 0009).
+                    let name = format!("iqn.2026-11.io.holdfast.writer:{}", self.plan.first);
+                    Initiator::connect_as(&name, self.plan.protocol, address, REQUEST_TIMEOUT)
                 }
             };
             let error = match tried.and_then(|mut client| request(&mut client).map(|answer| (client, answer)))

@@ -201,7 +201,7 @@ fn a_test_is_run_again_only_after_a_timeout() {
             command.arg(std::env::current_exe().expect("a process knows its file")).process_group(0);
             command.args(["--exact", "a_test_is_run_again_only_after_a_timeout", "--nocapture"]);
             command.env("NEXTEST_ATTEMPT", attempt.to_string()).env("NEXTEST_TOTAL_ATTEMPTS", "3");
-            command.env("NEXTEST_RUN_ID", how).env("TMPDIR", folder.path());
+            command.env("NEXTEST_RUN_ID", how).env("TMPDIR", folder.path()).env("RUST_BACKTRACE", "0");
             let output = command.env(FAILURE, how).env_remove("HOLDFAST_RECORD").output().expect("it runs");
             assert!(!output.status.success(), "{how}: attempt {attempt} passed");
             String::from_utf8_lossy(&output.stdout).contains(STARTED)
