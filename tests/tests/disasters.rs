@@ -146,7 +146,6 @@ fn disasters() {
             let place = if *moved { "another host" } else { "the same host" };
             println!("| {disaster} | {:.1} s | {place} | {said} |", without_service.as_secs_f64());
         }
-        println!("\nTwo copies that wrote: 0. Wrong data: 0. Hosts reset: 0.");
     });
 }
 

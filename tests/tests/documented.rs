@@ -60,8 +60,9 @@ fn qemu_takes_the_lines_of_the_manual_and_connects() {
     }
 }
 
+/// Checks only the manual's text. `failover.rs` tests that QEMU waits with `reconnect-delay`.
 #[test]
-fn the_machines_of_the_manual_wait_for_a_daemon_that_is_away() {
+fn the_examples_of_the_manual_have_the_options_that_make_qemu_wait() {
     let nbd = MANUAL.lines().find(|l| l.contains("-blockdev driver=nbd")).expect("it is shown");
     assert!(nbd.contains("reconnect-delay="), "without it QEMU fails requests at once");
     assert!(MANUAL.contains("<reconnect delay='"), "and so does libvirt");

@@ -66,6 +66,27 @@ const BANNED_ANYWHERE: &[(&str, &str)] = &[
     ("static mut", "a type that is Sync"),
 ];
 
+/// Ways to reset or switch off a host: system calls, programs, devices and systemd settings.
+const HOST_RESETS: &[&str] = &[
+    "reboot(",
+    "SYS_reboot",
+    "RebootCommand",
+    "\"reboot\"",
+    "\"poweroff\"",
+    "\"halt\"",
+    "\"kexec\"",
+    "new(\"shutdown\")",
+    "\"ipmitool\"",
+    "sysrq",
+    "/dev/watchdog",
+    "systemctl reboot",
+    "systemctl poweroff",
+    "FailureAction",
+    "SuccessAction",
+    "StartLimitAction",
+    "JobTimeoutAction",
+];
+
 /// Paths that may contain unsafe code. Each unsafe block must explain why it is sound.
 const UNSAFE_ALLOWED: &[&str] =
     &["shell/disk/", "shell/net/src/tcp_info.rs", "tests/src/libiscsi.rs", "bench/src/interrupt.rs"];
@@ -192,6 +213,26 @@ fn has_word(line: &str, word: &str) -> bool {
         let after = word.ends_with(name) && line[i + word.len()..].chars().next().is_some_and(name);
         !before && !after
     })
+}
+
+/// Holdfast fences in the storage, and promises never to reset a host. The analyser in `tools/` is exempt,
+/// because it looks for these words in the logs of other software.
+#[test]
+fn nothing_in_the_product_can_reset_a_host() {
+    let is_product = |source: &&Source| {
+        let folders = ["core/", "shell/", "bin/holdfast/", "packaging/"];
+        folders.iter().any(|folder| source.path.starts_with(folder)) && !is_test(&source.path)
+    };
+    let mut broken = Vec::new();
+    let sources = files(&[".rs", ".service", ".socket", ".rules", "inst", "prerm", "postrm"]);
+    for source in sources.iter().filter(is_product) {
+        for (number, line) in code(source) {
+            for reset in HOST_RESETS.iter().filter(|reset| line.contains(**reset)) {
+                broken.push(format!("{}:{number}: {reset}", source.path));
+            }
+        }
+    }
+    assert_no_violations("no host is ever reset (README.md)", broken);
 }
 
 #[test]
@@ -445,7 +486,8 @@ fn the_limits_in_the_documents_are_those_of_the_code() {
     let sources = files(&[".rs"]);
     let text =
         std::fs::read_to_string(root().join("docs/manual/reference.md")).expect("the reference is there");
-    let limits = text.split("\n## Limits").nth(1).expect("it has limits");
+    let limits = text.split("\n## Limits").nth(1).and_then(|rest| rest.split("\n## ").next());
+    let limits = limits.expect("it has limits");
     let mut broken = Vec::new();
     let mut judged = 0;
     for row in limits.lines().filter(|l| l.starts_with("| ") && l.contains('`')) {
