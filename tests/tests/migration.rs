@@ -3,9 +3,10 @@
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::{ChildGuard, Signal, binary};
 use holdfast_tests::record::{self, fail_run};
-use holdfast_tests::until;
 use holdfast_tests::vms::{GuestHeartbeat, HeartbeatReader};
 use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{until, wait_for};
+use serde_json::Value;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -81,33 +82,61 @@ fn whatever_dies_in_a_migration_one_guest_is_left_and_its_disk_is_right() {
         ("the target", false, false),
         ("the source", true, false),
     ] {
+        let began = Instant::now();
+        let mut migrates = wait_for("a migration that is held before its end", LIMIT, || {
+            home = wait_one_process(&cluster);
+            hold_migration(&cluster, home)
+        });
         let (other, third) = (home % 3 + 1, (home + 1) % 3 + 1);
         let node = if is_source { home } else { other };
-        let began = Instant::now();
-        let mut migrates = migrate(&cluster, third, other);
-        until("its memory is on its way", LIMIT, || {
-            let tasks = cluster.json(third, &["task", "ls"]);
-            let is_sent = tasks.as_array().expect("a list").iter().any(|t| !t["progress"].is_null());
-            is_sent || migrates.0.try_wait().expect("it is our child").is_some()
-        });
         match is_daemon {
-            true => {
-                cluster.kill(node);
-                cluster.start_node(node);
-            }
+            true => cluster.kill(node),
             false => cluster.signal_vms(node, Signal::Kill),
         }
-        // The migration may succeed or fail, depending on timing.
+        cluster.signal_vms(other, Signal::Cont);
+        if is_daemon {
+            cluster.start_node(node);
+        }
+        // The migration may still succeed, if little of the memory was left to send.
         let has_moved = migrates.0.wait().expect("it is our child").success();
-        until("one process is left, and runs", LIMIT, || {
-            let vm = cluster.vm("web");
-            home = vm["node"].as_u64().unwrap_or_default() as usize;
-            vm["state"] == "running" && (1..=3).all(|n| cluster.vm_pids(n).len() == usize::from(n == home))
-        });
+        wait_one_process(&cluster);
         wait_progress(&mut HeartbeatReader::connect(&cluster, third, "web"));
         let moved = if has_moved { "it had moved" } else { "it had not moved" };
         println!("{dies} dies: {moved}, all is well after {:.1?}", began.elapsed());
     }
+}
+
+/// Waits until the VM runs and has no other process. Returns its node.
+fn wait_one_process(cluster: &Cluster) -> usize {
+    wait_for("one process is left, and runs", LIMIT, || {
+        let vm = cluster.vm("web");
+        let home = vm["node"].as_u64()? as usize;
+        let is_alone = (1..=3).all(|n| cluster.vm_pids(n).len() == usize::from(n == home));
+        (vm["state"] == "running" && is_alone).then_some(home)
+    })
+}
+
+/// Starts a migration to the node after `home`, and freezes the target's QEMU while it receives memory. Returns
+/// the running command, or `None` if the migration was refused or got too far.
+fn hold_migration(cluster: &Cluster, home: usize) -> Option<ChildGuard> {
+    let (other, third) = (home % 3 + 1, (home + 1) % 3 + 1);
+    let mut migrates = migrate(cluster, third, other);
+    let mut is_sending = false;
+    until("its memory is on its way", LIMIT, || {
+        let tasks = cluster.json(third, &["task", "ls"]);
+        let sends = |task: &Value| task["state"] == "running" && !task["progress"].is_null();
+        is_sending = tasks.as_array().expect("a list").iter().any(sends);
+        is_sending || migrates.0.try_wait().expect("it is our child").is_some()
+    });
+    cluster.signal_vms(other, Signal::Stop);
+    let vm = cluster.vm("web");
+    if is_sending && vm["node"] == home && vm["migration_target"] == other {
+        return Some(migrates);
+    }
+    println!("the migration was not held: {vm}");
+    cluster.signal_vms(other, Signal::Cont);
+    migrates.0.wait().expect("it is our child");
+    None
 }
 
 /// Starts a migration to node `to` by sending the command to node `by`. Does not wait for completion.
