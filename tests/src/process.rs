@@ -5,8 +5,8 @@ use crate::wait::{LIMIT, until};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::OnceLock;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, SystemTime};
 
 /// Returns the executable under test: `$HOLDFAST_BIN`, or else the release build, which is rebuilt first if
 /// necessary.
@@ -195,4 +195,46 @@ pub fn usage_of(pid: u32) -> Option<Usage> {
     let kib: u64 =
         status.lines().find_map(|l| l.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()?;
     Some(Usage { cpu: TICK * ticks, resident: kib << 10 })
+}
+
+/// A record of how long the main threads of some processes were ready to run but had no CPU. A daemon's main
+/// thread sends and receives the heartbeats. Recording ends on drop.
+pub struct CpuWaits {
+    pids: Vec<u32>,
+    /// Moments, each with the total wait until then.
+    samples: Arc<Mutex<Vec<(SystemTime, Duration)>>>,
+}
+
+impl CpuWaits {
+    /// Starts recording. The processes must keep running.
+    pub fn record(pids: Vec<u32>) -> CpuWaits {
+        const INTERVAL: Duration = Duration::from_millis(100);
+        let samples = Arc::new(Mutex::new(vec![Self::sample(&pids)]));
+        let (shared, sampled) = (Arc::downgrade(&samples), pids.clone());
+        std::thread::spawn(move || {
+            while let Some(samples) = shared.upgrade() {
+                samples.lock().expect("nobody panics with it").push(Self::sample(&sampled));
+                std::thread::sleep(INTERVAL);
+            }
+        });
+        CpuWaits { pids, samples }
+    }
+
+    fn sample(pids: &[u32]) -> (SystemTime, Duration) {
+        // The second field is the time spent on a run queue, in nanoseconds.
+        let wait = |pid: &u32| {
+            std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?.split(' ').nth(1)?.parse().ok()
+        };
+        (SystemTime::now(), pids.iter().filter_map(wait).map(Duration::from_nanos).sum())
+    }
+
+    /// Returns the total wait between the samples around `from` and `to`, or `None` if recording began after
+    /// `to`.
+    pub fn between(&self, from: SystemTime, to: SystemTime) -> Option<Duration> {
+        let samples = self.samples.lock().expect("nobody panics with it");
+        let first = samples.first().filter(|(at, _)| *at <= to)?;
+        let before = samples.iter().rfind(|(at, _)| *at <= from).unwrap_or(first);
+        let after = samples.iter().find(|(at, _)| *at >= to).copied();
+        Some(after.unwrap_or_else(|| Self::sample(&self.pids)).1.saturating_sub(before.1))
+    }
 }

@@ -5,10 +5,12 @@
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated};
 use holdfast_tests::initiator::Protocol;
+use holdfast_tests::process::CpuWaits;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{Report, WritePlan, Writer};
-use holdfast_tests::{record_measurement, until};
-use std::time::{Duration, Instant};
+use holdfast_tests::{record_measurement, until, wait_for};
+use serde_json::Value;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Goal for the longest stall of a write that has to be rerouted. It equals the goal for an owner failure in
 /// `failover.rs`.
@@ -19,6 +21,10 @@ const LOSSLESS_GOAL: Duration = Duration::from_millis(200);
 const SMOOTH_WRITES: u64 = 1_000;
 /// Response time goal for an isolated host, which must reply without contacting other nodes.
 const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
+/// Silence after which a node is declared dead.
+const DEAD_AFTER: Duration = Duration::from_secs(1);
+/// Total time without a CPU, within `DEAD_AFTER`, from which the three daemons count as starved.
+const STARVED_FROM: Duration = Duration::from_millis(300);
 
 fn start() -> Cluster {
     Cluster::with(Options { hosts: true, ..Options::new(3) })
@@ -53,14 +59,33 @@ fn assert_intact(cluster: &Cluster, reports: &[(usize, Report)]) {
     cluster.assert_copies_equal();
 }
 
-/// Records how often the control plane declared a working node dead, by counting new `directed` events. The
-/// parameter is their count before the fault. The result is 0 unless a lack of CPU time delays heartbeats.
-fn record_false_positives(cluster: &Cluster, directed: usize) {
-    record_measurement(
-        "nodes that work and were taken for dead",
-        cluster.events("directed").len() - directed,
-        0,
-    );
+/// Returns the changes of `peer`'s liveness that the failure detector of `node` has logged, oldest first.
+fn liveness_changes(cluster: &Cluster, node: usize, peer: usize) -> Vec<Value> {
+    let events = cluster.json(node, &["events", "--last", "1000", "--recorded-by", &node.to_string()]);
+    let peer = peer.to_string();
+    let is_one = |event: &&Value| event["kind"] == "liveness" && event["subjects"]["node"] == peer;
+    events.as_array().expect("a list").iter().filter(is_one).cloned().collect()
+}
+
+/// Asserts that neither end of a broken path has declared the other dead since `waits` began.
+///
+/// A busy host also delays heartbeats. A verdict is therefore excused if it is taken back, and the daemons had
+/// to wait for a CPU just before it. Other delays, such as paging, are not measured, so a failure permits a
+/// retry. A fault in the product fails every attempt.
+fn assert_neither_was_declared_dead(cluster: &Cluster, [one, other]: [usize; 2], waits: CpuWaits) {
+    let is_dead = |event: &Value| event["subjects"]["liveness"] == "dead";
+    for (node, peer) in [(one, other), (other, one)] {
+        let changes = wait_for(&format!("node {node} takes node {peer} for alive"), LIMIT, || {
+            Some(liveness_changes(cluster, node, peer)).filter(|all| !all.last().is_some_and(is_dead))
+        });
+        for verdict in changes.iter().filter(|event| is_dead(event)) {
+            let at = UNIX_EPOCH + Duration::from_millis(verdict["time_ms"].as_u64().expect("a time"));
+            let Some(waited) = waits.between(at - DEAD_AFTER, at) else { continue };
+            let what = format!("node {node} declared node {peer} dead after {waited:?} without a CPU");
+            println!("{what}");
+            assert_in_time(waited >= STARVED_FROM, what);
+        }
+    }
 }
 
 /// Waits until every copy is in sync while two nodes communicate through a third. The cluster reports
@@ -77,7 +102,7 @@ fn check_relay(cut: Cut) {
     let other = owner % 3 + 1;
     let writers = writers(&cluster, &[1, 2, 3]);
     wait_more(&writers, 200);
-    let directed = cluster.events("directed").len();
+    let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
     let moment = Instant::now();
     cluster.hosts().cut(other, &[owner], cut);
     for (at, from) in [(owner, other), (other, owner)] {
@@ -90,12 +115,12 @@ fn check_relay(cut: Cut) {
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "node {third} carries nothing");
     let (low, high) = (owner.min(other), owner.max(other));
     let line = format!("nodes {low} and {high} cannot reach each other directly");
-    let says = |p: &serde_json::Value| p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
+    let says = |p: &Value| p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
     until("the third node's status tells of the two", LIMIT, || {
         cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
     });
     wait_in_sync(&cluster);
-    record_false_positives(&cluster, directed);
+    assert_neither_was_declared_dead(&cluster, [owner, other], waits);
 
     cluster.hosts().heal(other);
     for at in [owner, other] {
@@ -163,7 +188,7 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
         let third = 6 - owner - other;
         let writers = writers(&cluster, &[other]);
         wait_more(&writers, 200);
-        let directed = cluster.events("directed").len();
+        let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
         let moment = Instant::now();
         cluster.hosts().cut(owner, &[other], Cut::Loss);
         cluster.hosts().cut(other, &[owner], Cut::Loss);
@@ -184,7 +209,7 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
             count_lossy_paths(&cluster, third, "is relayed through another node") == 2
         });
         assert_in_time(cluster.events("path-lossy").len() == 2, "each direction was found lossy once");
-        record_false_positives(&cluster, directed);
+        assert_neither_was_declared_dead(&cluster, [owner, other], waits);
 
         // Make all paths to `other` lossy, as if its own cable were bad. Relaying no longer avoids the loss,
         // so the nodes must return to the direct path.
@@ -228,9 +253,6 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
         let cluster = start();
         let owner = cluster.owner(0);
         let others: Vec<usize> = (1..=3).filter(|n| *n != owner).collect();
-        // Use iSCSI only on the host that will be isolated. All iSCSI writers share one initiator name. If
-        // that name also had a session on another node, the isolated host's session would be closed (decision
-        // 0009).
         let writers = writers(&cluster, &[owner]);
         wait_more(&writers, 200);
         let moment = Instant::now();
