@@ -2,8 +2,8 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::command::output_of;
-use holdfast_tests::until;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
+use holdfast_tests::{until, wait_for};
 use serde_json::{Value, json};
 
 const CURL_TIMED_OUT: i32 = 28;
@@ -96,8 +96,10 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     // A long operation returns a task, which later holds the result.
     let (status, task) = admin.request(1, "POST", "/v1/volumes/db/check", &[]);
     assert_eq!((status, &task["actor"]), (202, &json!("deploy")), "{task}");
-    let path = format!("/v1/tasks/{}?wait_ms=30000", task["id"]);
-    let (_, ended) = admin.request(2, "GET", &path, &[]);
+    let path = format!("/v1/tasks/{}?wait_ms=10000", task["id"]);
+    let ended = wait_for("the task ends", LIMIT, || {
+        Some(admin.request(2, "GET", &path, &[]).1).filter(|task| task["state"] != "running")
+    });
     assert_eq!((&ended["state"], &ended["result"]["findings"]), (&json!("done"), &json!([])), "{ended}");
 
     let (_, list) = viewer.request(3, "GET", "/v1/volumes?sort=-size&limit=1&pool=default", &[]);
