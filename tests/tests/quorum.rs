@@ -85,6 +85,28 @@ fn two_of_three_freeze_and_commands_wait_on_the_third_until_one_thaws() {
 }
 
 #[test]
+fn with_five_copies_a_write_waits_for_the_third() {
+    let mut cluster = Cluster::with(Options { copies: Some(5), ..Options::new(5) });
+    let owner = cluster.owner(0);
+    let gone: Vec<usize> = (1..=5).filter(|n| *n != owner).take(3).collect();
+    let mut session = Session::login_as(
+        &format!("{}:3260", cluster.address(owner)),
+        &format!("iqn.2026-11.io.holdfast:{VOLUME}"),
+        1,
+    )
+    .expect("the login succeeds");
+    session.write(0, &content(0, 1), LIMIT).expect("a write before");
+    assert_in_time(cluster.copies().1, "all five copies are in sync");
+    gone.iter().for_each(|n| cluster.kill(*n));
+    session.begin_write(0, &content(0, 2)).expect("the socket takes the write");
+    let early = session.wait_response(SHORT_WAIT);
+    assert!(early.is_err_and(|e| e.contains("no answer")), "a write was answered with two of five copies");
+    cluster.spawn(gone[0]);
+    session.wait_response(LIMIT).expect("three of five copies are enough");
+    assert_version(0, &session.read(0, BLOCK, LIMIT).expect("a read after"), 2);
+}
+
+#[test]
 fn an_owner_that_was_frozen_through_a_takeover_answers_nothing_stale_when_it_thaws() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);

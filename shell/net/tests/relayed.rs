@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 struct Node {
     identity: Identity,
@@ -77,6 +79,55 @@ async fn a_relay_forwards_frames_in_both_directions() {
         }
     };
     tokio::time::timeout(Duration::from_secs(5), ended).await.expect("what ended is not carried any more");
+}
+
+/// Taps the relay's connection to the target. The relay copies these bytes unchanged, so they are what it sees.
+#[tokio::test]
+async fn a_relay_sees_only_encrypted_bytes() {
+    const SECRET: &[u8] = b"a block of a guest's disk";
+    let nodes = cluster(3).await;
+    let [one, two, three] = &nodes[..] else { unreachable!() };
+    let tap = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut addresses: BTreeMap<NodeId, SocketAddr> =
+        nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();
+    let target = addresses.insert(NodeId(2), tap.local_addr().unwrap()).unwrap();
+    set_roster(three, &nodes, &addresses);
+    let mut seen: Vec<u8> = Vec::new();
+    let forward = async {
+        let (mut from_relay, mut to_relay) = tap.accept().await.unwrap().0.into_split();
+        let (mut from_target, mut to_target) = TcpStream::connect(target).await.unwrap().into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut from_target, &mut to_relay).await });
+        let mut piece = [0; 4096];
+        while let Ok(count @ 1..) = from_relay.read(&mut piece).await {
+            seen.extend(&piece[..count]);
+            to_target.write_all(&piece[..count]).await.unwrap();
+        }
+        std::future::pending().await
+    };
+    let payload = bytes::Bytes::from(SECRET.repeat(1000));
+    let send = async {
+        let dialled = dial_relayed(&one.identity, NodeId(2), target, Purpose::Control).await.unwrap();
+        let (_read, write) = dialled.stream.into_split();
+        let mut writer = FrameWriter::new(write);
+        writer.queue(bytes::Bytes::from_static(b"head"), vec![payload.clone()]).unwrap();
+        writer.flush().await.unwrap();
+        std::future::pending().await
+    };
+    let receive = async {
+        let accepted = two.listener.accept().await;
+        // The target has authenticated node 1, so the encryption does not end at the relay.
+        assert_eq!(accepted.node, NodeId(1));
+        let (read, _write) = accepted.stream.into_split();
+        FrameReader::new(read).read().await.unwrap().unwrap().payload
+    };
+    let received = tokio::select! {
+        received = receive => received,
+        never = send => never,
+        never = forward => never,
+    };
+    assert_eq!(received, payload);
+    assert!(seen.len() > payload.len(), "the frame took another way");
+    assert!(!seen.windows(SECRET.len()).any(|bytes| bytes == SECRET), "the relay can read the frame");
 }
 
 #[tokio::test]
