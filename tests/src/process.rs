@@ -228,13 +228,15 @@ impl CpuWaits {
         (SystemTime::now(), pids.iter().filter_map(wait).map(Duration::from_nanos).sum())
     }
 
-    /// Returns the total wait between the samples around `from` and `to`, or `None` if recording began after
-    /// `to`.
-    pub fn between(&self, from: SystemTime, to: SystemTime) -> Option<Duration> {
+    pub fn began(&self) -> SystemTime {
+        self.samples.lock().expect("nobody panics with it")[0].0
+    }
+
+    /// Returns the total wait between the samples around `from` and `to`.
+    pub fn between(&self, from: SystemTime, to: SystemTime) -> Duration {
         let samples = self.samples.lock().expect("nobody panics with it");
-        let first = samples.first().filter(|(at, _)| *at <= to)?;
-        let before = samples.iter().rfind(|(at, _)| *at <= from).unwrap_or(first);
+        let before = samples.iter().rfind(|(at, _)| *at <= from).unwrap_or(&samples[0]);
         let after = samples.iter().find(|(at, _)| *at >= to).copied();
-        Some(after.unwrap_or_else(|| Self::sample(&self.pids)).1.saturating_sub(before.1))
+        after.unwrap_or_else(|| Self::sample(&self.pids)).1.saturating_sub(before.1)
     }
 }

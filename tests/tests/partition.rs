@@ -23,8 +23,6 @@ const SMOOTH_WRITES: u64 = 1_000;
 const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
 /// Silence after which a node is declared dead.
 const DEAD_AFTER: Duration = Duration::from_secs(1);
-/// Total time without a CPU, within `DEAD_AFTER`, from which the three daemons count as starved.
-const STARVED_FROM: Duration = Duration::from_millis(300);
 
 fn start() -> Cluster {
     Cluster::with(Options { hosts: true, ..Options::new(3) })
@@ -69,21 +67,23 @@ fn liveness_changes(cluster: &Cluster, node: usize, peer: usize) -> Vec<Value> {
 
 /// Asserts that neither end of a broken path has declared the other dead since `waits` began.
 ///
-/// A busy host also delays heartbeats. A verdict is therefore excused if it is taken back, and the daemons had
-/// to wait for a CPU just before it. Other delays, such as paging, are not measured, so a failure permits a
-/// retry. A fault in the product fails every attempt.
+/// A busy host also delays heartbeats. The time that the daemons waited for a CPU is therefore subtracted from
+/// each silence. Other delays, such as paging, are not measured, so a failure permits a retry.
 fn assert_neither_was_declared_dead(cluster: &Cluster, [one, other]: [usize; 2], waits: CpuWaits) {
     let is_dead = |event: &Value| event["subjects"]["liveness"] == "dead";
     for (node, peer) in [(one, other), (other, one)] {
         let changes = wait_for(&format!("node {node} takes node {peer} for alive"), LIMIT, || {
             Some(liveness_changes(cluster, node, peer)).filter(|all| !all.last().is_some_and(is_dead))
         });
-        for verdict in changes.iter().filter(|event| is_dead(event)) {
-            let at = UNIX_EPOCH + Duration::from_millis(verdict["time_ms"].as_u64().expect("a time"));
-            let Some(waited) = waits.between(at - DEAD_AFTER, at) else { continue };
-            let what = format!("node {node} declared node {peer} dead after {waited:?} without a CPU");
+        let at =
+            |event: &Value| UNIX_EPOCH + Duration::from_millis(event["time_ms"].as_u64().expect("a time"));
+        for pair in changes.windows(2).filter(|pair| is_dead(&pair[0]) && at(&pair[0]) >= waits.began()) {
+            let (from, to) = (at(&pair[0]) - DEAD_AFTER, at(&pair[1]));
+            let (silent, waited) = (to.duration_since(from).unwrap_or_default(), waits.between(from, to));
+            let what =
+                format!("node {node} did not hear node {peer} for {silent:?}; CPU waits were {waited:?}");
             println!("{what}");
-            assert_in_time(waited >= STARVED_FROM, what);
+            assert_in_time(silent.saturating_sub(waited) < DEAD_AFTER, what);
         }
     }
 }
