@@ -9,7 +9,7 @@ use crate::{
     params::{KeyResponse, SessionKind, pairs, push_pair},
     pdu::{FINAL, Header, NO_TAG, Pdu, response},
 };
-use alloc::{format, vec, vec::Vec};
+use alloc::{format, string::String, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{Exports, SessionOutput};
 
@@ -39,7 +39,11 @@ impl FullFeature {
             return self.send_text(pdu, true, out);
         }
         if !goes_on {
-            let Some(pairs) = pairs(&core::mem::take(&mut self.text_in)) else {
+            // Refuse a repeated `SendTargets`. Each one lists all volumes, so the response could take gigabytes.
+            let asks_once = |pairs: &Vec<(String, String)>| {
+                pairs.iter().filter(|(key, _)| key == "SendTargets").count() <= 1
+            };
+            let Some(pairs) = pairs(&core::mem::take(&mut self.text_in)).filter(asks_once) else {
                 return self.reject(&pdu.header, RejectReason::InvalidField, out);
             };
             let mut answer = Vec::new();
