@@ -112,7 +112,7 @@ impl Operation {
                 "description": "The expected revision, in quotes. The request fails with 412 if the object has changed",
             }));
         }
-        if self.verb == Verb::Post {
+        if self.verb == Verb::Post && self.role.is_some() {
             all.push(json!({
                 "name": "Idempotency-Key", "in": "header", "required": false, "schema": {"type": "string"},
                 "description": "For one day, a retry with the same key returns the response to the first attempt",

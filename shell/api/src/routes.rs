@@ -60,7 +60,7 @@ impl Routes {
             let handle = handle.clone();
             async move {
                 let asked = ParsedRequest::read(endpoint, node, request).await?;
-                let Some(key) = asked.idempotency_key(endpoint.verb)? else {
+                let Some(key) = asked.idempotency_key(endpoint)? else {
                     return reply(endpoint, handle(asked.ask).await, asked.caller.dry_run);
                 };
                 execute_once(endpoint, asked, key, handle).await
@@ -193,8 +193,10 @@ impl<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned> ParsedRequest<P, Q
         Ok(Self { ask, caller, headers, hash })
     }
 
-    fn idempotency_key(&self, verb: Verb) -> Result<Option<[u8; 32]>, ApiError> {
-        match verb == Verb::Post && !self.caller.dry_run {
+    /// Ignores the key if the endpoint needs no token. Otherwise anyone could fill the cluster's table of
+    /// responses, and so evict those that other clients rely on.
+    fn idempotency_key<A>(&self, endpoint: &Endpoint<P, Q, B, A>) -> Result<Option<[u8; 32]>, ApiError> {
+        match endpoint.verb == Verb::Post && endpoint.role.is_some() && !self.caller.dry_run {
             true => idempotency::key(&self.headers, &self.caller.who),
             false => Ok(None),
         }
