@@ -48,6 +48,8 @@ Development:
   test             check formatting, clippy and project conventions, then run the tests; lists those that it skips
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all seeds
+  fuzz [TARGET]    fuzz the parsers that face a network, and store the corpus: iscsi, nbd, frames, http (default: all)
+    --minutes N      time for each target (default: 20)
   stalls           measure how long I/O and VMs stall after failures, and check that against the goals
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   alarms           test which notifications real faults cause, and when (several minutes)
@@ -766,10 +768,33 @@ sim() {
     exec cargo test --release --locked -p holdfast-sim -p holdfast-cluster -- "$@"
 }
 
+fuzz() {
+    local minutes=20 targets=() target
+    while [ $# -gt 0 ]; do
+        case $1 in
+        --minutes) [[ ${2:-} =~ ^[1-9][0-9]{0,4}$ ]] || bad "--minutes takes a number, such as 20"; minutes=$2; shift ;;
+        iscsi | nbd | frames | http) targets+=("$1") ;;
+        *) bad "fuzz does not take '$1'; ./x help shows what it takes" ;;
+        esac
+        shift
+    done
+    [ ${#targets[@]} -gt 0 ] || targets=(iscsi nbd frames http)
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $BUILD_PACKAGES $VM_PACKAGES g++
+    install_toolchain
+    for target in "${targets[@]}"; do
+        RUSTC_WORKSPACE_WRAPPER=$root/tests/fuzz/instrument.sh cargo build --workspace --locked -q \
+            --features holdfast-fuzz/libfuzzer --example "fuzz-$target" || build_failed
+        say "Fuzzing $target for $minutes min"
+        tests/fuzz/run.sh "$(target_dir)" "$target" $((minutes * 60)) || fail "fuzzing $target failed; see the output above"
+    done
+}
+
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
 up | down | clean | status | lint | bench | sim | stalls | disasters | alarms | console | upgrade) "$verb" "$@" ;;
+fuzz) fuzz "$@" ;;
 diagnose-score) diagnose_score "$@" ;;
 package) make_package "$@" ;;
 kill) kill_node "$@" ;;

@@ -37,7 +37,7 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-recorder",
     ],
     &["holdfast-node"],
-    &["holdfast", "holdfast-sim", "holdfast-powercut"],
+    &["holdfast", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
     &["holdfast-tests"],
     &["holdfast-bench"],
 ];

@@ -1,0 +1,148 @@
+//! A real single-node cluster in this process, with a volume and a stopped VM.
+//!
+//! Requests must not affect the host, so most changes are made as dry runs. An endpoint without dry runs then
+//! refuses the request, and only the fake cluster sees its body.
+
+use axum::http::{Method, Request, header};
+use bytes::Bytes;
+use holdfast_api::vms::{CreateDisk, CreateVm};
+use holdfast_api::volumes::CreateVolume;
+use holdfast_api::{ApiError, Client};
+use holdfast_node::RunOptions;
+use holdfast_node::config::{DataDir, Ports};
+use holdfast_node::setup::{self, DiskSpec, SetupOptions};
+use http_body_util::Full;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use tokio::net::UnixStream;
+
+/// Names of the node's objects. The fake cluster has objects with the same names.
+pub(super) const NODE: &str = "alpha";
+pub(super) const VOLUME: &str = "data";
+pub(super) const VM: &str = "web";
+
+/// Endpoints that are really executed. They have no dry run, but change only the cluster's own state.
+const HARMLESS: [&str; 5] = ["/v1/join", "/v1/login-links", "/v1/api-tokens", "/v1/chap", "/v1/mutes"];
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) struct Node {
+    socket: PathBuf,
+    connection: Option<SendRequest<Full<Bytes>>>,
+}
+
+/// Repeats a request until the starting node accepts it.
+async fn retry<T>(request: impl AsyncFn() -> Result<T, ApiError>) -> T {
+    let deadline = Instant::now() + START_TIMEOUT;
+    loop {
+        match request().await {
+            Ok(response) => return response,
+            Err(error) => assert!(Instant::now() < deadline, "the node does not become ready: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+impl Node {
+    pub(super) async fn start(dir: PathBuf) -> Self {
+        // The process ID keeps the address apart from those of other clusters on this host.
+        let [_, high, middle, low] = std::process::id().to_be_bytes();
+        let options = SetupOptions {
+            dir: dir.clone(),
+            address: [127, 220 + high % 32, middle, low].into(),
+            name: NODE.into(),
+            ports: Ports::default(),
+            disks: vec![DiskSpec { path: dir.with_extension("img"), size: Some(1 << 30) }],
+            wipe: false,
+        };
+        setup::init(&options, "fuzz", &mut |_, _| {}).expect("a cluster can be created");
+        let socket = DataDir::new(&dir).api_socket();
+        let options =
+            RunOptions { dir, replace_after: Duration::from_secs(600), scrub_every: Duration::ZERO };
+        std::thread::spawn(move || holdfast_node::run(&options).expect("the node runs"));
+
+        let client = Client::unix(&socket);
+        let volume = CreateVolume { name: VOLUME.into(), size: 1 << 20, ..CreateVolume::default() };
+        retry(async || match client.create_volume(&volume).await {
+            Ok(_) => Ok(()),
+            // An earlier attempt may have succeeded after its timeout.
+            Err(error) => client.volume(VOLUME).await.map(drop).or(Err(error)),
+        })
+        .await;
+        let disks = vec![CreateDisk { size: Some(1 << 20), ..CreateDisk::default() }];
+        let vm = CreateVm {
+            name: VM.into(),
+            memory: Some(128 << 20),
+            disks,
+            stopped: true,
+            ..CreateVm::default()
+        };
+        retry(async || match client.create_vm(&CreateVm { overcommit: true, ..vm.clone() }).await {
+            Ok(_) => Ok(()),
+            Err(error) => client.vm(VM).await.map(drop).or(Err(error)),
+        })
+        .await;
+        Self { socket, connection: None }
+    }
+
+    /// Sends a request and checks the response. Returns true if the request succeeded.
+    pub(super) async fn serve(&mut self, request: Request<Bytes>) -> bool {
+        let Some(request) = make_harmless(request) else { return false };
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect().await,
+        };
+        let method = request.method().clone();
+        let ready = connection.ready().await;
+        let response = match ready {
+            Ok(()) => connection.try_send_request(request.clone().map(Full::new)).await.ok(),
+            Err(_) => None,
+        };
+        let response = match response {
+            Some(response) => response,
+            // The server closes idle connections, and those with an unread body. A new one must work.
+            None => {
+                connection = self.connect().await;
+                connection.send_request(request.map(Full::new)).await.expect("the node responds")
+            }
+        };
+        let succeeded = response.status().is_success();
+        if super::check(&method, response).await {
+            self.connection = Some(connection);
+        }
+        succeeded
+    }
+
+    async fn connect(&self) -> SendRequest<Full<Bytes>> {
+        let stream = UnixStream::connect(&self.socket).await.expect("the node listens");
+        let (connection, driver) = handshake(TokioIo::new(stream)).await.expect("a connection");
+        tokio::spawn(driver);
+        connection
+    }
+}
+
+/// Turns a change into a dry run. Returns `None` if the request must not be sent at all.
+fn make_harmless(mut request: Request<Bytes>) -> Option<Request<Bytes>> {
+    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    // Even a dry run makes the node open the source of a disk, which may be any file. Like the server, this
+    // ignores bytes after the JSON value.
+    let first = serde_json::Deserializer::from_slice(request.body()).into_iter::<CreateVm>().next();
+    let names_a_file = matches!(first, Some(Ok(vm)) if vm.disks.iter().any(|disk| disk.source.is_some()));
+    // Statistics read the whole flight recorder, which takes as long as a hundred other requests.
+    if names_a_file || path.starts_with("/v1/stats") || !path.starts_with("/v1/") {
+        return None;
+    }
+    let uri = match *request.method() {
+        Method::GET => format!("{path}?{query}"),
+        Method::POST | Method::PUT if HARMLESS.contains(&path) => format!("{path}?{query}"),
+        // The server obeys the first `dry_run` in a query.
+        Method::POST | Method::PUT | Method::PATCH | Method::DELETE => format!("{path}?dry_run=true&{query}"),
+        _ => return None,
+    };
+    *request.uri_mut() = uri.parse().ok()?;
+    for framing in [header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::EXPECT] {
+        request.headers_mut().remove(framing);
+    }
+    Some(request)
+}

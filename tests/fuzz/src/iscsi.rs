@@ -1,0 +1,296 @@
+//! The iSCSI target: login with CHAP, text requests, SCSI commands with their data, and task management.
+//!
+//! These rules are checked besides those in `gateway.rs`:
+//!
+//! - No login succeeds without the CHAP secret.
+//! - Every response is a whole PDU with correct digests and the next StatSN.
+//! - The session stays within its memory limit, and holds nothing after a reset.
+
+use crate::gateway::{
+    self, CHAP_SECRET, CHAP_USER, Client, FIRST_OF_PROTOCOL, Gateway, Input, OTHER_SECRET, RAW, WITH_CHAP,
+    deliver,
+};
+use crate::script::{Script, repeat, take};
+use holdfast_checksum::crc32c;
+use holdfast_iscsi::session::MAX_HELD_BYTES;
+use holdfast_iscsi::{Session, SessionConfig};
+use holdfast_types::{Exports, SessionId, SessionOutput, Time};
+use md5::{Digest, Md5};
+use std::collections::VecDeque;
+
+/// Sends a PDU: its header, then its data. The header's CmdSN is relative to the next one. A data segment
+/// length other than zero repeats the data up to that length.
+const PDU: u8 = FIRST_OF_PROTOCOL;
+/// Sends a PDU like `PDU`, but with a wrong last byte, which may belong to a digest.
+const DAMAGED_PDU: u8 = FIRST_OF_PROTOCOL + 1;
+/// Sends the data that the oldest unanswered R2T requests. The argument is the pattern of that data.
+const ANSWER_R2T: u8 = FIRST_OF_PROTOCOL + 2;
+const NEEDS_CHAP: u8 = 0x80;
+
+const ENTROPY: [u8; 32] = [9; 32];
+/// Limit on the data that is sent in one PDU. It is slightly more than the target accepts.
+const DATA_BYTES_MAX: usize = 257 << 10;
+const NO_TAG: u32 = u32::MAX;
+const IMMEDIATE: u8 = 0x40;
+const FINAL: u8 = 0x80;
+
+type Header = [u8; 48];
+
+/// Runs an input, and returns the number of block requests that it caused.
+pub fn run(input: &[u8]) -> usize {
+    gateway::run::<Iscsi>(input)
+}
+
+fn word(header: &Header, at: usize) -> u32 {
+    u32::from_be_bytes(take(&header[at..]).0)
+}
+
+fn set_word(header: &mut Header, at: usize, value: u32) {
+    header[at..at + 4].copy_from_slice(&value.to_be_bytes());
+}
+
+fn header(opcode: u8, flags: u8, task_tag: u32, transfer_tag: u32) -> Header {
+    let mut header = take(&[opcode, flags]).0;
+    set_word(&mut header, 16, task_tag);
+    set_word(&mut header, 20, transfer_tag);
+    header
+}
+
+#[derive(Clone, Copy, Default)]
+struct Digests {
+    header: bool,
+    data: bool,
+}
+
+struct Iscsi {
+    session: Session,
+    may_log_in: bool,
+    /// The digests that the target has agreed to. They take effect after the login.
+    agreed: Digests,
+    digests: Digests,
+    command_sn: u32,
+    stat_sn: u32,
+    r2ts: VecDeque<Header>,
+    /// True once the session may be in the middle of a PDU.
+    out_of_step: bool,
+}
+
+impl Iscsi {
+    fn frame(&self, mut header: Header, data: &[u8]) -> Vec<u8> {
+        header[5..8].copy_from_slice(&(data.len() as u32).to_be_bytes()[1..]);
+        let mut bytes = header.to_vec();
+        bytes.resize(header.len() + usize::from(header[4]) * 4, 0);
+        if self.digests.header {
+            bytes.extend(crc32c(&bytes).to_le_bytes());
+        }
+        let start = bytes.len();
+        bytes.extend(data);
+        bytes.resize(bytes.len().next_multiple_of(4), 0);
+        if self.digests.data && !data.is_empty() {
+            bytes.extend(crc32c(&bytes[start..]).to_le_bytes());
+        }
+        bytes
+    }
+
+    fn check_response(&mut self, header: &Header, data: &[u8]) {
+        let has_status = match header[0] {
+            // A NOP-In without a task tag is the target's own ping.
+            0x20 => word(header, 16) != NO_TAG,
+            0x21..=0x24 | 0x26 | 0x3f => true,
+            0x25 => header[1] & 1 != 0,
+            0x31 => {
+                self.r2ts.push_back(*header);
+                false
+            }
+            opcode => panic!("{opcode:#x} is not the opcode of a response"),
+        };
+        if has_status {
+            self.stat_sn += 1;
+            assert_eq!(word(header, 24), self.stat_sn, "the StatSN of {header:x?}");
+        }
+        if header[0] == 0x23 {
+            self.command_sn = word(header, 28);
+            let says = |pair: &[u8]| data.split(|byte| *byte == 0).any(|said| said == pair);
+            self.agreed.header |= says(b"HeaderDigest=CRC32C");
+            self.agreed.data |= says(b"DataDigest=CRC32C");
+            if header[1] & 0x83 == 0x83 {
+                assert!(self.may_log_in, "a login succeeded without the secret");
+                self.digests = self.agreed;
+            }
+        }
+    }
+}
+
+impl Client for Iscsi {
+    fn connect(settings: u8) -> Self {
+        let needs_chap = settings & NEEDS_CHAP != 0;
+        let config = SessionConfig { portal: "192.0.2.1:3260".into(), needs_chap, entropy: ENTROPY };
+        Iscsi {
+            session: Session::new(Time(0), SessionId(1), config),
+            may_log_in: if settings & WITH_CHAP == 0 { !needs_chap } else { settings & OTHER_SECRET == 0 },
+            agreed: Digests::default(),
+            digests: Digests::default(),
+            command_sn: 0,
+            stat_sn: 0,
+            r2ts: VecDeque::new(),
+            out_of_step: false,
+        }
+    }
+    fn deliver(&mut self, now: Time, input: Input, exports: &Exports, out: &mut Vec<SessionOutput>) {
+        deliver!(self.session, now, input, exports, out);
+        // The session checks its limit between reads, so one PDU may exceed it.
+        let held = self.session.held_bytes();
+        assert!(held <= MAX_HELD_BYTES + DATA_BYTES_MAX, "the session holds {held} bytes");
+    }
+    fn wants_input(&self) -> bool {
+        self.session.wants_input()
+    }
+    fn next_timer(&self) -> Option<Time> {
+        self.session.next_timer()
+    }
+
+    fn encode(&mut self, action: u8, argument: &[u8], round: u8) -> Vec<u8> {
+        // A login that waits for a lookup has no timer. PDUs that follow it lack the digests that it agrees on.
+        self.out_of_step |= action == RAW || (self.stat_sn == 0 && self.session.next_timer().is_none());
+        if action == RAW {
+            return argument.to_vec();
+        }
+        if action == ANSWER_R2T {
+            let Some(r2t) = self.r2ts.pop_front() else { return Vec::new() };
+            let mut header = header(0x05, FINAL, word(&r2t, 16), word(&r2t, 20));
+            set_word(&mut header, 40, word(&r2t, 40));
+            return self.frame(header, &repeat(argument, DATA_BYTES_MAX.min(word(&r2t, 44) as usize)));
+        }
+        let (mut header, data) = take::<48>(argument);
+        let (task_tag, ahead) = (word(&header, 16), word(&header, 24));
+        set_word(&mut header, 16, task_tag.wrapping_add(round.into()));
+        set_word(&mut header, 24, self.command_sn.wrapping_add(ahead));
+        if ahead == 0 && matches!(header[0] & 0x7f, 0x00..=0x02 | 0x04 | 0x06) {
+            self.command_sn = self.command_sn.wrapping_add(1);
+        }
+        let mut bytes = match word(&header, 4) as usize & 0xff_ffff {
+            0 => self.frame(header, data),
+            len => self.frame(header, &repeat(data, len.min(DATA_BYTES_MAX))),
+        };
+        if action == DAMAGED_PDU {
+            *bytes.last_mut().expect("a PDU has a header") ^= 1;
+        }
+        bytes
+    }
+
+    fn check_replies(&mut self, mut bytes: &[u8], _logged_in: bool) {
+        while !bytes.is_empty() {
+            let header: Header = *bytes.first_chunk().expect("the header is complete");
+            let start = header.len() + if self.digests.header { 4 } else { 0 };
+            let data = &bytes[start..][..word(&header, 4) as usize];
+            bytes =
+                bytes.strip_prefix(&self.frame(header, data)[..]).expect("padding and digests are correct");
+            self.check_response(&header, data);
+        }
+    }
+
+    fn check_idle(gateway: &mut Gateway<Self>) {
+        if gateway.client.out_of_step {
+            return;
+        }
+        // A target reset ends all commands. An empty text request ends any earlier one.
+        for (opcode, flags) in [(0x02, FINAL | 6), (0x04, FINAL)] {
+            let before = gateway.client.stat_sn;
+            gateway.send(gateway.client.frame(header(IMMEDIATE | opcode, flags, 1, NO_TAG), &[]));
+            assert_eq!(gateway.client.stat_sn, before + 1, "the request {opcode} got no response");
+        }
+        assert_eq!(gateway.client.session.held_bytes(), 0, "memory is still reserved after a reset");
+    }
+}
+
+const NAMES: &str = "InitiatorName=iqn.2026-11.test:a\0TargetName=iqn.2026-11.io.holdfast:demo\0";
+const TO_OPERATIONAL: u8 = FINAL | 1;
+const TO_FULL_FEATURE: u8 = FINAL | 4 | 3;
+const READS: u8 = FINAL | 0x40;
+const WRITES: u8 = FINAL | 0x20;
+
+/// Builders for the steps of seeds.
+impl Script {
+    fn pdu(self, header: Header, data: &[u8]) -> Self {
+        self.step(PDU, &[&header, data].concat())
+    }
+    fn login(self, flags: u8, text: &str) -> Self {
+        self.pdu(header(IMMEDIATE | 0x03, flags, 0, 0), text.as_bytes())
+    }
+    fn scsi(self, task_tag: u32, flags: u8, expected: u32, cdb: &[u8]) -> Self {
+        let mut header = header(0x01, flags, task_tag, expected);
+        header[32..32 + cdb.len()].copy_from_slice(cdb);
+        self.pdu(header, &[])
+    }
+}
+
+/// Returns valid conversations.
+pub fn seeds() -> Vec<Vec<u8>> {
+    use gateway::{COMPLETE_ALL, FINISH_LOOKUP, MANY_VOLUMES, SLOW_LOOKUP};
+    let start = |settings, chunk_bytes| Script::default().step(settings, &[chunk_bytes]);
+    // The first command only clears the unit attention.
+    let ready =
+        |keys: &str| start(0, 0).login(TO_FULL_FEATURE, &[NAMES, keys].concat()).scsi(0, FINAL, 0, &[]);
+    let (read, write) = ([0x28, 0, 0, 0, 0, 8, 0, 0, 4], [0x2a, 0, 0, 0, 0, 8, 0, 0, 4]);
+    let mut seeds = Vec::new();
+
+    let challenge = Md5::digest(ENTROPY);
+    let proof = Md5::digest([&ENTROPY[..1], CHAP_SECRET.as_bytes(), &challenge].concat());
+    let proof: String = proof.iter().map(|byte| format!("{byte:02x}")).collect();
+    for (secret, proof) in [(0, format!("0x{proof}")), (OTHER_SECRET, "0bAAECAwQFBgcICQoLDA0ODw==".into())] {
+        let script = start(WITH_CHAP | NEEDS_CHAP | secret, 7)
+            .login(0, &[NAMES, "AuthMethod=CHAP,None\0"].concat())
+            .login(0, "CHAP_A=7,5\0")
+            .login(TO_OPERATIONAL, &format!("CHAP_N={CHAP_USER}\0CHAP_R={proof}\0"))
+            .login(TO_FULL_FEATURE, "");
+        seeds.push(script.scsi(0, FINAL, 0, &[]).scsi(1, READS, 2048, &read));
+    }
+    let discovery = start(MANY_VOLUMES | SLOW_LOOKUP, 0)
+        .login(0x40, "InitiatorName=iqn.2026-")
+        .login(TO_OPERATIONAL, "11.test:a\0SessionType=Discovery\0AuthMethod=None\0")
+        .step(FINISH_LOOKUP, &[1])
+        .login(TO_FULL_FEATURE, "MaxRecvDataSegmentLength=4096\0")
+        .pdu(header(0x04, FINAL, 1, NO_TAG), b"SendTargets=All\0");
+    seeds.push(discovery.pdu(header(0x04, FINAL, 1, 2), &[]).pdu(header(0x06, FINAL, 2, 0), &[]));
+
+    let keys = "HeaderDigest=CRC32C\0DataDigest=CRC32C,None\0InitialR2T=No\0ImmediateData=Yes\0\
+                MaxBurstLength=1024\0FirstBurstLength=0x200\0MaxOutstandingR2T=2\0DefaultTime2Wait=2\0\
+                MaxRecvDataSegmentLength=512\0ErrorRecoveryLevel=2\0TaskReporting=RFC3720\0IFMarker=No\0";
+    let unsolicited = ready(keys).scsi(1, 0x20, 2048, &write).pdu(header(0x05, FINAL, 1, NO_TAG), &[7; 512]);
+    seeds.push(unsolicited.step(ANSWER_R2T, b"a").step(ANSWER_R2T, b"b").scsi(2, READS, 2048, &read));
+    let busy = ready("").scsi(1, WRITES, 2048, &write).step(ANSWER_R2T, b"a").scsi(2, WRITES, 2048, &write);
+    let busy = busy.scsi(3, READS, 2048, &read);
+    seeds.extend(gateway::with_events(&busy));
+    seeds.extend(
+        (1..=8).map(|function| busy.clone().pdu(header(IMMEDIATE | 0x02, FINAL | function, 9, 1), &[])),
+    );
+    seeds.push(busy.pdu(header(0x00, FINAL, 9, NO_TAG), b"ping"));
+
+    let unmap = [&[0, 22, 0, 16, 0, 0, 0, 0][..], &[0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0, 0, 0, 0, 0]].concat();
+    let control_page = [0, 0, 0, 0, 0x0a, 0x0a, 0, 0x10, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
+    let commands: [(u8, u32, &[u8], &[u8]); 19] = [
+        (READS, 255, &[0x03, 0, 0, 0, 255], &[]),
+        (READS, 512, &[0x08, 0, 0, 8, 1], &[]),
+        (READS, 255, &[0x12, 0, 0, 0, 255], &[]),
+        (READS, 255, &[0x12, 1, 0x83, 0, 255], &[]),
+        (WRITES, 16, &[0x15, 0x10, 0, 0, 16], &control_page),
+        (READS, 255, &[0x1a, 0, 0x3f, 0, 255], &[]),
+        (READS, 8, &[0x25], &[]),
+        (WRITES, 512, &[0x2e, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
+        (WRITES, 512, &[0x2f, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
+        (FINAL, 0, &[0x35], &[]),
+        (WRITES, 512, &[0x41, 0, 0, 0, 0, 8, 0, 0, 9], b"a"),
+        (WRITES, 24, &[0x42, 0, 0, 0, 0, 0, 0, 0, 24], &unmap),
+        (READS, 512, &[0x88, 0, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 1], &[]),
+        (WRITES, 1024, &[0x89, 0, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 1], b"a"),
+        (WRITES, 512, &[0x93, 8, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0], &[]),
+        (READS, 32, &[0x9e, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 32], &[]),
+        (READS, 64, &[0x9e, 0x12, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 64], &[]),
+        (READS, 255, &[0xa0, 0, 0, 0, 0, 0, 0, 0, 0, 255], &[]),
+        (READS, 255, &[0xa3, 0x0c, 1, 0x28, 0, 0, 0, 0, 0, 255], &[]),
+    ];
+    for (flags, expected, cdb, data) in commands {
+        seeds.push(ready("").scsi(1, flags, expected, cdb).step(ANSWER_R2T, data).step(COMPLETE_ALL, &[]));
+    }
+    seeds.into_iter().map(|script| script.0).collect()
+}
