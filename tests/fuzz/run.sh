@@ -30,6 +30,9 @@ TMPDIR=$(mktemp -d)
 export TMPDIR
 trap 'rm -rf "$TMPDIR"' EXIT
 
+# A Rust program ignores SIGPIPE, but a fuzzer has libFuzzer's main function, which does not.
+trap '' PIPE
+
 # The limit on the address space turns a huge allocation into a finding, even if its pages are never used.
 ulimit -v $((4 << 20))
 options=(-max_len=4096 -timeout=20 -rss_limit_mb=1024 -artifact_prefix="$work/findings/")

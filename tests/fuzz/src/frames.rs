@@ -10,8 +10,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, Definition, DesiredState, Format, HostCapabilities, Interface, Network,
-    NewDisk, NewImage, NewNode, NewTask, NewVm, SingleCommand, TokenHash, Uplink, apply,
+    AddedDisk, ApiToken, ClusterMap, Command, Definition, DesiredState, Format, HostCapabilities, Interface,
+    Network, NewDisk, NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, Uplink,
+    apply,
 };
 use holdfast_consensus::testing::{self, Received};
 use holdfast_net::frame::MAX_PAYLOAD_BYTES;
@@ -292,8 +293,22 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Command::UseToken { hash: TokenHash([1; 32]), now, node: node(4) },
         Command::Segment(SegmentCommand::Activated { segment: segment.key, epoch, tail }),
     ];
-    let encode = |command| postcard::to_allocvec(command).expect("a command can be encoded");
+    let encode = |command: &Command| postcard::to_allocvec(command).expect("a command can be encoded");
     seeds.extend(commands.iter().map(|command| single(COMMAND, &encode(command))));
+    let (node, incarnation) = (NodeId(1), ProcessIncarnation(1));
+    let (role, hash) = (Role::Viewer, TokenHash([2; 32]));
+    let token = ApiToken { name: "c".into(), hash, role, created: now, expires: Some(now), used: now };
+    let last_task = TaskId(MAP.tasks.len() as u64 + 1);
+    let fail = || Command::EndTask { task: last_task, error: "e".into(), now };
+    let [_, _, create_image, _, _, migrate, ..] = commands.clone();
+    let pairs = [
+        [Command::NodeDown { node, incarnation }, Command::NodeLost { node, accept_loss: true }],
+        [Command::VmEnded { vm, process, ended: Default::default() }, Command::DeleteVm { vm }],
+        [Command::CreateApiToken(token.into()), Command::DeleteApiToken { name: "c".into() }],
+        [create_image, fail()],
+        [migrate, fail()],
+    ];
+    seeds.extend(pairs.iter().map(|[a, b]| single(COMMAND, &encode(a)).step(COMMAND, &encode(b))));
     seeds.extend((0..80).map(|variant| single(COMMAND, &[&[variant][..], &[1; 40]].concat())));
     // Drop the outlines that match no variant.
     seeds.into_iter().map(|script| script.0).filter(|seed| run(seed) > 0).collect()

@@ -268,19 +268,23 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
     let unmap = [&[0, 22, 0, 16, 0, 0, 0, 0][..], &[0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0, 0, 0, 0, 0]].concat();
     let control_page = [0, 0, 0, 0, 0x0a, 0x0a, 0, 0x10, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
-    let commands: [(u8, u32, &[u8], &[u8]); 19] = [
+    let commands: [(u8, u32, &[u8], &[u8]); 24] = [
         (READS, 255, &[0x03, 0, 0, 0, 255], &[]),
         (READS, 512, &[0x08, 0, 0, 8, 1], &[]),
         (READS, 255, &[0x12, 0, 0, 0, 255], &[]),
         (READS, 255, &[0x12, 1, 0x83, 0, 255], &[]),
         (WRITES, 16, &[0x15, 0x10, 0, 0, 16], &control_page),
         (READS, 255, &[0x1a, 0, 0x3f, 0, 255], &[]),
+        (FINAL, 0, &[0x1b, 0, 0, 0, 1], &[]),
+        (FINAL, 0, &[0x1e], &[]),
         (READS, 8, &[0x25], &[]),
         (WRITES, 512, &[0x2e, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
         (WRITES, 512, &[0x2f, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
         (FINAL, 0, &[0x35], &[]),
         (WRITES, 512, &[0x41, 0, 0, 0, 0, 8, 0, 0, 9], b"a"),
         (WRITES, 24, &[0x42, 0, 0, 0, 0, 0, 0, 0, 24], &unmap),
+        (WRITES, 20, &[0x55, 0x10, 0, 0, 0, 0, 0, 0, 20], &[0, 0, 0, 0, 0, 0, 0, 0, 0x1c, 0x0a]),
+        (READS, 255, &[0x5a, 0x10, 0x3f, 0, 0, 0, 0, 0, 255], &[]),
         (READS, 512, &[0x88, 0, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 1], &[]),
         (WRITES, 1024, &[0x89, 0, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 1], b"a"),
         (WRITES, 512, &[0x93, 8, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0], &[]),
@@ -288,9 +292,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         (READS, 64, &[0x9e, 0x12, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 64], &[]),
         (READS, 255, &[0xa0, 0, 0, 0, 0, 0, 0, 0, 0, 255], &[]),
         (READS, 255, &[0xa3, 0x0c, 1, 0x28, 0, 0, 0, 0, 0, 255], &[]),
+        (READS, 16, &[0xa3, 0x0d, 0x80, 0, 0, 0, 0, 0, 0, 16], &[]),
     ];
     for (flags, expected, cdb, data) in commands {
         seeds.push(ready("").scsi(1, flags, expected, cdb).step(ANSWER_R2T, data).step(COMPLETE_ALL, &[]));
     }
+    let pages = [0x00, 0x80, 0xb0, 0xb1, 0xb2];
+    seeds.extend(pages.map(|page| ready("").scsi(1, READS, 255, &[0x12, 1, page, 0, 255])));
     seeds.into_iter().map(|script| script.0).collect()
 }
