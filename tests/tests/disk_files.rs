@@ -104,7 +104,7 @@ fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when
         assert!(written.load(Ordering::SeqCst) < EXTENTS, "all new data was accepted without space");
         small.resize(1100);
     });
-    cluster.wait_event("backing-space-recovered", "", "");
+    until("the recovery is reported", LIMIT, || !cluster.events("backing-space-recovered").is_empty());
     verify(&mut client, EXTENTS);
     cluster.kill(1);
     cluster.start_node(1);
