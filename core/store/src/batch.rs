@@ -517,9 +517,12 @@ impl Disk {
 
     fn complete_entry(&mut self, sequence: u64, completion: Completion, out: &mut Vec<StoreOutput>) {
         match completion {
-            Completion::Order { key, token, outcome } => {
-                out.push(StoreOutput::Done { segment: key, token, outcome });
-            }
+            Completion::Order { key, token, outcome } => match (&mut self.round, &outcome) {
+                (Some(round), StoreOutcome::Reset { .. }) if round.extents.iter().any(|e| e.key == key) => {
+                    round.resets.push((key, token, outcome));
+                }
+                _ => out.push(StoreOutput::Done { segment: key, token, outcome }),
+            },
             Completion::Cut { key, life, gone, hold } => {
                 self.journal.release(hold);
                 self.forget_pointers(key, life, |record| gone.contains(&record));

@@ -302,7 +302,9 @@ impl Disk {
             }
         }
         self.journal.clear();
-        self.round = None;
+        for (key, token, _) in self.round.take().into_iter().flat_map(|round| round.resets) {
+            refuse(key, token, StoreRefusal::Failed, out);
+        }
         self.page_waiters.clear();
         self.extent_waiters.clear();
         self.postponed.clear();

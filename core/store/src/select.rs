@@ -79,6 +79,7 @@ impl Disk {
             outstanding: 0,
             marks,
             waiters,
+            resets: Vec::new(),
             allocated: 0,
             wrote_data: false,
         });

@@ -26,7 +26,8 @@ use bytes::Bytes;
 use core::ops::Range;
 use holdfast_checksum::crc32c;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, Lsn, SegmentKey,
+    BLOCK_BYTES, BlockIndex, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, Lsn, OrderToken,
+    SegmentKey, StoreOutcome,
 };
 
 /// Increment for the superblock's `page_limit`, which must be raised before higher-numbered pages are
@@ -123,6 +124,9 @@ pub(crate) struct Round {
     pub outdated_slots: Vec<(u32, bool)>,
     /// The jobs that wait for an extent of the round.
     pub waiters: BTreeMap<(SegmentKey, u32), Vec<u64>>,
+    /// The outcomes of log resets that wait for the round. A reset hides the round's blocks from digests until
+    /// they are in place, so a resync could miss a block that was discarded since.
+    pub resets: Vec<(SegmentKey, OrderToken, StoreOutcome)>,
     /// Disk extents of copies that were dropped during the round. They are freed only afterwards, so that
     /// in-flight writes cannot overwrite the data of their next user.
     pub dropped: Vec<u32>,
@@ -495,6 +499,8 @@ impl Disk {
             self.keep_waiting(&e, &mut waiters);
             self.finish_extent(e);
         }
+        let resets = round.resets.into_iter();
+        out.extend(resets.map(|(segment, token, outcome)| StoreOutput::Done { segment, token, outcome }));
         for key in keys {
             self.settle(key);
             if self.segments.get(&key).is_none_or(|s| s.overlay.is_empty() && s.empty_extents.is_empty()) {

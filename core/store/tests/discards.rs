@@ -77,6 +77,26 @@ fn a_power_cut_while_tombstone_pages_are_erased_damages_nothing() {
     assert!(erased, "no power cut came late enough");
 }
 
+/// The resync compares digests to find the blocks that were discarded while the copy was away.
+#[test]
+fn no_block_appears_after_a_reset_has_completed() {
+    let digest = |rig: &mut Rig| rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) });
+    for steps in 0..12 {
+        let mut rig = rig();
+        put(&mut rig, write(1, 1, 0, 1));
+        rig.call(|store, now, out| store.checkpoint(now, out));
+        (0..steps).for_each(|_| _ = rig.step());
+        let base = LogPosition::new(Epoch(1), Lsn(50));
+        let reset = rig.order(key(0), StoreOrder::Reset { base, sealed: Epoch(1) });
+        while !rig.outcomes.contains_key(&reset) {
+            assert!(rig.step(), "the reset completes");
+        }
+        let first = digest(&mut rig);
+        rig.idle();
+        assert_eq!(first, digest(&mut rig), "after {steps} steps");
+    }
+}
+
 #[test]
 fn small_discards_do_not_pile_up_in_the_log() {
     let mut rig = rig();

@@ -246,8 +246,9 @@ impl Replica {
         self.durable_promise = self.durable_promise.max(order.peer.epoch);
         if let StoreOutcome::Reset { since } = outcome {
             // Adopt the LSN up to which the store says that the copy is complete. It may be below the commit
-            // LSN, because the reset dropped records that were not yet written to extents.
-            self.incomplete_since = Some(since);
+            // LSN, because the reset dropped records that were not yet written to extents. A page that
+            // was lost in the meantime has lowered it further.
+            self.incomplete_since = Some(self.incomplete_since.map_or(since, |known| known.min(since)));
         }
         match order.kind {
             // Leave the copy incomplete. It lost data after `Complete` was submitted, and the store has
