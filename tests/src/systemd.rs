@@ -72,7 +72,7 @@ impl SystemdHost {
         // These options make the container independent of this machine's init system.
         command.args(["--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off"]);
         command.env("SYSTEMD_NSPAWN_UNIFIED_HIERARCHY", "1");
-        // Without bpf(2), systemd ignores `IPAddressDeny=`.
+        // Allow bpf(2) in the container, because systemd needs it to enforce `IPAddressDeny=`.
         command.arg("--system-call-filter=bpf");
         command.arg(format!("--machine={name}")).arg(format!("--network-namespace-path=/run/netns/{name}"));
         command.arg("--directory").arg(folder.join("root"));

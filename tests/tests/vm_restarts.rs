@@ -52,7 +52,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
         fail_run("a VM got a new process when its daemon returned");
     }
 
-    // The second stop gets the full time again.
+    // The 60 s until the failover start again with the second stop.
     cluster.wait_healthy();
     let stopped = Instant::now();
     stop_daemon(&mut cluster, home);

@@ -344,7 +344,7 @@ fn applies(advice: &Recommendation, roots: &[usize], facts: &[Fact]) -> bool {
     advice.when.is_empty() || roots.iter().any(|i| advice.when.iter().any(|p| id_matches(p, &facts[*i].rule)))
 }
 
-/// Returns true if a cause should be reported even without a path to an impact.
+/// Returns true if a cause should be reported although no observed harm follows from it.
 fn is_self_evident(rule: &CauseRule, roots: &[usize], facts: &[Fact]) -> bool {
     let hosts = roots.iter().map(|i| facts[*i].host.as_str()).collect::<BTreeSet<_>>().len();
     rule.standalone

@@ -8,13 +8,13 @@
 //! pause instead of an error. The backlog is bounded, because sessions stop reading from their initiators
 //! when they reach their limit.
 //!
-//! A VM process is served only while the control plane lists it as the VM's current process. Before and after
-//! that, its requests wait ([`Gateway::admit`]). The segments' fences reject any requests that a replaced
-//! process still has in flight.
+//! A VM process is served only while the control plane lists it as the VM's current process. Otherwise its
+//! requests wait ([`Gateway::admit`]). If a replaced process still has requests in flight, the segment
+//! owners reject them.
 //!
-//! Parts for the same segment are sent in arrival order. The sequence numbers of writes stay within a window,
-//! because owners must remember them. Reads are numbered separately, so that blocked writes do not delay
-//! them.
+//! Parts for the same segment are sent in arrival order. Owners remember only a limited range of write
+//! numbers to recognise retries, so the writes in flight must stay within that range. Reads are numbered
+//! separately, so that blocked writes do not delay them.
 
 pub mod flush;
 pub mod split;

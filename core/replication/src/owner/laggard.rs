@@ -24,8 +24,8 @@ const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
 /// the node that issues the I/O. Short, because that move is only an optimisation and must not stall reads if
 /// the control plane has no majority.
 const FOLLOW_WAIT: Duration = Duration::from_millis(200);
-/// Delay before the owner reconsiders dropping a copy, if too few copies would have remained for a seal
-/// quorum.
+/// Interval between attempts to drop a lagging copy. The owner keeps the copy while the others alone are too
+/// few to start a new epoch.
 const DROP_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which an unanswered proposal is resent. Resending is safe because each proposal is a
 /// compare-and-set.

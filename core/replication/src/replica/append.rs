@@ -2,8 +2,8 @@
 //! Raft §5.3).
 //!
 //! Store operations are pipelined as messages arrive. A reply waits until all earlier operations are durable.
-//! If the store refuses an append, it also refuses the appends submitted after it, and the index is rolled
-//! back.
+//! If the store refuses an append, it also refuses the appends submitted after it. The replica then removes
+//! these records from its [`LogIndex`].
 
 use super::{Peer, Replica, ReplicaOutput};
 use crate::dedup::DedupTable;

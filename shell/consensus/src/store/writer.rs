@@ -282,8 +282,8 @@ impl Writer {
         self.wait(WriteOp::Put(GENERATION, bytes)).await
     }
 
-    /// Stores the commit position without forcing a flush. Losing it is harmless: it only lets a restarted
-    /// node apply its log without waiting for a leader.
+    /// Stores the commit position without forcing a flush. If the position is lost, a restarted node merely
+    /// waits for a leader before it applies its log.
     pub(crate) fn put_committed(&self, bytes: Vec<u8>) -> io::Result<()> {
         let job = Job { change: WriteOp::Put(COMMITTED, bytes), done: JobCallback::Nobody };
         self.jobs.send(job).map_err(|_| writer_gone())
