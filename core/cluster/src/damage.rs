@@ -7,15 +7,15 @@
 use crate::loss::{NO_DISKS, remaining};
 use crate::{ClusterMap, Format};
 use alloc::collections::{BTreeMap, BTreeSet};
-use holdfast_types::{DiskId, LogPosition, Lsn, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
+use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// The state of an in-sync copy, as reported by its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
     pub condition: CopyCondition,
-    /// The LSN up to which the copy has trimmed its log.
-    pub trimmed: Lsn,
+    /// The position up to which the copy has trimmed its log.
+    pub trimmed: LogPosition,
     /// The position of the last record in the copy's log.
     pub last: LogPosition,
 }
@@ -52,7 +52,13 @@ impl ClusterMap {
 
     /// Returns true if the segment has no usable copy, and waits until an operator salvages a damaged one.
     pub fn needs_salvage(&self, info: &SegmentInfo) -> bool {
-        copy_to_salvage(self, info, &NO_DISKS).is_some()
+        self.salvage_source(info).is_some()
+    }
+
+    /// Returns the damaged copy with which a salvage would continue. It must be reachable, because the salvage
+    /// frees all other copies.
+    pub(crate) fn salvage_source(&self, info: &SegmentInfo) -> Option<ReplicaRef> {
+        copy_to_salvage(self, info, &NO_DISKS).filter(|copy| self.reachable(copy))
     }
 }
 
@@ -68,10 +74,9 @@ pub(crate) fn copy_to_salvage(
     let left = || remaining(&map.disks, &info.active.set, lost).map(|copy| (copy, reports.get(&copy.disk)));
     let damaged = left().filter_map(|(copy, report)| Some((copy, report?)));
     let damaged = damaged.filter(|(_, report)| report.condition == CopyCondition::Damaged);
-    let (best, longest) = damaged.max_by_key(|(_, report)| report.last)?;
-    let is_usable = |report: &CopyReport| {
-        report.condition != CopyCondition::Damaged && report.last.lsn >= longest.trimmed
-    };
+    let (best, longest) = damaged.max_by_key(|(copy, report)| (report.last, map.reachable(copy)))?;
+    let is_usable =
+        |report: &CopyReport| report.condition != CopyCondition::Damaged && report.last >= longest.trimmed;
     left().all(|(_, report)| report.is_some_and(|report| !is_usable(report))).then_some(best)
 }
 

@@ -49,13 +49,21 @@ pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
         let pending = info.granted.epoch != info.active.epoch;
         match survivors(&map.disks, &info.active.set, &lost) {
             Survivors::Enough
-                if pending && survivors(&map.disks, &info.granted.set, &lost) != Survivors::Enough =>
+                if is_exchanging(info)
+                    || pending && survivors(&map.disks, &info.granted.set, &lost) != Survivors::Enough =>
             {
                 Survivors::TooFew
             }
             left => left,
         }
     })
+}
+
+/// Returns true if the pending grant exchanges a copy for another one on the same node. If that grant was in fact
+/// activated, the old copy lacks writes although its node survives.
+pub(crate) fn is_exchanging(info: &SegmentInfo) -> bool {
+    let displaces = |new: &ReplicaRef, old: &ReplicaRef| new.node == old.node && new.disk != old.disk;
+    info.granted.set.iter().any(|new| info.active.set.iter().any(|old| displaces(new, old)))
 }
 
 /// Counts the segments whose acknowledged writes may exist only on this disk or on other failed disks.

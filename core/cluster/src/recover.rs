@@ -13,7 +13,7 @@
 //! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
 //! not in sync.
 
-use crate::loss::{continue_with, disown, too_few_survivors};
+use crate::loss::{continue_with, disown, is_exchanging, too_few_survivors};
 use crate::{ClusterMap, DiskState, NodeState};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{NodeId, ProcessIncarnation};
@@ -38,8 +38,10 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
     // The lost part of the log may have repaired these copies. Nodes report again what is still true.
     map.copy_reports.clear();
     for segment in map.segments.keys().copied().collect::<Vec<_>>() {
-        if let Some(survivors) = too_few_survivors(map, &map.segments[&segment]) {
-            continue_with(map, segment, survivors);
+        let info = &map.segments[&segment];
+        let before_exchange = is_exchanging(info).then(|| info.active.set.clone());
+        if let Some(set) = too_few_survivors(map, info).or(before_exchange) {
+            continue_with(map, segment, set);
         }
         disown(map, segment, LEAP);
     }

@@ -18,7 +18,8 @@ fn current_cluster(nodes: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
 /// Reports a copy whose log holds the records after `trimmed`, up to `last`.
 fn report(map: &mut ClusterMap, copy: ReplicaRef, condition: CopyCondition, trimmed: u64, last: u64) {
     let (segment, epoch) = (info(map, 0).key, info(map, 0).active.epoch);
-    let report = CopyReport { condition, trimmed: Lsn(trimmed), last: LogPosition::new(epoch, Lsn(last)) };
+    let at = |lsn| LogPosition::new(epoch, Lsn(lsn));
+    let report = CopyReport { condition, trimmed: at(trimmed), last: at(last) };
     apply(map, Command::ReportCopy { segment, epoch, copy, report: report.into() }).expect("a report");
 }
 
@@ -79,6 +80,18 @@ fn a_complete_copy_counts_only_if_it_can_catch_up() {
     assert!(needs_salvage(&map));
     salvage(&mut map).expect("a damaged copy is left");
     assert_eq!(info(&map, 0).active.set, [copies[0]]);
+}
+
+#[test]
+fn a_salvage_never_chooses_an_unreachable_copy() {
+    let (mut map, copies) = current_cluster(3, 3);
+    copies.iter().for_each(|copy| report(&mut map, *copy, Damaged, 0, 9));
+    down(&mut map, copies[2].node.0);
+    let mut ahead = map.clone();
+    report(&mut ahead, copies[2], Damaged, 0, 10);
+    assert!(matches!(salvage(&mut ahead), Err(CommandError::NothingToSalvage { .. })));
+    salvage(&mut map).expect("a reachable copy has the same log");
+    assert_eq!(info(&map, 0).active.set, [copies[1]]);
 }
 
 #[test]

@@ -225,3 +225,20 @@ fn lost_copies_are_rebuilt_before_working_ones_move() {
     let reasons: Vec<_> = plan(&map).replacements.iter().map(|r| r.reason).collect();
     assert_eq!(reasons, [ReplacementReason::Failed; 4]);
 }
+
+#[test]
+fn a_recovery_during_an_exchange_reports_the_doubt_and_empties_the_new_copy() {
+    let mut map = cluster(3, 1, 1);
+    apply(&mut map, Command::RaiseFormat { to: Format::KNOWN }).expect("the format is known");
+    let old = info(&map, 0).members[0];
+    add_disk(&mut map, old.node.0, 1);
+    evacuate(&mut map, old.disk, true);
+    lead(&mut map);
+    let moving = info(&map, 0);
+    let new = learner(&moving).expect("the copy moves");
+    assert_eq!((new.node, add(&mut map, &moving, new)), (old.node, DONE));
+    let lost = map.nodes.keys().copied().filter(|node| *node != old.node).collect();
+    assert_eq!(losses_without(&map, &lost)[0].in_doubt, 1);
+    recover(&mut map, &lost);
+    assert!(map.has_tombstone(moving.key, &new));
+}

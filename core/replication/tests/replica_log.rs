@@ -107,6 +107,12 @@ fn a_copy_that_lost_data_reports_incomplete_until_it_is_resynced() {
     assert_eq!(copy.replica.status().incomplete_since, Some(Lsn(0)));
 }
 
+/// A refusal would make the owner repeat the image for ever. After a timeout, it sends `Learn` again.
+#[test]
+fn a_copy_that_is_not_learning_ignores_an_image() {
+    assert_eq!(sent_bodies(Copy::new().deliver(Body::Image { number: 7, blocks: Vec::new() })), []);
+}
+
 #[test]
 fn a_learner_without_space_for_an_image_reports_full() {
     let mut copy = Copy::new();

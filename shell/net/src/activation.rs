@@ -2,7 +2,7 @@
 //! kernel instead of being refused.
 //!
 //! Take the sockets once at startup, before spawning any thread. A socket belongs to a service by its
-//! name (`FileDescriptorName=` in the unit) or its port. The unit need not list every address of the service,
+//! name (`FileDescriptorName=` in the unit) or its address. The unit need not list every address of the service,
 //! because the others are bound beside the inherited sockets.
 
 use listenfd::ListenFd;
@@ -44,10 +44,13 @@ impl ActivatedSockets {
     }
 
     /// Returns non-blocking listeners for a service. These are all inherited sockets with this `name` or with
-    /// the port of an address, and a new socket for each address that no earlier listener covers.
+    /// a configured or loopback address, and a new socket for each address that no earlier listener covers.
     pub fn listen(&mut self, name: &str, addresses: &[SocketAddr]) -> io::Result<Vec<TcpListener>> {
-        let has_port = |bound: SocketAddr| addresses.iter().any(|a| a.port() == bound.port());
-        let belongs = |s: &mut Socket| s.name == name || s.listener.local_addr().is_ok_and(has_port);
+        let is_wanted = |bound: SocketAddr| {
+            let is_local = |a: SocketAddr| bound.ip().is_loopback() && a.port() == bound.port();
+            addresses.iter().any(|a| is_local(*a) || covers(*a, bound) || covers(bound, *a))
+        };
+        let belongs = |s: &mut Socket| s.name == name || s.listener.local_addr().is_ok_and(is_wanted);
         let mut listeners: Vec<_> = self.sockets.extract_if(.., belongs).map(|s| s.listener).collect();
         for address in addresses {
             if !listeners.iter().any(|l| l.local_addr().is_ok_and(|bound| covers(bound, *address))) {

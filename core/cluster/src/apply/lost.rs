@@ -50,7 +50,7 @@ pub(super) fn salvage(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     let (mut changed, mut gone) = (Changed::No, 0);
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
-        let set = if let Some(copy) = copy_to_salvage(map, &info, &NO_DISKS) {
+        let set = if let Some(copy) = map.salvage_source(&info) {
             accept_damage(map, segment, copy.disk);
             vec![copy]
         } else if let Some(survivors) = too_few_survivors(map, &info) {

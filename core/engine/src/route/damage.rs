@@ -22,7 +22,7 @@ impl Engine {
         }
         let state = self.disks.slots.get(&copy.disk)?.store.replica_state(segment)?;
         let condition = if is_damaged { CopyCondition::Damaged } else { CopyCondition::Complete };
-        let report = CopyReport { condition, trimmed: state.trim.lsn, last: state.last };
+        let report = CopyReport { condition, trimmed: state.trim, last: state.last };
         let is_known = self.map.copy_report(segment.segment, copy.disk) == Some(&report);
         let epoch = info.active.epoch;
         (!is_known).then(|| SingleCommand::ReportCopy { segment, epoch, copy, report: report.into() })

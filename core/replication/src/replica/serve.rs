@@ -70,8 +70,12 @@ impl Replica {
                 (Service::Heal { peer, number }, StoreOrder::Heal { block })
             }
             Body::Image { number, blocks } => {
-                let intact = blocks.iter().all(|b| b.is_lost() || is_intact(b));
-                if self.incomplete_since.is_none() || !intact {
+                if self.incomplete_since.is_none() {
+                    // This copy is no longer learning, perhaps because it was freed and created again. Without
+                    // a reply the owner times out and restarts the resync, instead of repeating the image.
+                    return;
+                }
+                if !blocks.iter().all(|b| b.is_lost() || is_intact(b)) {
                     return self.send(peer, Body::ImageReply { number, installed: false }, out);
                 }
                 (Service::Image { peer, number }, StoreOrder::InstallImage { blocks })
