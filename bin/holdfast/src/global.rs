@@ -5,8 +5,16 @@ use clap::Args;
 use holdfast_api::Client;
 use holdfast_node::config::{DEFAULT_DIR, DataDir, Ports};
 use std::future::Future;
+use std::io::ErrorKind::{ConnectionRefused, NotFound};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// Maximum time to wait for a daemon that systemd has started.
+const SERVICE_START_TIMEOUT: Duration = Duration::from_secs(10);
+const SERVICE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options shared by all commands.
 #[derive(Args)]
@@ -45,7 +53,11 @@ impl Context {
     /// Returns a client for the node that the options select.
     pub fn client(&self) -> Result<Client, Failure> {
         let Some(address) = self.global.node else {
-            return Ok(Client::unix(&self.dir().api_socket()));
+            let socket = self.dir().api_socket();
+            if self.global.dir == Path::new(DEFAULT_DIR) {
+                wait_for_starting_service(&socket);
+            }
+            return Ok(Client::unix(&socket));
         };
         let path = self.global.token_file.clone().ok_or(Failure::NoTokenFile)?;
         let text = std::fs::read_to_string(&path);
@@ -76,6 +88,20 @@ impl Context {
     {
         let client = self.client()?;
         self.block_on(async { Ok(question(client).await?) })
+    }
+}
+
+/// Waits while holdfast.service runs but does not listen yet, because `systemctl start` returns before that.
+fn wait_for_starting_service(socket: &Path) {
+    let is_active = || {
+        let mut systemctl = Command::new("systemctl");
+        systemctl.args(["is-active", "--quiet", "holdfast.service"]).stderr(Stdio::null());
+        systemctl.status().is_ok_and(|status| status.success())
+    };
+    let is_closed = |error: std::io::Error| matches!(error.kind(), NotFound | ConnectionRefused);
+    let deadline = Instant::now() + SERVICE_START_TIMEOUT;
+    while UnixStream::connect(socket).is_err_and(is_closed) && Instant::now() < deadline && is_active() {
+        std::thread::sleep(SERVICE_POLL_INTERVAL);
     }
 }
 

@@ -315,7 +315,11 @@ fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
     }
     if *gone > 0 {
         let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
-        found.push(Problem::new(Code::DataLost, subject(), what));
+        let next = format!(
+            "if the disks cannot be brought back, delete the volume (`holdfast volume rm {volume} --disconnect`) \
+             and restore it from a backup"
+        );
+        found.push(Problem::new(Code::DataLost, subject(), what).advice(next));
     }
     found
 }

@@ -86,7 +86,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NodeInUse { .. } => (
             Refused,
             "its copies are rebuilt once it has been down for a while, if nodes without a copy have space; \
-             see `holdfast status`",
+             a volume that has no other copy must be deleted first; see `holdfast status`",
         ),
         E::DiskInUse { .. } => (
             Refused,

@@ -129,7 +129,8 @@ impl LocalVms {
 
     /// Returns the state and guest addresses of every process.
     pub(super) async fn report(&self) -> Vec<ProcessReport> {
-        let report = async |process: Arc<Process>| {
+        // An async closure here crashes incremental builds with Rust 1.95.
+        let report = |process: Arc<Process>| async move {
             let state = ProcessState::from_life(&process.state().borrow());
             let number = process.launch().process;
             // Spawn the query so that it outlives the timeout. A late reply is then available for the next
