@@ -92,6 +92,8 @@ pub(crate) struct Resync {
     to_compare: VecDeque<ExtentIndex>,
     comparing: BTreeMap<ExtentIndex, Comparison>,
     rounds: u32,
+    /// Number of images that the learner has refused since it last installed one.
+    refused: usize,
     total: u32,
     done: u32,
     images: u64,
@@ -131,6 +133,7 @@ impl Resync {
             to_compare: VecDeque::new(),
             comparing: BTreeMap::new(),
             rounds: 0,
+            refused: 0,
             total: 0,
             done: 0,
             images: 0,
@@ -443,12 +446,18 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         let pause = self.config.resend_max;
+        let log_is_blocked = self.copies.get(&copy).is_some_and(|c| c.full && c.matched < self.commit);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
         let Some(extent) = resync.sent.remove(&number) else { return };
         resync.note_progress(now);
         if installed {
-            resync.done += 1;
+            (resync.done, resync.refused) = (resync.done + 1, 0);
+        } else if log_is_blocked && resync.refused > resync.to_copy.len() + resync.in_flight() {
+            // Neither an image nor the next record fits. Later records may discard enough data, so skip to
+            // the current content.
+            return self.learn(now, copy, true, out);
         } else {
+            resync.refused += 1;
             // Copy the extent again after a pause. The learner could not store it, for example because its
             // disk is full or has failed. A store event reports the cause.
             resync.to_copy.push_back(extent);
