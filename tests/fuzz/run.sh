@@ -46,9 +46,9 @@ if ! time HOLDFAST_FUZZ_SEEDS=$work/corpus "$fuzzer" "${options[@]}" -dict="$wor
 fi
 grep -E '^#[0-9]+\s+DONE' "$work/log"
 
-# Keep only enough inputs for the same coverage. HTTP requests are slow to replay, so for them it does not count how
-# often an edge is taken.
-[ "$target" != http ] || options+=(-use_counters=0)
+# Keep only enough inputs for the same coverage. The larger targets ignore how often an edge is taken, which makes
+# their corpus several times smaller.
+case $target in frames | http) options+=(-use_counters=0) ;; esac
 rm -rf "$work/minimal"
 mkdir "$work/minimal"
 "$fuzzer" "${options[@]}" -set_cover_merge=1 "$work/minimal" "$work/corpus" >>"$work/log" 2>&1
