@@ -51,7 +51,8 @@ impl Guest {
             "-no-reboot",
         ]);
         command.arg("-kernel").arg(made.join("vmlinuz")).arg("-initrd").arg(made.join("initramfs"));
-        command.args(["-append", "console=ttyS1 panic=-1", "-serial", "stdio", "-serial"]);
+        // The kernel panics if its timer check gets too little CPU time, so the check is off.
+        command.args(["-append", "console=ttyS1 panic=-1 no_timer_check", "-serial", "stdio", "-serial"]);
         command.arg(format!("file:{}", folder.join(format!("kernel{host}.log")).display()));
         command.args(["-netdev", "user,id=host", "-device", "virtio-net-pci,netdev=host"]);
         command.args(["-netdev", &link, "-device", &mac]);
