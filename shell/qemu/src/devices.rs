@@ -47,7 +47,7 @@ impl Processes {
                 taps::remove(from_ref(interface)).await?;
             }
         }
-        process.change_launch(change)?;
+        process.change_launch(change).await?;
         Ok(true)
     }
 }

@@ -6,7 +6,7 @@
 use crate::agent::AddressCache;
 use crate::console::{Console, Consoles};
 use crate::monitor::{CommandError, MonitorRequest};
-use crate::process_dir::{ProcessDir, SCREENSHOT};
+use crate::process_dir::{ProcessDir, SCREENSHOT, blocking, read_last_error};
 use crate::supervisor::Supervisor;
 use crate::system::SystemProcess;
 use crate::variables::VariableSaver;
@@ -40,7 +40,7 @@ pub struct Process {
 
 impl Process {
     /// Creates the handle for a live process and spawns its supervisor task.
-    pub(crate) fn supervised(launch: Launch, folder: ProcessDir, system: SystemProcess) -> Arc<Self> {
+    pub(crate) fn supervised(launch: Launch, folder: Arc<ProcessDir>, system: SystemProcess) -> Arc<Self> {
         let (life, seen) = watch::channel(Lifecycle::Starting);
         let (orders, taken) = mpsc::channel(1);
         let pid = Some(system.pid());
@@ -59,20 +59,20 @@ impl Process {
     }
 
     /// Creates the handle for a process that has already exited.
-    pub(crate) fn exited(launch: Launch, folder: ProcessDir, ending: ExitReason) -> Arc<Self> {
+    pub(crate) fn exited(launch: Launch, folder: Arc<ProcessDir>, ending: ExitReason) -> Arc<Self> {
         let (_, seen) = watch::channel(Lifecycle::Ended(ending));
         Arc::new(Self::new(launch, folder, None, seen, mpsc::channel(1).0))
     }
 
     fn new(
         launch: Launch,
-        folder: ProcessDir,
+        folder: Arc<ProcessDir>,
         pid: Option<u32>,
         life: watch::Receiver<Lifecycle>,
         orders: mpsc::Sender<MonitorRequest>,
     ) -> Self {
         let (events, stop) = (broadcast::Sender::new(MAX_QUEUED_EVENTS), Arc::default());
-        let (folder, consoles, picture) = (Arc::new(folder), Consoles::default(), Mutex::default());
+        let (consoles, picture) = (Consoles::default(), Mutex::default());
         let (launch, agent, known) = (RwLock::new(Arc::new(launch)), Mutex::default(), Mutex::default());
         Self {
             launch,
@@ -95,10 +95,11 @@ impl Process {
     }
 
     /// Records a device change and persists it for the next daemon incarnation.
-    pub(crate) fn change_launch(&self, change: &DeviceChange) -> io::Result<()> {
+    pub(crate) async fn change_launch(&self, change: &DeviceChange) -> io::Result<()> {
         let mut launch = Launch::clone(&self.launch());
         change.apply(&mut launch);
-        self.folder.save_launch(&launch)?;
+        let folder = Arc::clone(&self.folder);
+        let launch = blocking(move || folder.save_launch(&launch).map(|()| launch)).await?;
         *self.launch.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(launch);
         Ok(())
     }
@@ -215,18 +216,18 @@ impl Process {
             self.execute("screendump", json!({ "filename": SCREENSHOT, "format": "png" })).await?;
         }
         let folder = Arc::clone(&self.folder);
-        let read = tokio::task::spawn_blocking(move || folder.read(SCREENSHOT)).await;
-        Ok(read.map_err(io::Error::other)??)
+        Ok(blocking(move || folder.read(SCREENSHOT)).await?)
     }
 
     /// Returns the last error in QEMU's log, such as the reason why it exited.
-    pub fn last_error(&self) -> Option<String> {
-        self.folder.last_error()
+    pub async fn last_error(&self) -> Option<String> {
+        read_last_error(&self.folder).await
     }
 
     /// Clears the process's directory, so that a restarted daemon does not find the process again. The logs
     /// and the last screenshot remain.
-    pub(crate) fn forget(&self) -> io::Result<()> {
-        self.folder.forget()
+    pub(crate) async fn forget(&self) -> io::Result<()> {
+        let folder = Arc::clone(&self.folder);
+        blocking(move || folder.forget()).await
     }
 }

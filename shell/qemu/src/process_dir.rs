@@ -15,6 +15,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::net::{UnixListener, UnixStream};
 
@@ -30,6 +31,13 @@ pub(crate) const SCREENSHOT: &str = "screen.png";
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Size above which a log is rotated.
 const MAX_LOG_BYTES: u64 = 4 << 20;
+
+/// Runs file I/O on the blocking thread pool, because the disk under the directories may hang.
+pub(crate) async fn blocking<T: Send + 'static, E: From<io::Error> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, E> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
 
 #[derive(Debug)]
 pub(crate) struct ProcessDir {
@@ -183,6 +191,12 @@ impl ProcessDir {
     pub(crate) fn last_error(&self) -> Option<String> {
         last_error(&String::from_utf8_lossy(&self.tail(QEMU_LOG, 16 << 10)))
     }
+}
+
+/// Returns [`ProcessDir::last_error`] without blocking the caller's thread.
+pub(crate) async fn read_last_error(folder: &Arc<ProcessDir>) -> Option<String> {
+    let folder = Arc::clone(folder);
+    blocking(move || io::Result::Ok(folder.last_error())).await.ok()?
 }
 
 /// Opens a regular file. Rejects symlinks, and special files that could block the daemon.

@@ -5,7 +5,7 @@
 //! processes are kept.
 
 use crate::process::Process;
-use crate::process_dir::ProcessDir;
+use crate::process_dir::{ProcessDir, blocking};
 use crate::{Hypervisor, links, spawn, system::SystemProcess, taps, unit, variables};
 use holdfast_vm::{ExitReason, Launch, Lifecycle, uuid_text};
 use std::collections::BTreeMap;
@@ -79,34 +79,39 @@ impl Processes {
             return Err(StartError::HypervisorUnavailable(reason));
         }
         let number = launch.process;
-        let path = self.path(number);
-        let folder = ProcessDir::create(&path, &launch).map_err(|e| match e.kind() {
+        let (path, to_save) = (self.path(number), launch.clone());
+        let folder = blocking(move || ProcessDir::create(&path, &to_save).map(Arc::new)).await;
+        let folder = folder.map_err(|e| match e.kind() {
             io::ErrorKind::AlreadyExists => StartError::DuplicateId(number),
             _ => StartError::Io(e),
         })?;
         let system = match self.begin(&launch, &folder).await {
             Ok(system) => system,
             Err(e) => {
-                taps::remove(&launch.interfaces).await.and_then(|()| folder.forget())?;
+                taps::remove(&launch.interfaces).await?;
+                blocking(move || folder.forget()).await?;
                 return Err(e);
             }
         };
         let process = Process::supervised(launch, folder, system);
         self.lock().insert(number, Arc::clone(&process));
         if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
-            let how = process.last_error().unwrap_or_else(|| ending.to_string());
+            let how = process.last_error().await.unwrap_or_else(|| ending.to_string());
             self.forget(number).await?;
             return Err(StartError::Ended(how));
         }
         Ok(process)
     }
 
-    async fn begin(&self, launch: &Launch, folder: &ProcessDir) -> Result<SystemProcess, StartError> {
+    async fn begin(&self, launch: &Launch, folder: &Arc<ProcessDir>) -> Result<SystemProcess, StartError> {
         variables::fetch(launch, folder).await?;
         taps::create(&launch.interfaces, self.host.systemd).await.map_err(StartError::Network)?;
         match self.host.systemd {
             true => unit::start(launch, folder).await,
-            false => spawn::in_a_session(launch, folder),
+            false => {
+                let (launch, folder) = (launch.clone(), Arc::clone(folder));
+                blocking(move || spawn::in_a_session(&launch, &folder)).await
+            }
         }
     }
 
@@ -127,7 +132,7 @@ impl Processes {
     /// Returns only newly found processes.
     pub async fn adopt(&self) -> io::Result<Vec<Arc<Process>>> {
         let mut found = Vec::new();
-        for number in self.process_ids()? {
+        for number in process_ids(&self.dir)? {
             if self.get(number).is_some() {
                 continue;
             }
@@ -163,27 +168,10 @@ impl Processes {
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
         }
         taps::remove(&gone.launch().interfaces).await?;
-        gone.forget()?;
+        gone.forget().await?;
         self.lock().remove(&process);
-        self.remove_old_logs()
-    }
-
-    fn remove_old_logs(&self) -> io::Result<()> {
-        let mut forgotten = self.process_ids()?;
-        forgotten.retain(|number| ProcessDir::is_forgotten(&self.path(*number)));
-        // Sort by directory modification time, which shows when each process was forgotten. IDs do not show
-        // this: a process with a low ID may have run until just now.
-        forgotten.sort_by_key(|number| std::fs::metadata(self.path(*number)).and_then(|m| m.modified()).ok());
-        let old = forgotten.len().saturating_sub(LOGS_KEPT);
-        forgotten[..old].iter().try_for_each(|number| std::fs::remove_dir_all(self.path(*number)))
-    }
-
-    /// Returns the process IDs that have a directory, in ascending order.
-    fn process_ids(&self) -> io::Result<Vec<u64>> {
-        let names = std::fs::read_dir(&self.dir)?.flatten().map(|entry| entry.file_name());
-        let mut numbers: Vec<u64> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
-        numbers.sort_unstable();
-        Ok(numbers)
+        let dir = self.dir.clone();
+        blocking(move || remove_old_logs(&dir)).await
     }
 
     fn path(&self, process: u64) -> PathBuf {
@@ -196,16 +184,37 @@ impl Processes {
     }
 }
 
+fn remove_old_logs(dir: &Path) -> io::Result<()> {
+    let mut forgotten: Vec<PathBuf> = process_ids(dir)?.iter().map(|id| dir.join(id.to_string())).collect();
+    forgotten.retain(|path| ProcessDir::is_forgotten(path));
+    // Sort by directory modification time, which shows when each process was forgotten. IDs do not show this:
+    // a process with a low ID may have run until just now.
+    forgotten.sort_by_cached_key(|path| std::fs::metadata(path).and_then(|m| m.modified()).ok());
+    let old = forgotten.len().saturating_sub(LOGS_KEPT);
+    // Several processes may be forgotten at once, so another call may have removed the directory.
+    let remove =
+        |path| std::fs::remove_dir_all(path).or_else(|e| if Path::exists(path) { Err(e) } else { Ok(()) });
+    forgotten[..old].iter().map(PathBuf::as_path).try_for_each(remove)
+}
+
+/// Returns the process IDs that have a directory, in ascending order.
+fn process_ids(dir: &Path) -> io::Result<Vec<u64>> {
+    let names = std::fs::read_dir(dir)?.flatten().map(|entry| entry.file_name());
+    let mut numbers: Vec<u64> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
 /// Returns the live or exited process of a directory, or `None` if it was forgotten.
 fn find(path: &Path) -> io::Result<Option<Arc<Process>>> {
     let folder = ProcessDir::open(path)?;
     let Some(launch) = folder.launch()? else { return Ok(None) };
     if let Some(system) = SystemProcess::find(&folder, &uuid_text(launch.uuid))? {
-        return Ok(Some(Process::supervised(launch, folder, system)));
+        return Ok(Some(Process::supervised(launch, Arc::new(folder), system)));
     }
     let ending = folder.exit_reason()?.unwrap_or_else(|| {
         let words = folder.last_error().map(|w| format!(": {w}")).unwrap_or_default();
         ExitReason::Crashed { how: format!("exit status unknown{words}") }
     });
-    Ok(Some(Process::exited(launch, folder, ending)))
+    Ok(Some(Process::exited(launch, Arc::new(folder), ending)))
 }

@@ -5,7 +5,7 @@
 //! running.
 
 use crate::monitor::{Monitor, MonitorEvent, MonitorRequest};
-use crate::process_dir::{ProcessDir, SCREENSHOT};
+use crate::process_dir::{ProcessDir, SCREENSHOT, blocking, read_last_error};
 use crate::system::SystemProcess;
 use crate::unit::is_host_shutting_down;
 use crate::variables::VariableSaver;
@@ -53,7 +53,7 @@ impl Supervisor {
                 },
                 _ = logs.tick() => {
                     let folder = Arc::clone(&self.folder);
-                    blocking("cannot truncate a log", move || folder.trim_logs()).await;
+                    try_to("truncate a log", move || folder.trim_logs()).await;
                     if let Some(variables) = &mut self.variables {
                         let life = self.life.borrow().clone();
                         variables.save_if_changed(&self.folder, &life).await;
@@ -106,7 +106,11 @@ impl Supervisor {
             life = news.to_input().into_iter().fold(life, |life, fact| life.after(&fact));
         }
         let status = self.system.status();
-        let how = [status, self.folder.last_error()].into_iter().flatten().collect::<Vec<_>>().join(": ");
+        let how = [status, read_last_error(&self.folder).await]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(": ");
         let how = if how.is_empty() { "exit status unknown" } else { &how };
         let life = life.after(&if is_host_shutting_down().await {
             ProcessInput::GoneWithHost
@@ -115,7 +119,7 @@ impl Supervisor {
         });
         if let Some(ending) = life.exit_reason().cloned() {
             let folder = Arc::clone(&self.folder);
-            blocking("cannot record the exit reason", move || folder.save_exit_reason(&ending)).await;
+            try_to("record the exit reason", move || folder.save_exit_reason(&ending)).await;
         }
         if let Some(variables) = self.variables.take() {
             variables.save_on_exit(&self.folder).await;
@@ -124,13 +128,10 @@ impl Supervisor {
     }
 }
 
-/// Runs file I/O on the blocking thread pool. Errors are only logged, because the process does not depend on
-/// the result.
-async fn blocking(what: &'static str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(Ok(())) => {}
-        Ok(Err(e)) => tracing::warn!(error = %e, "{what}"),
-        Err(e) => tracing::warn!(error = %e, "{what}"),
+/// Runs file I/O on which the process does not depend. An error is only logged.
+async fn try_to(what: &'static str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
+    if let Err(error) = blocking(work).await {
+        tracing::warn!(%error, "cannot {what}");
     }
 }
 

@@ -7,11 +7,12 @@
 //! Source: systemd.exec(5) and systemd.service(5) of systemd 252.
 
 use crate::host::PROGRAM;
-use crate::process_dir::{ProcessDir, QEMU_LOG};
+use crate::process_dir::{ProcessDir, QEMU_LOG, blocking};
 use crate::processes::StartError;
 use crate::system::SystemProcess;
 use crate::taps::has_taps;
 use holdfast_vm::{CONSOLE_LOG, DISKS_DIR, Launch, command_line, uuid_text};
+use std::sync::Arc;
 use tokio::process::Command;
 
 /// The daemon's own unit.
@@ -33,15 +34,18 @@ const SHUTDOWN_SECONDS: u32 = 60;
 const JOB_QUERY_ATTEMPTS: usize = 5;
 
 /// Starts a process in a transient unit.
-pub(crate) async fn start(launch: &Launch, folder: &ProcessDir) -> Result<SystemProcess, StartError> {
-    folder.share()?;
+pub(crate) async fn start(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<SystemProcess, StartError> {
+    let to_share = Arc::clone(folder);
+    blocking(move || to_share.share()).await?;
     let output = Command::new("systemd-run").args(arguments(launch, folder)).output().await?;
-    // Look for the new process. If it has already exited, report the reason from QEMU's log.
-    if let Some(process) = SystemProcess::find(folder, &uuid_text(launch.uuid))? {
-        return Ok(process);
-    }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(StartError::Ended(folder.last_error().unwrap_or(said)))
+    let (folder, uuid) = (Arc::clone(folder), uuid_text(launch.uuid));
+    blocking(move || {
+        // Look for the new process. If it has already exited, report the reason from QEMU's log.
+        let said = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        SystemProcess::find(&folder, &uuid)?
+            .ok_or_else(|| StartError::Ended(folder.last_error().unwrap_or_else(said)))
+    })
+    .await
 }
 
 /// Stops the systemd unit for `launch` when a restarted daemon finds no process for it. The previous daemon

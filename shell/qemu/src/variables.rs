@@ -8,7 +8,7 @@
 //! made just before a host failure are lost, as if the power had failed slightly earlier.
 
 use crate::host::UEFI_VARIABLES;
-use crate::process_dir::ProcessDir;
+use crate::process_dir::{ProcessDir, blocking};
 use crate::processes::StartError;
 use holdfast_checksum::crc32c;
 use holdfast_vm::{DISKS, DISKS_DIR, Firmware, Launch, Lifecycle, VARIABLES};
@@ -41,7 +41,7 @@ pub fn volume_bytes(variables: u64) -> u64 {
 }
 
 /// Creates the variables file for a process that is about to start. Does nothing for a BIOS guest.
-pub(crate) async fn fetch(launch: &Launch, folder: &ProcessDir) -> Result<(), StartError> {
+pub(crate) async fn fetch(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<(), StartError> {
     let Firmware::Uefi { variables, .. } = &launch.firmware else { return Ok(()) };
     let new = tokio::fs::read(UEFI_VARIABLES).await?;
     // Load the saved variables from their volume, except on a migration target, which receives them with the
@@ -53,7 +53,8 @@ pub(crate) async fn fetch(launch: &Launch, folder: &ProcessDir) -> Result<(), St
             latest(&read.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??)
         }
     };
-    folder.create_shared_file(VARIABLES, &kept.map_or(new, |kept| kept.content))?;
+    let (folder, content) = (Arc::clone(folder), kept.map_or(new, |kept| kept.content));
+    blocking(move || folder.create_shared_file(VARIABLES, &content)).await?;
     Ok(())
 }
 
