@@ -52,6 +52,10 @@ Development:
     --minutes N      time for each target (default: 20)
   stalls           measure how long I/O and VMs stall after failures, and check that against the goals
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
+  scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
+  soak             test that no running node is declared dead, with many daemons and killed leaders
+    --nodes N        number of daemons; each needs 1 GiB of disk space (default: 20)
+    --minutes N      duration (default: 60)
   alarms           test which notifications real faults cause, and when (several minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
   upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
@@ -604,6 +608,7 @@ skipped_tests() {
         while read -r program name; do
             case ${program#holdfast-tests::} in
             upgrade) say "$program $name: ./x upgrade BINARY" ;;
+            soak) say "$program $name: ./x soak" ;;
             disasters) say "$program $name: ./x disasters" ;;
             alarm_faults) say "$program $name: ./x alarms" ;;
             console_rules) say "$program $name: ./x console" ;;
@@ -626,7 +631,7 @@ run_tests() {
     clusters_in_memory
     log=$(mktemp)
     cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|disasters|alarm_faults|console_rules)$/)' 2>&1 | tee "$log" || failed=1
+        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|soak|disasters|alarm_faults|console_rules)$/)' 2>&1 | tee "$log" || failed=1
     skipped_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
     try_new_seeds || failed=1
@@ -708,6 +713,33 @@ upgrade() {
     build_tests
     HOLDFAST_EARLIER=$earlier cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only \
         --no-capture -E 'binary(upgrade)'
+}
+
+soak() {
+    export HOLDFAST_SOAK_NODES=20 HOLDFAST_SOAK_MINUTES=60
+    while [ $# -gt 0 ]; do
+        case $1 in
+        --nodes) [[ ${2:-} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--nodes takes 3 to 99"; HOLDFAST_SOAK_NODES=$2; shift ;;
+        --minutes) [[ ${2:-} =~ ^[1-9][0-9]{0,2}$ ]] || bad "--minutes takes 1 to 999"; HOLDFAST_SOAK_MINUTES=$2; shift ;;
+        *) bad "soak does not take '$1'; ./x help shows what it takes" ;;
+        esac
+        shift
+    done
+    build_tests
+    unset HOLDFAST_BIN
+    build_binary
+    HOLDFAST_BIN=$(binary)
+    export HOLDFAST_BIN
+    # The test runs without nextest, whose time limits are too short for it.
+    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test soak -- --ignored --nocapture
+}
+
+scale() {
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $BUILD_PACKAGES >&2
+    install_toolchain
+    cargo build --release --locked -q -p holdfast-scale || build_failed
+    exec "$(target_dir)/release/holdfast-scale" "$@"
 }
 
 bench() {
@@ -793,7 +825,7 @@ fuzz() {
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | lint | bench | sim | stalls | disasters | alarms | console | upgrade) "$verb" "$@" ;;
+up | down | clean | status | lint | bench | sim | stalls | scale | soak | disasters | alarms | console | upgrade) "$verb" "$@" ;;
 fuzz) fuzz "$@" ;;
 diagnose-score) diagnose_score "$@" ;;
 package) make_package "$@" ;;

@@ -216,7 +216,8 @@ impl Cluster {
 
     // ---- processes ------------------------------------------------------------------------------------
 
-    fn log(&self, n: usize) -> PathBuf {
+    /// Returns the path of the file that receives a daemon's standard error.
+    pub fn log(&self, n: usize) -> PathBuf {
         self.folder().join(format!("node{n}.log"))
     }
 

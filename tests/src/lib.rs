@@ -7,6 +7,7 @@
 pub mod browser;
 pub mod cluster;
 pub mod command;
+pub mod deaths;
 pub mod disk_image;
 pub mod guest;
 pub mod hosts;

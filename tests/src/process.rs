@@ -1,7 +1,9 @@
 //! Starts, signals and waits for daemon processes, and reads their resource usage from `/proc`.
 
 use crate::hosts;
-use crate::wait::{LIMIT, until};
+use crate::wait::{LIMIT, until, wait_for};
+use nix::sys::{ptrace, wait::waitpid};
+use nix::unistd::Pid;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -197,35 +199,44 @@ pub fn usage_of(pid: u32) -> Option<Usage> {
     Some(Usage { cpu: TICK * ticks, resident: kib << 10 })
 }
 
-/// A record of how long the main threads of some processes were ready to run but had no CPU. A daemon's main
-/// thread sends and receives the heartbeats. Recording ends on drop.
+/// A moment, and each thread's total wait until then. `None` stands for a thread that has exited.
+type Sample = (SystemTime, Vec<Option<Duration>>);
+
+/// A record of how long the liveness threads of some daemons were ready to run but had no CPU. These threads send
+/// and receive the heartbeats. Recording ends on drop.
 pub struct CpuWaits {
-    pids: Vec<u32>,
-    /// Moments, each with the total wait until then.
-    samples: Arc<Mutex<Vec<(SystemTime, Duration)>>>,
+    /// The `schedstat` file of each thread.
+    files: Vec<PathBuf>,
+    samples: Arc<Mutex<Vec<Sample>>>,
 }
 
 impl CpuWaits {
-    /// Starts recording. The processes must keep running.
+    /// Starts recording. A daemon that exits adds no more waits.
     pub fn record(pids: Vec<u32>) -> CpuWaits {
         const INTERVAL: Duration = Duration::from_millis(100);
-        let samples = Arc::new(Mutex::new(vec![Self::sample(&pids)]));
-        let (shared, sampled) = (Arc::downgrade(&samples), pids.clone());
+        let schedstat = |pid: u32| {
+            let mut threads =
+                std::fs::read_dir(format!("/proc/{pid}/task")).expect("the daemon runs").flatten();
+            let name = |thread: &std::fs::DirEntry| std::fs::read_to_string(thread.path().join("comm"));
+            let thread = threads.find(|thread| name(thread).is_ok_and(|name| name.trim() == "liveness"));
+            thread.expect("the daemon has a liveness thread").path().join("schedstat")
+        };
+        let files: Vec<PathBuf> = pids.into_iter().map(schedstat).collect();
+        let samples = Arc::new(Mutex::new(vec![Self::sample(&files)]));
+        let (shared, sampled) = (Arc::downgrade(&samples), files.clone());
         std::thread::spawn(move || {
             while let Some(samples) = shared.upgrade() {
                 samples.lock().expect("nobody panics with it").push(Self::sample(&sampled));
                 std::thread::sleep(INTERVAL);
             }
         });
-        CpuWaits { pids, samples }
+        CpuWaits { files, samples }
     }
 
-    fn sample(pids: &[u32]) -> (SystemTime, Duration) {
+    fn sample(files: &[PathBuf]) -> Sample {
         // The second field is the time spent on a run queue, in nanoseconds.
-        let wait = |pid: &u32| {
-            std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?.split(' ').nth(1)?.parse().ok()
-        };
-        (SystemTime::now(), pids.iter().filter_map(wait).map(Duration::from_nanos).sum())
+        let wait = |file| std::fs::read_to_string(file).ok()?.split(' ').nth(1)?.parse().ok();
+        (SystemTime::now(), files.iter().map(|file| wait(file).map(Duration::from_nanos)).collect())
     }
 
     pub fn began(&self) -> SystemTime {
@@ -236,7 +247,44 @@ impl CpuWaits {
     pub fn between(&self, from: SystemTime, to: SystemTime) -> Duration {
         let samples = self.samples.lock().expect("nobody panics with it");
         let before = samples.iter().rfind(|(at, _)| *at <= from).unwrap_or(&samples[0]);
-        let after = samples.iter().find(|(at, _)| *at >= to).copied();
-        after.unwrap_or_else(|| Self::sample(&self.pids)).1.saturating_sub(before.1)
+        let after =
+            samples.iter().find(|(at, _)| *at >= to).cloned().unwrap_or_else(|| Self::sample(&self.files));
+        after
+            .1
+            .iter()
+            .zip(&before.1)
+            .filter_map(|(after, before)| after.as_ref()?.checked_sub((*before)?))
+            .sum()
+    }
+}
+
+/// A single thread that is stopped with ptrace(2), while the other threads of its process run. It continues on
+/// drop.
+pub struct StoppedThread(Pid);
+
+impl StoppedThread {
+    /// Stops a daemon's main thread, which is its control thread.
+    pub fn main_thread_of(pid: u32) -> StoppedThread {
+        #[cfg(target_arch = "x86_64")]
+        const EPOLL_WAITS: [libc::c_long; 2] = [libc::SYS_epoll_wait, libc::SYS_epoll_pwait];
+        #[cfg(not(target_arch = "x86_64"))]
+        const EPOLL_WAITS: [libc::c_long; 1] = [libc::SYS_epoll_pwait];
+        // Only a thread that waits for events is sure to hold no lock that other threads need.
+        wait_for("the thread is stopped while it is idle", LIMIT, || {
+            let thread = Pid::from_raw(pid.cast_signed());
+            ptrace::seize(thread, ptrace::Options::empty()).expect("a child may be traced");
+            let stopped = StoppedThread(thread);
+            ptrace::interrupt(thread).and_then(|()| waitpid(thread, None)).expect("the thread stops");
+            let call = std::fs::read_to_string(format!("/proc/{pid}/syscall")).expect("it is traced");
+            let call = call.split(' ').next().and_then(|number| number.parse().ok());
+            call.is_some_and(|call| EPOLL_WAITS.contains(&call)).then_some(stopped)
+        })
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        // The process may have been killed; ignore the error.
+        let _ = ptrace::detach(self.0, None);
     }
 }

@@ -8,9 +8,9 @@ use holdfast_tests::initiator::Protocol;
 use holdfast_tests::process::CpuWaits;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{Report, WritePlan, Writer};
-use holdfast_tests::{record_measurement, until, wait_for};
+use holdfast_tests::{record_measurement, until};
 use serde_json::Value;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// Goal for the longest stall of a write that has to be rerouted. It equals the goal for an owner failure in
 /// `failover.rs`.
@@ -21,8 +21,6 @@ const LOSSLESS_GOAL: Duration = Duration::from_millis(200);
 const SMOOTH_WRITES: u64 = 1_000;
 /// Response time goal for an isolated host, which must reply without contacting other nodes.
 const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
-/// Silence after which a node is declared dead.
-const DEAD_AFTER: Duration = Duration::from_secs(1);
 
 fn start() -> Cluster {
     Cluster::with(Options { hosts: true, ..Options::new(3) })
@@ -57,35 +55,10 @@ fn assert_intact(cluster: &Cluster, reports: &[(usize, Report)]) {
     cluster.assert_copies_equal();
 }
 
-/// Returns the changes of `peer`'s liveness that the failure detector of `node` has logged, oldest first.
-fn liveness_changes(cluster: &Cluster, node: usize, peer: usize) -> Vec<Value> {
-    let events = cluster.json(node, &["events", "--last", "1000", "--recorded-by", &node.to_string()]);
-    let peer = peer.to_string();
-    let is_one = |event: &&Value| event["kind"] == "liveness" && event["subjects"]["node"] == peer;
-    events.as_array().expect("a list").iter().filter(is_one).cloned().collect()
-}
-
 /// Asserts that neither end of a broken path has declared the other dead since `waits` began.
-///
-/// A busy host also delays heartbeats. The time that the daemons waited for a CPU is therefore subtracted from
-/// each silence. Other delays, such as paging, are not measured, so a failure permits a retry.
 fn assert_neither_was_declared_dead(cluster: &Cluster, [one, other]: [usize; 2], waits: CpuWaits) {
-    let is_dead = |event: &Value| event["subjects"]["liveness"] == "dead";
-    for (node, peer) in [(one, other), (other, one)] {
-        let changes = wait_for(&format!("node {node} takes node {peer} for alive"), LIMIT, || {
-            Some(liveness_changes(cluster, node, peer)).filter(|all| !all.last().is_some_and(is_dead))
-        });
-        let at =
-            |event: &Value| UNIX_EPOCH + Duration::from_millis(event["time_ms"].as_u64().expect("a time"));
-        for pair in changes.windows(2).filter(|pair| is_dead(&pair[0]) && at(&pair[0]) >= waits.began()) {
-            let (from, to) = (at(&pair[0]) - DEAD_AFTER, at(&pair[1]));
-            let (silent, waited) = (to.duration_since(from).unwrap_or_default(), waits.between(from, to));
-            let what =
-                format!("node {node} did not hear node {peer} for {silent:?}; CPU waits were {waited:?}");
-            println!("{what}");
-            assert_in_time(silent.saturating_sub(waited) < DEAD_AFTER, what);
-        }
-    }
+    cluster.assert_not_declared_dead(one, other, &waits);
+    cluster.assert_not_declared_dead(other, one, &waits);
 }
 
 /// Waits until every copy is in sync while two nodes communicate through a third. The cluster reports

@@ -37,7 +37,7 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-recorder",
     ],
     &["holdfast-node"],
-    &["holdfast", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
+    &["holdfast", "holdfast-scale", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
     &["holdfast-tests"],
     &["holdfast-bench"],
 ];
@@ -56,6 +56,34 @@ const BANNED_IN_CORE: &[(&str, &str)] = &[
     ("HashSet", "BTreeSet: hash order differs between runs"),
     ("rand::", "a number given by the shell"),
     ("println!", "an event in the outputs"),
+];
+
+/// Sources whose code runs on the liveness thread.
+const LIVENESS_THREAD: &[&str] = &[
+    "shell/node/src/liveness/",
+    "shell/consensus/src/director.rs",
+    "shell/consensus/src/heartbeat.rs",
+    "shell/consensus/src/lead.rs",
+    "shell/consensus/src/network.rs",
+    "shell/net/src/listen.rs",
+    "shell/net/src/relay.rs",
+];
+
+/// Constructs that are banned on the liveness thread, each with its replacement.
+const BANNED_ON_LIVENESS_THREAD: &[(&str, &str)] = &[
+    ("Shared", "a message to the control thread (PeerWork)"),
+    ("fs::", "the control thread, or a blocking task"),
+    ("File::", "the control thread, or a blocking task"),
+    ("atomic::write", "the control thread, or a blocking task"),
+    ("process::Command", "the control thread"),
+    ("thread::sleep", "tokio::time::sleep"),
+    (".blocking_", "the asynchronous form of the call"),
+    ("println!", "tracing, which never waits"),
+    (".segments", "the planner (shell/consensus/src/planner.rs)"),
+    (".volumes", "the planner (shell/consensus/src/planner.rs)"),
+    (".vms", "the planner (shell/consensus/src/planner.rs)"),
+    ("Leader::", "the planner (shell/consensus/src/planner.rs)"),
+    (".decide(", "the planner (shell/consensus/src/planner.rs)"),
 ];
 
 /// Constructs that are banned in all source files, each with its replacement.
@@ -206,6 +234,21 @@ fn the_core_is_deterministic_and_does_no_io() {
 }
 
 /// Returns true if the line contains `word` other than as part of a longer identifier.
+#[test]
+fn nothing_slow_runs_on_the_liveness_thread() {
+    let (sources, mut broken) = (files(&[".rs"]), Vec::new());
+    for start in LIVENESS_THREAD {
+        let judged: Vec<_> = sources.iter().filter(|source| source.path.starts_with(start)).collect();
+        assert!(!judged.is_empty(), "{start} is gone: name its successor in this test");
+        for (source, (number, line)) in judged.iter().flat_map(|s| code(s).into_iter().map(move |l| (s, l))) {
+            for (banned, instead) in BANNED_ON_LIVENESS_THREAD.iter().filter(|(b, _)| line.contains(b)) {
+                broken.push(format!("{}:{number}: {banned}; use {instead}", source.path));
+            }
+        }
+    }
+    assert_no_violations("this would delay heartbeats (docs/decisions/0053)", broken);
+}
+
 fn has_word(line: &str, word: &str) -> bool {
     let name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(i, _)| {

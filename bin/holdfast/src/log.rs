@@ -1,8 +1,12 @@
 //! Daemon logging: text or JSON lines on standard error, filtered by `HOLDFAST_LOG`.
+//!
+//! A separate thread writes the lines. A journal on a hung disk would otherwise block every thread that logs,
+//! including the one that sends heartbeats.
 
 use crate::failure::Failure;
 use clap::ValueEnum;
 use std::io::{self, IsTerminal};
+use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::EnvFilter;
 
 /// Environment variable with the log filter.
@@ -11,6 +15,9 @@ const FILTER_VARIABLE: &str = "HOLDFAST_LOG";
 /// do not matter to operators. `openraft::replication` is off, because it logs every attempt to reach a peer
 /// already known to be down.
 const DEFAULT_FILTER: &str = "info,openraft=error,openraft::replication=off";
+
+/// Maximum number of lines that wait to be written. Further lines are dropped.
+const MAX_QUEUED_LINES: usize = 16_384;
 
 /// The output format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -21,14 +28,16 @@ pub enum LogFormat {
     Json,
 }
 
-/// Starts logging.
-pub fn start(format: LogFormat) -> Result<(), Failure> {
+/// Starts logging. Dropping the result writes the queued lines.
+pub fn start(format: LogFormat) -> Result<WorkerGuard, Failure> {
     let text = std::env::var(FILTER_VARIABLE).ok().filter(|t| !t.is_empty());
     let filter = EnvFilter::try_new(text.as_deref().unwrap_or(DEFAULT_FILTER)).map_err(Failure::LogFilter)?;
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
+    let queue = NonBlockingBuilder::default().buffered_lines_limit(MAX_QUEUED_LINES).thread_name("log");
+    let (writer, guard) = queue.finish(io::stderr());
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     match format {
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).init(),
         LogFormat::Json => lines.json().init(),
     }
-    Ok(())
+    Ok(guard)
 }

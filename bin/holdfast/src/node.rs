@@ -123,7 +123,7 @@ impl Node {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Node::Run { log_format, replace_after, scrub_every } => {
-                log::start(log_format)?;
+                let _log = log::start(log_format)?;
                 let options = RunOptions {
                     dir: context.dir().path().to_owned(),
                     replace_after: Duration::from_secs(replace_after),

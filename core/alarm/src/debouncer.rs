@@ -2,7 +2,7 @@
 //! flapping problem raises only one.
 
 use crate::{Alarm, AlarmChange, AlarmRegistry, Code, Problem, Subject};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
@@ -38,11 +38,12 @@ impl Debouncer {
             .chain(self.last_seen.values_mut())
             .chain(self.last_updated.values_mut());
         times.for_each(|time| *time = now.min(*time));
-        let find = |alarm: &Alarm| problems.iter().find(|problem| problem.key() == alarm.key());
+        // Iterate in reverse, so that the first of several problems with the same key wins.
+        let by_key: BTreeMap<_, _> = problems.iter().rev().map(|problem| (problem.key(), problem)).collect();
         let active: Vec<&Alarm> = book.active().collect();
         let (mut changed, mut ended) = (Vec::new(), Vec::new());
         for alarm in &active {
-            let Some(problem) = find(alarm) else {
+            let Some(&problem) = by_key.get(&alarm.key()) else {
                 // End the alarm once its problem has been absent for `CLEAR_SECONDS`. If this debouncer has
                 // never seen the problem, as after a leader change, count from now.
                 let seen = *self.last_seen.entry(alarm.id).or_insert(now);
@@ -60,8 +61,8 @@ impl Debouncer {
                 changed.push((alarm.id, problem.clone()));
             }
         }
-        let is_known = |problem: &&Problem| active.iter().any(|a| a.key() == problem.key());
-        let new: Vec<&Problem> = problems.iter().filter(|problem| !is_known(problem)).collect();
+        let known: BTreeSet<_> = active.iter().map(|alarm| alarm.key()).collect();
+        let new = problems.iter().filter(|problem| !known.contains(&problem.key()));
         let before = core::mem::take(&mut self.first_seen);
         let mut raised = Vec::new();
         for problem in new {
@@ -73,8 +74,9 @@ impl Debouncer {
             }
             self.first_seen.insert(key, begun);
         }
-        self.last_seen.retain(|id, _| active.iter().any(|alarm| alarm.id == *id));
-        self.last_updated.retain(|id, _| active.iter().any(|alarm| alarm.id == *id));
+        let ids: BTreeSet<u64> = active.iter().map(|alarm| alarm.id).collect();
+        self.last_seen.retain(|id, _| ids.contains(id));
+        self.last_updated.retain(|id, _| ids.contains(id));
         let is_nothing = raised.is_empty() && changed.is_empty() && ended.is_empty();
         (!is_nothing).then_some(AlarmChange::Evaluated { raised, changed, ended, now })
     }

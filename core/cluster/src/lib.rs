@@ -15,6 +15,7 @@ extern crate std;
 mod abandoned;
 mod access;
 mod apply;
+mod attention;
 mod candidates;
 mod command;
 mod damage;
@@ -34,6 +35,7 @@ mod plan;
 mod recover;
 mod replace;
 mod scrub;
+mod segments;
 mod siblings;
 mod vm;
 
@@ -60,5 +62,6 @@ pub use replace::{
     Replacement, ReplacementPlan, ReplacementReason, Unplaced, plan_replacements, unmovable_copies,
 };
 pub use scrub::due_for_scrub;
+pub use segments::Segments;
 pub use siblings::SiblingSessions;
 pub use vm::*;

@@ -36,7 +36,7 @@ pub struct Loss {
 
 /// Returns the volumes that have or may have lost data because of failed disks.
 pub fn losses(map: &ClusterMap) -> Vec<Loss> {
-    losses_by(map, |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
+    losses_by(map, map.segments_to_repair(), |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
 }
 
 /// Returns the volumes that would or might lose data if `nodes` were permanently lost.
@@ -45,7 +45,7 @@ pub fn losses(map: &ClusterMap) -> Vec<Loss> {
 /// commands, so a pending grant may in fact have been activated.
 pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
     let lost = map.disks.values().filter(|d| nodes.contains(&d.node)).map(|d| d.id).collect();
-    losses_by(map, |info| {
+    losses_by(map, map.segments.values(), |info| {
         let pending = info.granted.epoch != info.active.epoch;
         match survivors(&map.disks, &info.active.set, &lost) {
             Survivors::Enough
@@ -82,21 +82,28 @@ pub fn segments_needing_disk(map: &ClusterMap, disk: DiskId) -> usize {
         set.iter().any(|r| r.disk == disk.id && r.incarnation == disk.incarnation)
             && (survivors(&map.disks, set, &without) != Survivors::Enough || has_last_complete_copy())
     };
-    map.segments.values().filter(|info| needs(info)).count()
+    map.segments.on_node(disk.node).filter(|info| needs(info)).count()
 }
 
-fn losses_by(map: &ClusterMap, left: impl Fn(&SegmentInfo) -> Survivors) -> Vec<Loss> {
-    let loss = |volume: &crate::Volume| {
-        let left: Vec<Survivors> = map.segments_of(volume.id).map(|info| left(info)).collect();
-        let count = |which| left.iter().filter(|l| **l == which).count();
-        Loss {
+fn losses_by<'a>(
+    map: &ClusterMap,
+    segments: impl Iterator<Item = &'a Arc<SegmentInfo>>,
+    left: impl Fn(&SegmentInfo) -> Survivors,
+) -> Vec<Loss> {
+    let mut losses = BTreeMap::new();
+    for (info, left) in segments.map(|info| (info, left(info))).filter(|(_, left)| *left != Survivors::Enough)
+    {
+        let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
+        let loss = losses.entry(volume.id).or_insert_with(|| Loss {
             volume: volume.name.clone(),
-            segments: left.len(),
-            in_doubt: count(Survivors::TooFew),
-            gone: count(Survivors::None),
-        }
-    };
-    map.volumes.values().map(loss).filter(|l| l.in_doubt + l.gone > 0).collect()
+            segments: map.segments.of_volume(volume.id).len(),
+            in_doubt: 0,
+            gone: 0,
+        });
+        loss.in_doubt += usize::from(left == Survivors::TooFew);
+        loss.gone += usize::from(left == Survivors::None);
+    }
+    losses.into_values().collect()
 }
 
 /// A classification of how many copies of an in-sync set S survive. The threshold is the seal quorum: enough
@@ -145,7 +152,7 @@ pub(crate) fn too_few_survivors(map: &ClusterMap, info: &SegmentInfo) -> Option<
 /// therefore get a tombstone and start again empty. A lost copy needs none, because it can only return empty.
 pub(crate) fn continue_with(map: &mut ClusterMap, segment: SegmentId, set: Vec<ReplicaRef>) {
     assert!(!set.is_empty(), "S is never empty");
-    let Some(info) = map.segments.get_mut(&segment).map(Arc::make_mut) else { return };
+    let Some(info) = map.segments.get(&segment) else { return };
     let others = remaining(&map.disks, &info.members, &NO_DISKS).filter(|copy| !set.contains(copy));
     // An earlier build would keep serving a member that has a tombstone.
     for copy in others.filter(|_| map.format >= Format::REPAIR) {
@@ -154,18 +161,21 @@ pub(crate) fn continue_with(map: &mut ClusterMap, segment: SegmentId, set: Vec<R
             tombstone.copies.push(copy);
         }
     }
-    info.active.set = set;
-    // Reset the recorded position of the epoch's START record, because the next activation must exceed that
-    // position. A lagging survivor may never have received the record.
-    info.active.tail = LogPosition::ZERO;
+    map.segments.update(segment, |info| {
+        info.active.set = set;
+        // Reset the recorded position of the epoch's START record, because the next activation must exceed
+        // that position. A lagging survivor may never have received the record.
+        info.active.tail = LogPosition::ZERO;
+    });
 }
 
 /// Leaves the segment without a live owner, so that a normal takeover follows. Raises the granted epoch by
 /// `after` and grants the active set to daemon incarnation zero, which never runs.
 pub(crate) fn disown(map: &mut ClusterMap, segment: SegmentId, after: u64) {
-    let Some(info) = map.segments.get_mut(&segment).map(Arc::make_mut) else { return };
-    let set = info.active.set.clone();
-    let owner = set.first().map_or(info.granted.owner, |r| r.node);
-    let epoch = Epoch(info.granted.epoch.0 + after);
-    info.granted = Grant { epoch, owner, owner_incarnation: ProcessIncarnation(0), set };
+    map.segments.update(segment, |info| {
+        let set = info.active.set.clone();
+        let owner = set.first().map_or(info.granted.owner, |r| r.node);
+        let epoch = Epoch(info.granted.epoch.0 + after);
+        info.granted = Grant { epoch, owner, owner_incarnation: ProcessIncarnation(0), set };
+    });
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     ApiToken, CopyReport, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities,
-    IdempotentRequest, Image, Network, RequestKey, Task, TaskId, Vm, VolumeWriter,
+    IdempotentRequest, Image, Network, RequestKey, Segments, Task, TaskId, Vm, VolumeWriter,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, sync::Arc, vec::Vec};
@@ -16,8 +16,8 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The entire state of the control plane. Clones of the map share their segments, so cloning costs one
-/// reference count per segment instead of three allocations.
+/// The entire state of the control plane. Clones of the map share their segments, so the cost of cloning
+/// depends on the number of volumes and not on their size.
 ///
 /// Fields are serialised in declaration order, so a new field must go at the end. Its default must encode as
 /// zeros (0, false, `None`, empty), because fields missing from an older map are read as zeros. Other values
@@ -37,7 +37,7 @@ pub struct ClusterMap {
     /// Pools by name.
     pub pools: BTreeMap<String, Pool>,
     pub volumes: BTreeMap<VolumeId, Volume>,
-    pub segments: BTreeMap<SegmentId, Arc<SegmentInfo>>,
+    pub segments: Segments,
     /// Copies to be freed: all copies of deleted segments, and replaced copies of live segments. A copy is
     /// freed because it is listed here, never because it is absent from the map (replication.md H19). A listed
     /// copy that is still a member starts again empty once it has been freed.
@@ -305,9 +305,7 @@ impl ClusterMap {
     }
     /// Returns the volume's segments in index order.
     pub fn segments_of(&self, volume: VolumeId) -> impl Iterator<Item = &Arc<SegmentInfo>> {
-        let first = SegmentId { volume, index: 0 };
-        let last = SegmentId { volume, index: u32::MAX };
-        self.segments.range(first..=last).map(|(_, info)| info)
+        self.segments.of_volume(volume).iter()
     }
     /// Returns true if the node is not running and all its disks have failed, as after `holdfast node lost`.
     pub fn is_lost(&self, node: NodeId) -> bool {
@@ -317,13 +315,15 @@ impl ClusterMap {
     }
     /// Returns a volume whose copies cannot leave `node`, because too few other nodes have disks in its pool.
     pub fn volume_needing_node(&self, node: NodeId) -> Option<&Volume> {
-        let needs = |volume: &&Volume| {
-            let is_usable = |disk: &Disk| disk.pool == volume.pool && disk.state != DiskState::Failed;
-            let others = self.nodes.keys().filter(|n| **n != node && self.disks_of(**n).any(is_usable));
-            others.count() < usize::from(volume.copies)
-                && self.segments_of(volume.id).any(|s| s.members.iter().any(|copy| copy.node == node))
-        };
-        self.volumes.values().find(needs)
+        let usable = self.disks.values().filter(|disk| disk.node != node && disk.state != DiskState::Failed);
+        let mut others: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
+        for disk in usable {
+            others.entry(&disk.pool).or_default().insert(disk.node);
+        }
+        self.volumes.values().find(|volume| {
+            others.get(volume.pool.as_str()).map_or(0, BTreeSet::len) < usize::from(volume.copies)
+                && self.segments.nodes_of_volume(volume.id).any(|holder| holder == node)
+        })
     }
     /// Returns the reason why a running node receives no VMs after repeated resets of its host.
     pub fn quarantine_reason(&self, node: NodeId) -> Option<&str> {
@@ -345,10 +345,15 @@ impl ClusterMap {
     /// Returns the number of segments that each node owns.
     pub fn owned_by_node(&self) -> BTreeMap<NodeId, u64> {
         let mut owned = BTreeMap::new();
-        for info in self.segments.values() {
-            *owned.entry(info.granted.owner).or_default() += 1;
+        for ((node, _), count) in self.segments.count_by_owner() {
+            *owned.entry(*node).or_default() += count;
         }
         owned
+    }
+    /// Returns the number of segment copies on the disk.
+    pub fn copies_on_disk(&self, disk: &Disk) -> u64 {
+        let member = ReplicaRef { node: disk.node, disk: disk.id, incarnation: disk.incarnation };
+        self.segments.count_by_member().get(&member).copied().unwrap_or(0)
     }
     /// Returns the volumes and the CHAP account that every gateway serves.
     pub fn exports(&self) -> Exports {
@@ -369,7 +374,7 @@ impl ClusterMap {
     /// Returns true if some segment would lose its write quorum without `node`, but has another reachable
     /// in-sync copy. Dropping the node from the in-sync set lets such a segment continue.
     pub fn is_needed(&self, node: NodeId) -> bool {
-        self.segments.values().any(|segment| {
+        self.segments.on_node(node).any(|segment| {
             let set = &segment.active.set;
             let mine = set.iter().any(|r| r.node == node);
             let others = set.iter().filter(|r| r.node != node && self.reachable(r)).count();

@@ -88,7 +88,7 @@ impl OutageTracker {
 /// Returns the reachable copies that are not yet in their in-sync set S, except those on full disks.
 pub(crate) fn resyncing(map: &ClusterMap) -> impl Iterator<Item = CopyKey> {
     let has_space = |copy: &ReplicaRef| map.disks.get(&copy.disk).is_some_and(|d| d.state == DiskState::Ok);
-    map.segments.values().flat_map(move |info| {
+    map.unsettled_segments().flat_map(move |info| {
         let learns = move |copy: &&ReplicaRef| {
             !info.active.set.contains(copy) && map.reachable(copy) && has_space(copy)
         };
@@ -112,7 +112,7 @@ fn waiting_for_space(map: &ClusterMap) -> BTreeSet<CopyKey> {
         let waiting = info.members.iter().filter(|m| waits(info, m));
         waiting.map(|m| (info.key, *m)).collect::<alloc::vec::Vec<_>>()
     };
-    map.segments.values().flat_map(|info| of(info)).collect()
+    map.unsettled_segments().flat_map(|info| of(info)).collect()
 }
 
 /// Returns true if the copy is in the active or the granted in-sync set.

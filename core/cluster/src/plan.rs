@@ -6,6 +6,9 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_placement::{CopyAvailability, NextGrant, TakeoverInput, next_grant};
 use holdfast_types::{ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey};
 
+/// Maximum number of grants per plan. The remaining grants follow in the next plan.
+const MAX_GRANTS: usize = 512;
+
 /// The grants to propose, and the segments that must wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControlPlan {
@@ -13,6 +16,8 @@ pub struct ControlPlan {
     pub grants: Vec<SingleCommand>,
     /// Segments with too few reachable copies.
     pub waiting: Vec<BlockedSegment>,
+    /// True if planning stopped at `MAX_GRANTS`. `waiting` may then be incomplete.
+    pub is_partial: bool,
 }
 
 /// A segment with too few reachable copies for a new grant.
@@ -25,14 +30,18 @@ pub struct BlockedSegment {
     pub need: usize,
 }
 
-/// Plans grants for every segment that has lost its owner or its write quorum. `stuck` lists segments whose
+/// Plans grants for the segments that have lost their owner or their write quorum. `stuck` lists segments whose
 /// activation has timed out, so that another owner should try.
 pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan {
     let mut owned = map.owned_by_node();
     let mut plan = ControlPlan::default();
-    for (id, info) in &map.segments {
+    for info in map.segments_to_check() {
+        if plan.grants.len() == MAX_GRANTS {
+            plan.is_partial = true;
+            break;
+        }
         // Another owner would be stuck too if the segment has no usable copy.
-        let try_another = stuck.contains(id) && !map.needs_salvage(info);
+        let try_another = stuck.contains(&info.key.segment) && !map.needs_salvage(info);
         match next_grant(&takeover_input(map, info, try_another), &owned) {
             NextGrant::Keep => {}
             NextGrant::Wait { reachable, need } => {

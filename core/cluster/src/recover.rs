@@ -37,7 +37,7 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
     map.disks.values_mut().filter(|d| lost.contains(&d.node)).for_each(|d| d.state = DiskState::Failed);
     // The lost part of the log may have repaired these copies. Nodes report again what is still true.
     map.copy_reports.clear();
-    for segment in map.segments.keys().copied().collect::<Vec<_>>() {
+    for segment in map.segments.values().map(|info| info.key.segment).collect::<Vec<_>>() {
         let info = &map.segments[&segment];
         let before_exchange = is_exchanging(info).then(|| info.active.set.clone());
         if let Some(set) = too_few_survivors(map, info).or(before_exchange) {

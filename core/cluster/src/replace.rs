@@ -94,7 +94,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
     let mut building = building(map);
     let mut to_move = Vec::new();
-    'segments: for info in map.segments.values().filter(|info| is_served(map, info)) {
+    'segments: for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
         let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
         let is_lost = |copy: &ReplicaRef| reason(map, info.key, copy, given_up).is_some();
@@ -115,11 +115,11 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             }
             let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
             let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
-            let Some(to) = place(map, info, from, reason, disks, &building) else {
+            if !has_place(map, info, from, reason, disks, &building) {
                 let (segment, copy, pool) = (info.key, *from, volume.pool.clone());
                 plan.unplaced.push(Unplaced { segment, copy, pool, reason });
                 continue;
-            };
+            }
             let is_in_set = info.active.set.iter().any(|r| r.disk == from.disk);
             if drops
                 || is_in_set
@@ -128,6 +128,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             {
                 continue;
             }
+            let Some(to) = place(map, info, from, reason, disks, &building) else { continue };
             room -= 1;
             count_new_copy(to, disks, &mut building);
             let (segment, expect) = (info.key, info.granted.epoch);
@@ -163,13 +164,15 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
 pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
     let mut unmovable = BTreeMap::new();
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
-    for info in map.segments.values() {
+    if map.evacuating.is_empty() {
+        return unmovable;
+    }
+    for info in map.segments_to_repair() {
         for from in copies_to_move(map, info) {
             let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
             let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
             // Ignore the space reserved for copies that are being built. They may need far less of it.
-            let to = place(map, info, from, ReplacementReason::Evacuating, disks, &BTreeMap::new());
-            if to.is_none() {
+            if !has_place(map, info, from, ReplacementReason::Evacuating, disks, &BTreeMap::new()) {
                 *unmovable.entry(from.disk).or_default() += 1;
             }
         }
@@ -236,12 +239,24 @@ fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
 /// segment.
 fn building(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
     let mut building: BTreeMap<DiskId, u64> = BTreeMap::new();
-    for info in map.segments.values() {
+    for info in map.unsettled_segments() {
         for copy in info.members.iter().filter(|m| !info.active.set.contains(m)) {
             *building.entry(copy.disk).or_default() += 1;
         }
     }
     building
+}
+
+/// Returns true if [`place`] would find a disk. This is much faster, because it stops at the first such disk.
+fn has_place(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    from: &ReplicaRef,
+    reason: ReplacementReason,
+    disks: &[Candidate],
+    building: &BTreeMap<DiskId, u64>,
+) -> bool {
+    disks.chunks(1).any(|disk| place(map, info, from, reason, disk, building).is_some())
 }
 
 /// Chooses a replacement disk with space for a whole segment. Falls back to any disk that is not full, unless
@@ -257,15 +272,15 @@ fn place(
     let others: Vec<NodeId> = info.members.iter().filter(|m| *m != from).map(|m| m.node).collect();
     let unfreed = map.tombstones.get(&info.key);
     let holds = |disk: DiskId| unfreed.is_some_and(|t| t.copies.iter().any(|c| c.disk == disk));
-    let any: Vec<Candidate> = disks.iter().filter(|d| !holds(d.replica.disk)).copied().collect();
+    let any = || disks.iter().filter(|d| !holds(d.replica.disk));
     let takes_whole = |disk: DiskId| {
         let copies = building.get(&disk).copied().unwrap_or_default() + 1;
         map.disks.get(&disk).is_some_and(|d| d.free_lower_bound() / SEGMENT_BYTES >= copies)
     };
-    let roomy: Vec<Candidate> = any.iter().filter(|d| takes_whole(d.replica.disk)).copied().collect();
+    let roomy = any().filter(|d| takes_whole(d.replica.disk));
     let needs_room = matches!(reason, ReplacementReason::NoRoom | ReplacementReason::Evacuating);
-    let fallback = || replacement(&any, from, &others).filter(|_| !needs_room);
-    replacement(&roomy, from, &others).or_else(fallback)
+    let fallback = || replacement(any(), from, &others).filter(|_| !needs_room);
+    replacement(roomy, from, &others).or_else(fallback)
 }
 
 /// Returns a grant that drops one copy on a lost or emptied disk from the in-sync set S.

@@ -20,7 +20,7 @@ pub fn due_for_scrub(
     }
     let owned = map
         .segments
-        .values()
+        .on_node(node)
         .filter(|info| info.granted.owner == node && info.active.epoch == info.granted.epoch);
     // Hashing spreads consecutive segments over the period.
     let slot = |id: SegmentId| mix(u64::from(id.index), id.volume.0) % every;

@@ -8,7 +8,7 @@
 use holdfast_cluster::*;
 use holdfast_types::*;
 use proptest::prelude::*;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A step in a random history. Indexes are taken modulo the number of existing items.
 #[derive(Clone, Debug)]
@@ -250,7 +250,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
 fn compare(before: &ClusterMap, after: &ClusterMap) {
     assert!(after.version >= before.version);
     assert!(after.next_volume >= before.next_volume && after.next_node >= before.next_node);
-    for (id, old) in &before.segments {
+    for (id, old) in before.segments.values().map(|old| (&old.key.segment, old)) {
         let Some(new) = after.segments.get(id) else {
             // A segment that left the map must have a tombstone (invariant I14).
             assert!(after.tombstones.contains_key(&old.key), "{id} is gone without a tombstone");
@@ -312,7 +312,7 @@ fn compare_after(step: &Step, before: &ClusterMap, after: &ClusterMap) {
     if !matches!(step, Step::Salvage(_)) {
         return compare(before, after);
     }
-    for (id, old) in &before.segments {
+    for (id, old) in before.segments.values().map(|old| (&old.key.segment, old)) {
         let new = &after.segments[id];
         if **new == **old {
             continue;
@@ -326,6 +326,29 @@ fn compare_after(step: &Step, before: &ClusterMap, after: &ClusterMap) {
                 disk.is_some_and(|d| d.incarnation == copy.incarnation && d.state != DiskState::Failed);
             assert_eq!(new.active.set.contains(copy), left, "{id}");
         }
+    }
+}
+
+/// Asserts that the index of the segments is current, and that it hides no segment that needs attention.
+fn check_index(map: &ClusterMap) {
+    assert_eq!(map.segments, map.segments.values().cloned().collect(), "the index differs from a new one");
+    let plain: BTreeMap<_, _> = map.segments.values().map(|info| (info.key.segment, info)).collect();
+    assert_eq!(postcard::to_allocvec(&map.segments), postcard::to_allocvec(&plain), "the stored form");
+    let unsettled: BTreeSet<_> = map.unsettled_segments().map(|info| info.key).collect();
+    let to_repair: BTreeSet<_> = map.segments_to_repair().map(|info| info.key).collect();
+    let to_check: BTreeSet<_> = map.segments_to_check().map(|info| info.key).collect();
+    assert!(unsettled.is_subset(&to_repair) && to_repair.is_subset(&to_check));
+    for info in map.segments.values() {
+        let SegmentInfo { key, active, granted, members, .. } = &**info;
+        let copies = usize::from(map.volumes[&key.segment.volume].copies);
+        let in_sync = members.iter().filter(|copy| active.set.contains(copy)).count();
+        let is_settled =
+            active.epoch == granted.epoch && [members.len(), active.set.len(), in_sync] == [copies; 3];
+        assert_eq!(unsettled.contains(key), !is_settled, "{info:?}");
+        let is_faulty = |copy: &ReplicaRef| !map.reachable(copy) || map.evacuating.contains(&copy.disk);
+        assert!(to_repair.contains(key) || !members.iter().any(is_faulty), "{info:?}");
+        assert!(to_check.contains(key) || map.nodes[&granted.owner].incarnation == granted.owner_incarnation);
+        assert!(members.iter().all(|copy| map.segments.on_node(copy.node).any(|other| other.key == *key)));
     }
 }
 
@@ -352,6 +375,7 @@ proptest! {
                     prop_assert_eq!(answer, Ok(done), "a planned grant is refused: {:?}", command);
                 }
                 compare_after(step, &before, &map);
+                check_index(&map);
             }
             if matches!(step, Step::Plan) {
                 // After a plan is applied, the next plan must be empty.
@@ -380,7 +404,7 @@ proptest! {
         let lost: BTreeSet<NodeId> = (1..=5u16).filter(|n| lost >> n & 1 == 1).map(NodeId).collect();
         let before = map.clone();
         recover(&mut map, &lost);
-        for (id, old) in &before.segments {
+        for (id, old) in before.segments.values().map(|old| (&old.key.segment, old)) {
             let new = &map.segments[id];
             prop_assert!(new.granted.epoch.0 > old.granted.epoch.0 + 1);
             prop_assert_eq!(&new.members, &old.members);

@@ -45,7 +45,7 @@ fn of_two_nodes_the_one_that_is_left_has_everything_and_goes_on() {
     let run = start(&mut map, 1, 77);
     assert!(run.0 > before.nodes[&NodeId(2)].highest_incarnation + (1 << 31));
     assert_eq!(take_over(&mut map), 3);
-    for (id, info) in &map.segments {
+    for (id, info) in map.segments.values().map(|info| (&info.key.segment, info)) {
         assert_eq!(copies(&info.active.set), [1], "{id}");
         assert!(info.active.epoch.0 > before.segments[id].granted.epoch.0 + (1 << 31), "{id}");
     }

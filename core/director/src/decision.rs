@@ -20,6 +20,8 @@ pub struct Decision {
     pub replacements: Vec<Replacement>,
     /// Segments with too few reachable copies.
     pub waiting: Vec<BlockedSegment>,
+    /// True if more segments need grants than one batch holds. `waiting` may then be incomplete.
+    pub is_partial: bool,
     /// Lost copies for which no replacement disk is available.
     pub unplaced: Vec<Unplaced>,
     /// VMs that the batch starts.

@@ -1,15 +1,15 @@
 //! High-availability analysis. Predicts where a host's VMs would restart if it died, and whether they would
 //! all fit. Also lets an isolated host determine whether its VMs may have been restarted elsewhere.
 
-use crate::migration::{PlannedMigration, place_in_order};
+use crate::HostIndex;
+use crate::migration::PlannedMigration;
 use crate::outage::has_majority_without;
-use crate::vms::{PendingReason, place};
-use alloc::string::ToString;
+use crate::vms::PendingReason;
+use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, NewVm, NodeState, SingleCommand, UnixSeconds, Vm, apply,
-};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, apply};
 use holdfast_types::{NodeId, write_quorum};
 
 /// Predicts where the VMs of `node` would restart if it died now. None restarts unless the other `voters`
@@ -20,25 +20,9 @@ pub fn predict_failover(
     node: NodeId,
     clock: UnixSeconds,
 ) -> Vec<PlannedMigration> {
-    let mut vms = simulate_host_failure(map, node, clock);
-    if !has_majority_without(map, voters, node) {
-        let reason = "the control plane would have no majority without this node";
-        vms.iter_mut().for_each(|vm| vm.to = Err(reason.to_string()));
-    }
-    vms
-}
-
-/// Predicts where the VMs of `node` would fit if it died now. Considers only the hosts' capacity.
-pub fn simulate_host_failure(map: &ClusterMap, node: NodeId, clock: UnixSeconds) -> Vec<PlannedMigration> {
-    let mut next = map.clone();
-    next.nodes.get_mut(&node).into_iter().for_each(|n| n.state = NodeState::Down);
-    let is_here = |vm: &&Vm| vm.wanted == DesiredState::Running && vm.run.is_some_and(|run| run.node == node);
-    let mut here: Vec<&Vm> = map.vms.values().map(|vm| &**vm).filter(is_here).collect();
-    here.sort_by_key(|vm| Reverse(vm.priority));
-    let place = |next: &ClusterMap, vm: &Vm| place(next, vm, clock).map_err(|waits| waits.to_string());
-    place_in_order(next, here, place, |_, vm, node| {
-        Some(SingleCommand::StartVm { vm: vm.id, expect: vm.run.map(|run| run.process), node, now: clock })
-    })
+    let vms = vms_by_host(map).remove(&node).unwrap_or_default();
+    let has_majority = has_majority_without(map, voters, node);
+    restart(HostIndex::new(map).without(node), &vms, has_majority, clock).map(planned).collect()
 }
 
 /// Returns each VM that would not restart if its host died, paired with that host. Pinned VMs are excluded.
@@ -47,25 +31,65 @@ pub fn unprotected_vms(
     voters: &[NodeId],
     clock: UnixSeconds,
 ) -> Vec<(NodeId, PlannedMigration)> {
-    left_behind(map, |node| predict_failover(map, voters, node, clock))
+    left_behind(map, |node| has_majority_without(map, voters, node), clock).collect()
 }
 
-/// Returns the part of [`unprotected_vms`] that no other host has the capacity for.
-pub fn vms_without_capacity(map: &ClusterMap, clock: UnixSeconds) -> Vec<(NodeId, PlannedMigration)> {
-    left_behind(map, |node| simulate_host_failure(map, node, clock))
+/// Returns the part of [`unprotected_vms`] that no other host has the capacity for. Hosts are examined in ID
+/// order, and only as far as the caller reads.
+pub fn vms_without_capacity(
+    map: &ClusterMap,
+    clock: UnixSeconds,
+) -> impl Iterator<Item = (NodeId, PlannedMigration)> {
+    left_behind(map, |_| true, clock)
 }
 
 fn left_behind(
     map: &ClusterMap,
-    predict: impl Fn(NodeId) -> Vec<PlannedMigration>,
-) -> Vec<(NodeId, PlannedMigration)> {
-    let hosts = map.hosts.keys().filter(|node| map.nodes.get(node).is_some_and(|n| n.state.is_responsive()));
-    let stays = |leaves: &PlannedMigration| map.vms.get(&leaves.vm).is_some_and(|vm| vm.pinned);
-    let of = |node: &NodeId| {
-        let waits = predict(*node).into_iter().filter(|l| l.to.is_err() && !stays(l));
-        waits.map(|leaves| (*node, leaves)).collect::<Vec<_>>()
+    has_majority_without: impl Fn(NodeId) -> bool,
+    clock: UnixSeconds,
+) -> impl Iterator<Item = (NodeId, PlannedMigration)> {
+    let hosts = HostIndex::new(map);
+    let is_running = |node: &NodeId| {
+        map.hosts.contains_key(node) && map.nodes.get(node).is_some_and(|n| n.state.is_responsive())
     };
-    hosts.flat_map(of).collect()
+    vms_by_host(map).into_iter().filter(move |(node, _)| is_running(node)).flat_map(move |(node, vms)| {
+        let restarts = restart(hosts.without(node), &vms, has_majority_without(node), clock);
+        let left = restarts.filter(|(vm, to)| to.is_err() && !vm.pinned);
+        left.map(|left| (node, planned(left))).collect::<Vec<_>>()
+    })
+}
+
+/// Returns the VMs that should keep running on each host, highest priority first.
+fn vms_by_host(map: &ClusterMap) -> BTreeMap<NodeId, Vec<&Vm>> {
+    let mut by_host: BTreeMap<NodeId, Vec<&Vm>> = BTreeMap::new();
+    for vm in map.vms.values().filter(|vm| vm.wanted == DesiredState::Running) {
+        vm.run.into_iter().for_each(|run| by_host.entry(run.node).or_default().push(vm));
+    }
+    by_host.values_mut().for_each(|vms| vms.sort_by_key(|vm| Reverse(vm.priority)));
+    by_host
+}
+
+/// A VM and the host on which it would restart, or the reason why it would not.
+type Restart<'a> = (&'a Vm, Result<NodeId, String>);
+
+/// Places the VMs in order, each on the memory that the earlier ones left.
+fn restart<'a>(
+    mut hosts: HostIndex<'a>,
+    vms: &[&'a Vm],
+    has_majority: bool,
+    clock: UnixSeconds,
+) -> impl Iterator<Item = Restart<'a>> {
+    vms.iter().map(move |vm| {
+        if !has_majority {
+            return (*vm, Err("the control plane would have no majority without this node".to_string()));
+        }
+        let to = hosts.place(vm, clock).inspect(|node| hosts.start(vm, *node));
+        (*vm, to.map_err(|reason| reason.to_string()))
+    })
+}
+
+fn planned((vm, to): Restart<'_>) -> PlannedMigration {
+    PlannedMigration { vm: vm.id, name: vm.name.clone(), to }
 }
 
 /// Returns true if adding `new` does not increase the number of VMs that could not restart after a host
@@ -77,14 +101,17 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
     let mut next = map.clone();
     let made = NewVm { task: None, wanted: DesiredState::Running, ..new.clone() };
     let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::CreateVm(made.into())) else { return true };
-    let node = match next.vms.get(&id).map(|vm| place(&next, vm, clock)) {
+    let node = match next.vms.get(&id).map(|vm| HostIndex::new(&next).place(vm, clock)) {
         Some(Ok(node)) => node,
         // The new VM cannot be placed at all. Return false only if the reason is a lack of memory.
         waits => return !matches!(waits, Some(Err(PendingReason::NoHost { lacks: None, .. }))),
     };
     let start = Command::StartVm { vm: id, expect: None, node, now: clock };
-    apply(&mut next, start).is_err()
-        || vms_without_capacity(&next, clock).len() <= vms_without_capacity(map, clock).len()
+    if apply(&mut next, start).is_err() {
+        return true;
+    }
+    let after = vms_without_capacity(&next, clock).count();
+    vms_without_capacity(map, clock).take(after).count() == after
 }
 
 /// Returns true if other nodes may have restarted this node's VM elsewhere. `hears` reports whether this node

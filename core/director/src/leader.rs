@@ -3,15 +3,13 @@
 
 use crate::Decision;
 use crate::vms::VmScheduler;
+use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::{
     ClusterMap, Format, Liveness, Node, NodeState, OutageTracker, SingleCommand, UnixSeconds, apply,
     plan_grants, plan_replacements,
 };
 use holdfast_types::{Duration, Epoch, NodeId, ProcessIncarnation, SegmentId, Time};
-
-/// Maximum number of grants per decision. The remaining grants follow in the next decision.
-const MAX_GRANTS: usize = 512;
 
 /// Timeout for a new owner to activate its grant. After it, the segment gets another owner.
 pub const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -66,10 +64,10 @@ impl Leader {
         seen: &BTreeMap<NodeId, NodeObservation>,
     ) -> Decision {
         let mut decision = judge_nodes(map, seen);
-        let mut next = map.clone();
+        let mut next = Cow::Borrowed(map);
         for command in &decision.commands {
             // The commands were derived from this map, so they cannot fail.
-            let _ = apply(&mut next, command.clone());
+            let _ = apply(next.to_mut(), command.clone());
         }
         let stuck = self.stuck(now, &next);
         let grants = plan_grants(&next, &stuck);
@@ -77,8 +75,8 @@ impl Leader {
             // Reset the activation timer, so that the segment's next owner gets the full timeout.
             self.unactivated.remove(id);
         }
-        decision.waiting = grants.waiting;
-        decision.commands.extend(grants.grants.into_iter().take(MAX_GRANTS));
+        (decision.waiting, decision.is_partial) = (grants.waiting, grants.is_partial);
+        decision.commands.extend(grants.grants);
         // Plan the replacement of lost copies on `next`, which lacks the grants planned above. If one of
         // these grants makes a replacement stale, the next decision plans that replacement again.
         let lost = plan_replacements(&next, &self.outages.expired(now, self.terms.replace_after));
@@ -102,7 +100,8 @@ impl Leader {
     /// Returns the segments whose activation has timed out.
     fn stuck(&mut self, now: Time, map: &ClusterMap) -> BTreeSet<SegmentId> {
         let mut still = BTreeMap::new();
-        for (id, info) in map.segments.iter().filter(|(_, i)| i.active.epoch != i.granted.epoch) {
+        for info in map.unsettled_segments().filter(|info| info.active.epoch != info.granted.epoch) {
+            let id = &info.key.segment;
             let since = match self.unactivated.get(id) {
                 Some((epoch, since)) if *epoch == info.granted.epoch => *since,
                 _ => now,

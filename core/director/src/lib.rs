@@ -13,6 +13,7 @@ extern crate alloc;
 mod decision;
 pub mod ha;
 mod hearing;
+mod hosts;
 mod leader;
 pub mod migration;
 pub mod outage;
@@ -20,4 +21,5 @@ pub mod vms;
 
 pub use decision::{Decision, DecisionOutcome};
 pub use hearing::{DeafnessTracker, LeaderSearch};
+pub use hosts::{HostIndex, usable_mib};
 pub use leader::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts, NodeObservation};

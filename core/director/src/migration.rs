@@ -4,7 +4,8 @@
 //! and with KVM the target must have the same CPU model. Both conditions are checked before a migration
 //! starts.
 
-use crate::vms::{NO_UEFI, PendingReason, VmScheduler, copies_on, free_mib, missing_requirement};
+use crate::HostIndex;
+use crate::vms::{NO_UEFI, PendingReason, VmScheduler};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -80,39 +81,54 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// Checks that a running VM can migrate to `node`.
-pub fn can_take(map: &ClusterMap, vm: &Vm, node: NodeId) -> Result<(), Obstacle> {
-    let source = vm.run.map(|run| run.node);
-    if source == Some(node) {
-        return Err(Obstacle::SameHost);
-    }
-    let is_up = map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up);
-    let Some(host) = map.hosts.get(&node).filter(|_| is_up) else { return Err(Obstacle::HostDown) };
-    if map.maintenance.contains_key(&node) {
-        return Err(Obstacle::Maintenance);
-    }
-    if !host.lacks.is_empty() {
-        return Err(Obstacle::Unsupported(host.lacks.clone()));
-    }
-    match missing_requirement(map, vm, node, host) {
-        Some(PendingReason::Network { name, why, .. }) => {
-            return Err(Obstacle::Network(format!("it lacks network {name}: {why}")));
+impl HostIndex<'_> {
+    /// Checks that a running VM can migrate to `node`.
+    pub fn can_take(&self, vm: &Vm, node: NodeId) -> Result<(), Obstacle> {
+        let (map, source) = (self.map, vm.run.map(|run| run.node));
+        if source == Some(node) {
+            return Err(Obstacle::SameHost);
         }
-        Some(_) => return Err(Obstacle::Unsupported(NO_UEFI.into())),
-        None => {}
+        let is_up = map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up);
+        let Some(load) = self.host(node).filter(|_| is_up) else { return Err(Obstacle::HostDown) };
+        let host = load.capabilities;
+        if map.maintenance.contains_key(&node) {
+            return Err(Obstacle::Maintenance);
+        }
+        if !host.lacks.is_empty() {
+            return Err(Obstacle::Unsupported(host.lacks.clone()));
+        }
+        match self.missing_requirement(vm, load) {
+            Some(PendingReason::Network { name, why, .. }) => {
+                return Err(Obstacle::Network(format!("it lacks network {name}: {why}")));
+            }
+            Some(_) => return Err(Obstacle::Unsupported(NO_UEFI.into())),
+            None => {}
+        }
+        if vm.hardware.is_empty() || !has_hardware(host, &vm.hardware) {
+            return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: vm.hardware.clone() });
+        }
+        let own = source.and_then(|source| map.hosts.get(&source));
+        if let Some(own) = own.filter(|own| processor(own) != processor(host)) {
+            return Err(Obstacle::Processor { has: processor(host), needs: processor(own) });
+        }
+        let (free, needs) = (load.free_mib(), vm.definition.memory_mib);
+        if free < u64::from(needs) {
+            return Err(Obstacle::Memory { free, needs });
+        }
+        Ok(())
     }
-    if vm.hardware.is_empty() || !has_hardware(host, &vm.hardware) {
-        return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: vm.hardware.clone() });
+
+    /// Returns the best migration target for the VM, or a message that explains why there is none.
+    pub fn migration_target(&self, vm: &Vm) -> Result<NodeId, String> {
+        let others = || self.all().filter(|host| vm.run.is_none_or(|run| run.node != host.node));
+        self.best(vm, others(), None, |host| self.can_take(vm, host.node).is_ok()).ok_or_else(|| {
+            let why = |node| Some(format!("node {node}: {}", self.can_take(vm, node).err()?));
+            match others().filter_map(|host| why(host.node)).collect::<Vec<_>>() {
+                reasons if reasons.is_empty() => "there is no other host".to_string(),
+                reasons => reasons.join("; "),
+            }
+        })
     }
-    let own = source.and_then(|source| map.hosts.get(&source));
-    if let Some(own) = own.filter(|own| processor(own) != processor(host)) {
-        return Err(Obstacle::Processor { has: processor(host), needs: processor(own) });
-    }
-    let (free, needs) = (free_mib(map, node, host), vm.definition.memory_mib);
-    if free < u64::from(needs) {
-        return Err(Obstacle::Memory { free, needs });
-    }
-    Ok(())
 }
 
 /// Returns true if the host's QEMU is at least version `hardware`. QEMU supports the virtual hardware of all
@@ -131,20 +147,6 @@ fn processor(host: &HostCapabilities) -> String {
         true => host.processor.clone(),
         false => format!("a CPU emulated by QEMU {}", host.qemu),
     }
-}
-
-/// Returns the best migration target for the VM, or a message that explains why there is none.
-pub fn target(map: &ClusterMap, vm: &Vm) -> Result<NodeId, String> {
-    let others = || map.hosts.keys().filter(|node| vm.run.is_none_or(|run| run.node != **node));
-    let free = |node: &NodeId| map.hosts.get(node).map_or(0, |host| free_mib(map, *node, host));
-    let can = others().filter(|node| can_take(map, vm, **node).is_ok());
-    can.max_by_key(|node| (copies_on(map, vm, **node), free(node))).copied().ok_or_else(|| {
-        let why = |node: &NodeId| Some(format!("node {node}: {}", can_take(map, vm, *node).err()?));
-        match others().filter_map(why).collect::<Vec<_>>() {
-            reasons if reasons.is_empty() => "there is no other host".to_string(),
-            reasons => reasons.join("; "),
-        }
-    })
 }
 
 /// Builds the command that starts a migration. Returns `None` if the VM is not running.
@@ -166,61 +168,35 @@ pub struct PlannedMigration {
     pub to: Result<NodeId, String>,
 }
 
-/// Places the VMs in order. Each placement is applied to `next`, so later VMs see the reduced free memory.
-pub(crate) fn place_in_order<'a>(
-    mut next: ClusterMap,
-    vms: impl IntoIterator<Item = &'a Vm>,
-    place: impl Fn(&ClusterMap, &Vm) -> Result<NodeId, String>,
-    command: impl Fn(&ClusterMap, &Vm, NodeId) -> Option<SingleCommand>,
-) -> Vec<PlannedMigration> {
-    let leaves = |vm: &Vm| {
-        let to = place(&next, vm);
-        if let Some(command) = to.as_ref().ok().and_then(|to| command(&next, vm, *to)) {
-            let _ = holdfast_cluster::apply(&mut next, command);
-        }
-        PlannedMigration { vm: vm.id, name: vm.name.clone(), to }
-    };
-    vms.into_iter().map(leaves).collect()
-}
-
 /// Plans the evacuation of a host. Also serves as a dry run before the host enters maintenance.
-pub fn evacuation(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<PlannedMigration> {
+pub fn evacuation(map: &ClusterMap, node: NodeId) -> Vec<PlannedMigration> {
     let is_here = |vm: &&Vm| vm.run.is_some_and(|run| run.node == node) && vm.migration.is_none();
     let here = map.vms.values().map(|vm| &**vm).filter(is_here);
-    let here: Vec<&Vm> = here.filter(|vm| vm.wanted == DesiredState::Running).collect();
-    if here.is_empty() {
-        // Return before the map is cloned. The leader calls this function in every planning pass, and an
-        // empty host can stay in maintenance for days.
-        return Vec::new();
-    }
-    let mut next = map.clone();
-    next.maintenance.insert(node, now);
-    let place =
-        |next: &ClusterMap, vm: &Vm| match vm.pinned {
+    let mut hosts = None;
+    let plan = |vm: &Vm| {
+        let hosts = hosts.get_or_insert_with(|| HostIndex::new(map));
+        let to = match vm.pinned {
             true => Err("it was created with --no-ha and stays on its host: stop it or migrate it manually"
                 .to_string()),
-            false => target(next, vm),
+            false => hosts.migration_target(vm),
         };
-    place_in_order(next, here, place, |next, vm, to| command(next, vm, to, now))
+        to.iter().for_each(|to| hosts.assign(*to, vm.definition.memory_mib));
+        PlannedMigration { vm: vm.id, name: vm.name.clone(), to }
+    };
+    here.filter(|vm| vm.wanted == DesiredState::Running).map(plan).collect()
 }
 
 impl VmScheduler {
     /// Returns the commands that start the next migrations away from hosts in maintenance.
     pub fn migrations(&self, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
-        let mut commands = Vec::new();
-        for node in map.maintenance.keys() {
-            let on_their_way = map.vms.values().filter(|vm| vm.migration.is_some()).count();
-            let may_try = |leaves: &PlannedMigration| {
-                let failed = map.vms.get(&leaves.vm).map_or(0, |vm| vm.migration_failed.0);
-                clock.0 >= failed + RETRY_DELAY_SECONDS
-            };
-            let leaves = evacuation(map, *node, clock).into_iter().filter(may_try);
-            let next =
-                leaves.filter_map(|leaves| command(map, map.vms.get(&leaves.vm)?, leaves.to.ok()?, clock));
-            commands
-                .extend(next.take(MAX_CONCURRENT_MIGRATIONS.saturating_sub(on_their_way + commands.len())));
-        }
-        commands
+        let under_way = map.vms.values().filter(|vm| vm.migration.is_some()).count();
+        let start = |planned: PlannedMigration| {
+            let vm = map.vms.get(&planned.vm)?;
+            let to = planned.to.ok().filter(|_| clock.0 >= vm.migration_failed.0 + RETRY_DELAY_SECONDS)?;
+            command(map, vm, to, clock)
+        };
+        let planned = map.maintenance.keys().flat_map(|node| evacuation(map, *node));
+        planned.filter_map(start).take(MAX_CONCURRENT_MIGRATIONS.saturating_sub(under_way)).collect()
     }
 
     /// Returns `VmEnded` commands for migration processes on lost hosts, which cannot report the exit

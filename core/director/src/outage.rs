@@ -15,7 +15,7 @@ pub fn has_majority_without(map: &ClusterMap, voters: &[NodeId], node: NodeId) -
 /// A segment continues if its other in-sync copies can activate a smaller set, and are enough for writes.
 /// Two copies therefore continue on one, although they lose their write quorum.
 pub fn volumes_blocked_without(map: &ClusterMap, node: NodeId) -> BTreeSet<VolumeId> {
-    let blocked = map.segments.values().filter(|info| {
+    let blocked = map.segments.on_node(node).filter(|info| {
         let reachable = || info.active.set.iter().filter(|copy| map.reachable(copy));
         let needed = seal_quorum(info.active.set.len()).max(info.min_copies.into());
         reachable().any(|copy| copy.node == node) && reachable().count() <= needed

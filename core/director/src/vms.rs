@@ -1,17 +1,18 @@
 //! The VM scheduler. It starts VMs that should run but have no process, and restarts the VMs of lost hosts
 //! elsewhere. Storage fences the earlier process, so wrongly declaring a host dead does no harm.
 //!
-//! [`place`] also explains to users why a VM is pending.
+//! [`HostIndex::place`] also explains to users why a VM is pending.
 
-use alloc::collections::BTreeMap;
+use crate::hosts::{HostIndex, HostLoad};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
 use holdfast_cluster::{
-    CRASH_RESET_SECONDS, ClusterMap, DesiredState, Format, HostCapabilities, NodeState, SingleCommand, Task,
-    TaskId, UnixSeconds, Vm, VmExit, VmExitKind, VmRun,
+    CRASH_RESET_SECONDS, ClusterMap, DesiredState, Format, NodeState, SingleCommand, Task, TaskId,
+    UnixSeconds, Vm, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
 
@@ -20,14 +21,14 @@ pub const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
 /// Time that a deliberately stopped daemon may stay down before its host's VMs are restarted elsewhere. It is
 /// long enough for an upgrade, during which the VMs keep running.
 pub const RESTART_WITHIN: Duration = Duration::from_secs(60);
-/// Share of a host's memory that VMs may use.
-const MEMORY_PER_CENT: u64 = 90;
 /// Restart delay after the second consecutive crash. It doubles with each further crash.
 const BACKOFF_SECONDS: u64 = 5;
 const MAX_BACKOFF_SECONDS: u64 = 300;
 /// Maximum number of VM starts per host within `START_WINDOW_SECONDS`. Further starts are delayed.
 const MAX_STARTS_PER_WINDOW: usize = 4;
 const START_WINDOW_SECONDS: u64 = 5;
+/// Maximum number of VM exits per decision, so that the batch fits in one log entry.
+const MAX_EXITS: usize = 512;
 
 /// The reason why a VM that should run has no process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,32 +151,40 @@ impl VmScheduler {
                 !self.is_lost(now, map, run.node)
                     || clock < map.disarmed_until && map.nodes.contains_key(&run.node)
             });
-            let waits = vm.wanted != DesiredState::Running || has_host || self.can_roll_back(now, map, vm);
-            !waits && place(map, vm, clock).is_ok()
+            vm.wanted == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
         };
-        let mut due: Vec<_> = map.vms.iter().filter(|(_, vm)| is_due(vm)).collect();
+        let mut due: Vec<_> = map.vms.values().filter(|vm| is_due(vm)).collect();
         if due.is_empty() {
             return Vec::new();
         }
-        due.sort_by_key(|(_, vm)| Reverse(vm.priority));
-        let mut next = map.clone();
+        due.sort_by_key(|vm| Reverse(vm.priority));
+        let (mut hosts, mut just_started) = (HostIndex::new(map), just_started(map, clock));
         let mut starts = Vec::new();
-        for (id, vm) in due {
-            let Ok(node) = place(&next, vm, clock) else { continue };
-            if just_started(&next, node, clock) >= MAX_STARTS_PER_WINDOW {
+        let is_open =
+            |host: &&HostLoad| just_started.get(&host.node).is_none_or(|n| *n < MAX_STARTS_PER_WINDOW);
+        let mut open: BTreeSet<NodeId> = hosts.usable().filter(is_open).map(|host| host.node).collect();
+        for vm in due {
+            // After a power cut, thousands of VMs wait for their turn. Placing them would only take time.
+            if open.is_empty() && !vm.pinned {
                 continue;
             }
-            let expect = vm.run.map(|run| run.process);
-            let command = SingleCommand::StartVm { vm: *id, expect, node, now: clock };
-            // Apply the start to the scratch map, so that the next VM sees less free memory on this host.
-            if holdfast_cluster::apply(&mut next, command.clone()).is_ok() {
-                starts.push(PlannedStart {
-                    name: vm.name.clone(),
-                    node,
-                    failed_host: vm.run.map(|run| run.node),
-                    command,
-                });
+            let Ok(node) = hosts.place(vm, clock) else { continue };
+            let started = just_started.entry(node).or_default();
+            if *started >= MAX_STARTS_PER_WINDOW {
+                continue;
             }
+            *started += 1;
+            if *started == MAX_STARTS_PER_WINDOW {
+                open.remove(&node);
+            }
+            hosts.start(vm, node);
+            let expect = vm.run.map(|run| run.process);
+            starts.push(PlannedStart {
+                name: vm.name.clone(),
+                node,
+                failed_host: vm.run.map(|run| run.node),
+                command: SingleCommand::StartVm { vm: vm.id, expect, node, now: clock },
+            });
         }
         starts
     }
@@ -197,7 +206,7 @@ impl VmScheduler {
                 VmExit { ending: VmExitKind::Stopped, reason: why, node: run.node, at: clock, crashes: 0 };
             SingleCommand::VmEnded { vm, process: run.process, ended: ended.into() }
         };
-        lost.map(end).collect()
+        lost.take(MAX_EXITS).map(end).collect()
     }
 
     /// Returns commands that fail the tasks whose node is lost or has restarted. Their unfinished VMs and
@@ -225,104 +234,23 @@ impl VmScheduler {
     }
 }
 
-/// Chooses a host for a VM that has no live process, or returns the reason why the VM is pending.
-pub fn place(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, PendingReason> {
-    if let Some(task) = vm.creation_task {
-        return Err(PendingReason::Task(task));
-    }
-    if let Some(ended) = vm.ended.as_ref().filter(|ended| ended.crashes > 1) {
-        let doubled = BACKOFF_SECONDS << (ended.crashes - 2).min(16);
-        let until = UnixSeconds(ended.at.0 + doubled.min(MAX_BACKOFF_SECONDS));
-        if clock < until {
-            return Err(PendingReason::Backoff { crashes: ended.crashes, until });
-        }
-    }
-    let is_up = |node: &NodeId| {
-        let is_up = map.nodes.get(node).is_some_and(|n| n.state == NodeState::Up);
-        is_up && !map.maintenance.contains_key(node)
-    };
-    let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
-    // A pinned VM may start only on its previous host, unless that host has been removed from the cluster.
-    if let Some(home) = home.filter(|home| vm.pinned && map.nodes.contains_key(home)) {
-        let lacked = || map.hosts.get(&home).and_then(|host| missing_requirement(map, vm, home, host));
-        return match map.maintenance.contains_key(&home) {
-            true => Err(PendingReason::Maintenance(home)),
-            false if is_up(&home) => lacked().map_or(Ok(home), Err),
-            false => Err(PendingReason::HostDown(home)),
-        };
-    }
-    // If the last start failed, prefer a different host.
-    let refused =
-        vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.node);
-    let hosts = || map.hosts.iter().filter(|(node, host)| is_up(node) && host.lacks.is_empty());
-    let connected = || hosts().filter(|(node, host)| missing_requirement(map, vm, **node, host).is_none());
-    if connected().next().is_none()
-        && let Some(lacks) = hosts().find_map(|(node, host)| missing_requirement(map, vm, *node, host))
-    {
-        return Err(lacks);
-    }
-    let rooms = connected().map(|(node, host)| (*node, free_mib(map, *node, host)));
-    let memory_mib = vm.memory_at_start();
-    let fits = rooms.filter(|(_, free)| *free >= u64::from(memory_mib));
-    // Avoid the host on which the last start failed. Then prefer the most copies of the VM's disks, then the
-    // most free memory.
-    let best = fits.max_by_key(|(node, free)| (Some(*node) != refused, copies_on(map, vm, *node), *free));
-    let others_lack_network = connected().count() < hosts().count();
-    best.map(|(node, _)| node).ok_or_else(|| {
-        let hosts = || map.hosts.iter().filter(|(node, _)| is_up(node)).map(|(_, host)| host);
-        let lacks = hosts().next().filter(|_| hosts().all(|host| !host.lacks.is_empty()));
-        let lacks = lacks.map(|host| host.lacks.clone());
-        PendingReason::NoHost { memory_mib, others_lack_network, lacks }
-    })
+/// Returns the reason for a delay if the VM has crashed repeatedly and must not restart yet.
+pub(crate) fn restart_delay(vm: &Vm, clock: UnixSeconds) -> Option<PendingReason> {
+    let ended = vm.ended.as_ref().filter(|ended| ended.crashes > 1)?;
+    let doubled = BACKOFF_SECONDS << (ended.crashes - 2).min(16);
+    let until = UnixSeconds(ended.at.0 + doubled.min(MAX_BACKOFF_SECONDS));
+    (clock < until).then_some(PendingReason::Backoff { crashes: ended.crashes, until })
 }
 
-/// Counts the VMs started on `node` in the last `START_WINDOW_SECONDS`. The scheduler limits this number,
+/// Counts the VMs started on each node in the last `START_WINDOW_SECONDS`. The scheduler limits this number,
 /// because booting guests slow each other down.
-fn just_started(map: &ClusterMap, node: NodeId, clock: UnixSeconds) -> usize {
-    let is_new = |run: VmRun| run.node == node && clock.0 < run.since.0 + START_WINDOW_SECONDS;
-    map.vms.values().filter(|vm| vm.run.is_some_and(is_new)).count()
-}
-
-/// Checks the host for the UEFI firmware and networks that the VM needs. Returns the first missing
-/// requirement.
-pub(crate) fn missing_requirement(
-    map: &ClusterMap,
-    vm: &Vm,
-    node: NodeId,
-    host: &HostCapabilities,
-) -> Option<PendingReason> {
-    if vm.definition.uefi.is_some() && !host.uefi {
-        return Some(PendingReason::Uefi { pinned: vm.pinned, node });
+fn just_started(map: &ClusterMap, clock: UnixSeconds) -> BTreeMap<NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    let runs = map.vms.values().filter_map(|vm| vm.run);
+    for run in runs.filter(|run| clock.0 < run.since.0 + START_WINDOW_SECONDS) {
+        *counts.entry(run.node).or_default() += 1;
     }
-    let networks = vm.definition.interfaces.iter().filter_map(|i| map.networks.get(&i.network));
-    let lacked = networks.filter_map(|network| Some((network, host.lacks_bridge(&network.bridge)?))).next();
-    lacked.map(|(network, why)| PendingReason::Network {
-        name: network.name.clone(),
-        pinned: vm.pinned,
-        node,
-        why,
-    })
-}
-
-/// Returns the total memory that VMs may use on the host.
-pub fn usable_mib(host: &HostCapabilities) -> u64 {
-    u64::from(host.memory_mib) * MEMORY_PER_CENT / 100
-}
-
-/// Returns the host's usable memory that is not assigned to a VM.
-pub(crate) fn free_mib(map: &ClusterMap, node: NodeId, host: &HostCapabilities) -> u64 {
-    let is_here = |vm: &Vm| {
-        vm.run.is_some_and(|run| run.node == node) || vm.migration.is_some_and(|other| other.node == node)
-    };
-    let here = map.vms.values().filter(|vm| is_here(vm));
-    let taken: u64 = here.map(|vm| u64::from(vm.definition.memory_mib)).sum();
-    usable_mib(host).saturating_sub(taken)
-}
-
-/// Counts the segments of the VM's disks that have a copy on `node`.
-pub(crate) fn copies_on(map: &ClusterMap, vm: &Vm, node: NodeId) -> usize {
-    let segments = vm.definition.disks.iter().flat_map(|disk| map.segments_of(disk.volume));
-    segments.filter(|segment| segment.members.iter().any(|copy| copy.node == node)).count()
+    counts
 }
 
 const _: () =

@@ -6,8 +6,7 @@ use common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
 use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::ha::{
-    has_failover_capacity_for, may_run_elsewhere, predict_failover, simulate_host_failure, unprotected_vms,
-    vms_without_capacity,
+    has_failover_capacity_for, may_run_elsewhere, predict_failover, unprotected_vms, vms_without_capacity,
 };
 use holdfast_director::outage::volumes_blocked_without;
 use holdfast_types::*;
@@ -21,13 +20,13 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a", "b", "c", "d", "e", "f"], 400);
     (1..=6).for_each(|vm| start(&mut map, vm, (vm as u16 - 1) / 2 + 1));
-    let goes = simulate_host_failure(&map, NodeId(1), CLOCK);
+    let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
     assert_eq!(goes.len(), 2);
     assert!(
         goes.iter().all(|l| l.to.as_ref().is_err_and(|why| why.contains("no host has 400 MiB"))),
         "{goes:?}"
     );
-    assert_eq!(vms_without_capacity(&map, CLOCK).len(), 6);
+    assert_eq!(vms_without_capacity(&map, CLOCK).count(), 6);
     let ended = VmExit { at: CLOCK, ..VmExit::default() };
     let process = map.vms[&VmId(6)].run.unwrap().process;
     must_apply(
@@ -36,7 +35,7 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     );
     must_apply(&mut map, Command::VmEnded { vm: VmId(6), process, ended: ended.into() });
     map.vms.get_mut(&VmId(2)).unwrap().make_mut().priority = 1;
-    let goes = simulate_host_failure(&map, NodeId(1), CLOCK);
+    let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
     assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(NodeId(3))));
     assert!(goes[1].to.is_err());
 }
@@ -126,7 +125,7 @@ fn no_restart_is_promised_if_the_failure_would_leave_no_majority() {
     let voters = [1, 2, 3].map(NodeId);
     assert!(unprotected_vms(&map, &voters, CLOCK).is_empty());
     down(&mut map, NodeId(1));
-    assert!(vms_without_capacity(&map, CLOCK).is_empty(), "node 3 has the memory");
+    assert!(vms_without_capacity(&map, CLOCK).next().is_none(), "node 3 has the memory");
     let goes = predict_failover(&map, &voters, NodeId(2), CLOCK);
     assert!(goes[0].to.as_ref().is_err_and(|why| why.contains("no majority")), "{goes:?}");
     assert_eq!(unprotected_vms(&map, &voters, CLOCK).len(), 1);

@@ -4,8 +4,9 @@ mod common;
 
 use common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
 use holdfast_cluster::*;
+use holdfast_director::HostIndex;
 use holdfast_director::Leader;
-use holdfast_director::migration::{Obstacle, can_take, evacuation, target};
+use holdfast_director::migration::{Obstacle, evacuation};
 use holdfast_types::*;
 
 /// Returns a three-node cluster with all the named VMs running on node 1.
@@ -25,7 +26,7 @@ fn facts(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilit
 }
 
 fn obstacle(map: &ClusterMap, node: u16) -> Option<Obstacle> {
-    can_take(map, &map.vms[&VmId(1)], NodeId(node)).err()
+    HostIndex::new(map).can_take(&map.vms[&VmId(1)], NodeId(node)).err()
 }
 
 #[test]
@@ -45,10 +46,10 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
         obstacle(&map, 2).unwrap().to_string(),
         "the VM runs on EPYC 9354, but the host has EPYC 7302"
     );
-    assert_eq!(target(&map, &map.vms[&VmId(1)]), Ok(NodeId(3)));
+    assert_eq!(HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]), Ok(NodeId(3)));
     facts(&mut map, 3, |host| host.memory_mib = 400);
     assert_eq!(
-        target(&map, &map.vms[&VmId(1)]).unwrap_err(),
+        HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]).unwrap_err(),
         "node 2: the VM runs on EPYC 9354, but the host has EPYC 7302; node 3: it has 360 MiB of memory free, but the VM needs 400"
     );
 }
@@ -56,7 +57,7 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
 #[test]
 fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     let mut map = on_node_1(&["a", "b", "c", "d", "e"], 400);
-    let plan = evacuation(&map, NodeId(1), CLOCK);
+    let plan = evacuation(&map, NodeId(1));
     let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
     assert_eq!(stays, ["e"], "two fit each of the others");
     assert!(map.maintenance.is_empty(), "it was only asked");

@@ -4,7 +4,7 @@ mod common;
 
 use common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms};
 use holdfast_cluster::*;
-use holdfast_director::vms::place;
+use holdfast_director::HostIndex;
 use holdfast_director::{DecisionOutcome, Leader};
 use holdfast_types::*;
 
@@ -88,7 +88,7 @@ fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
     let mut pauses = Vec::new();
     for _ in 0..9 {
         let waited = clock;
-        while place(&map, &map.vms[&VmId(1)], UnixSeconds(clock)).is_err() {
+        while HostIndex::new(&map).place(&map.vms[&VmId(1)], UnixSeconds(clock)).is_err() {
             clock += 1;
         }
         pauses.push(clock - waited);
@@ -99,7 +99,8 @@ fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
         must_apply(&mut map, Command::VmEnded { vm: VmId(1), process, ended: ended.into() });
     }
     assert_eq!(pauses, [0, 0, 5, 10, 20, 40, 80, 160, 300]);
-    let said = place(&map, &map.vms[&VmId(1)], UnixSeconds(clock)).expect_err("it waits").to_string();
+    let said =
+        HostIndex::new(&map).place(&map.vms[&VmId(1)], UnixSeconds(clock)).expect_err("it waits").to_string();
     assert!(said.starts_with("it exited 9 times"), "{said}");
 }
 
@@ -107,7 +108,9 @@ fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
 fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 950);
-    let said = |map: &ClusterMap| place(map, &map.vms[&VmId(1)], CLOCK).expect_err("it waits").to_string();
+    let said = |map: &ClusterMap| {
+        HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).expect_err("it waits").to_string()
+    };
     assert_eq!(said(&map), "no host has 950 MiB of memory free for it");
     for node in 1..=3 {
         let facts = HostCapabilities {
@@ -139,7 +142,7 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
     };
     let mut tell = |node, facts: HostCapabilities| {
         must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
-        place(&map, &vm, CLOCK).map_err(|waits| waits.to_string())
+        HostIndex::new(&map).place(&vm, CLOCK).map_err(|waits| waits.to_string())
     };
     assert_eq!(
         tell(1, facts(&[], "eth0 has an address", 9000)),

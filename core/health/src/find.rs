@@ -2,18 +2,17 @@
 
 use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
 use crate::host_problems::{HostFacts, SpaceHistory, hosts};
+use crate::segments::SegmentHealth;
 use crate::vm_problems::check_vms;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
 use holdfast_cluster::{ClusterMap, Loss, NodeState, UnixSeconds, losses};
-use holdfast_types::{NodeId, Packets, SegmentInfo, write_quorum};
+use holdfast_types::{NodeId, Packets};
 use serde::{Deserialize, Serialize};
-
-/// Maximum number of volumes named in one problem summary.
-const MAX_LISTED_VOLUMES: usize = 5;
 
 /// Overall storage health of a cluster or volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -54,26 +53,6 @@ pub fn health(problems: &[Problem]) -> Health {
     problems.iter().map(by).max().unwrap_or_default()
 }
 
-/// Returns the health of a segment that should have `copies` copies.
-pub fn segment_health(map: &ClusterMap, info: &SegmentInfo, copies: u8) -> Health {
-    let set = &info.active.set;
-    let reachable = set.iter().filter(|r| map.reachable(r)).count();
-    let active = info.active.epoch == info.granted.epoch;
-    let owner_up = map.nodes.get(&info.granted.owner).is_some_and(|n| n.state.is_responsive());
-    if reachable < write_quorum(set.len())
-        || set.len() < usize::from(info.min_copies)
-        || !active
-        || !owner_up
-        || map.needs_salvage(info)
-    {
-        Health::Stalled
-    } else if reachable < usize::from(copies) {
-        Health::Degraded
-    } else {
-        Health::Healthy
-    }
-}
-
 /// The reason why a node cannot confirm that its cluster map is current.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Isolation {
@@ -108,6 +87,8 @@ pub struct HealthFacts<'a> {
     pub now: UnixSeconds,
     /// The cluster map, with unreachable nodes marked as down.
     pub map: &'a ClusterMap,
+    /// The health of the map's segments.
+    pub segments: Cow<'a, SegmentHealth>,
     /// The voters of the control plane.
     pub voters: &'a [NodeId],
     /// The reason why the map may be stale. `None` if a majority of the control plane responds.
@@ -135,6 +116,7 @@ impl<'a> HealthFacts<'a> {
             me,
             now: UnixSeconds(0),
             map,
+            segments: Cow::Owned(SegmentHealth::new(map)),
             voters: &[],
             isolation: None,
             write_failures: Vec::new(),
@@ -159,31 +141,14 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
         Problem::new(Code::NodeRemoved, Subject::new(ObjectType::Node, node), what)
             .advice("the leader removes the vote automatically")
     }));
-    let by_health = by_health(map);
-    found.extend(by_health.get(&Health::Stalled).map(|found| {
-        let what = found.count_phrase(
-            "segment is blocked: too few of its copies are",
-            "segments are blocked: too few of their copies are",
-        );
-        Problem::new(
-            Code::WritesBlocked,
-            Subject::cluster(),
-            format!("{what} reachable ({})", found.volume_list()),
-        )
-    }));
+    found.extend(facts.segments.blocked_problem(map));
     found.extend(losses(map).iter().flat_map(lost));
     found.extend(damaged_volumes(map));
     found.extend(map.nodes.values().filter_map(|n| node(map, n)));
     found.extend(disks(map));
     found.extend(unplaceable_copies(map));
     found.extend(blocked_evacuations(map));
-    found.extend(by_health.get(&Health::Degraded).map(|found| {
-        let what = found.count_phrase(
-            "segment has fewer copies than it should",
-            "segments have fewer copies than they should",
-        );
-        Problem::new(Code::CopiesMissing, Subject::cluster(), format!("{what} ({})", found.volume_list()))
-    }));
+    found.extend(facts.segments.degraded_problem(map));
     found.extend(check_vms(map, facts.now));
     found.extend(raft_write_problems(facts));
     found.extend(hosts(facts.hosts, facts.now));
@@ -195,45 +160,6 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     }));
     // The sort is stable, so problems of equal severity keep their order.
     found.sort_by_key(|problem| core::cmp::Reverse(problem.severity));
-    found
-}
-
-/// A summary of the segments with the same health.
-#[derive(Default)]
-struct Segments {
-    count: u64,
-    volumes: BTreeSet<String>,
-}
-
-impl Segments {
-    fn count_phrase(&self, one: &str, many: &str) -> String {
-        format!("{} {}", self.count, if self.count == 1 { one } else { many })
-    }
-    /// Formats the names of the affected volumes, abbreviating a long list.
-    fn volume_list(&self) -> String {
-        let named: Vec<&str> = self.volumes.iter().take(MAX_LISTED_VOLUMES).map(String::as_str).collect();
-        let more = match self.volumes.len().saturating_sub(MAX_LISTED_VOLUMES) {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
-        format!("{} {}{more}", if self.volumes.len() == 1 { "volume" } else { "volumes" }, named.join(", "))
-    }
-}
-
-fn by_health(map: &ClusterMap) -> BTreeMap<Health, Segments> {
-    let mut found = BTreeMap::<Health, Segments>::new();
-    for info in map.segments.values() {
-        let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
-        let health = segment_health(map, info, volume.copies);
-        // A segment that needs salvage has its own problem, with the command that helps.
-        if health != Health::Healthy && !map.needs_salvage(info) {
-            let of_these = found.entry(health).or_default();
-            of_these.count += 1;
-            if !of_these.volumes.contains(&volume.name) {
-                of_these.volumes.insert(volume.name.clone());
-            }
-        }
-    }
     found
 }
 
@@ -444,14 +370,6 @@ mod tests {
             problems(&HealthFacts { isolation: alone(None), ..HealthFacts::from_map(&map, NodeId(1)) })[0]
                 .to_string();
         assert!(said.contains("since this daemon started"), "{said}");
-    }
-
-    #[test]
-    fn a_line_names_some_of_the_volumes_and_counts_the_others() {
-        let volumes = (0..7).map(|n| format!("v{n}")).collect();
-        assert_eq!(Segments { count: 9, volumes }.volume_list(), "volumes v0, v1, v2, v3, v4 and 2 more");
-        let volumes = BTreeSet::from(["web".to_string()]);
-        assert_eq!(Segments { count: 9, volumes }.volume_list(), "volume web");
     }
 
     #[test]

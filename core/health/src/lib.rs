@@ -11,8 +11,10 @@ extern crate std;
 mod disk_problems;
 mod find;
 mod host_problems;
+mod segments;
 mod vm_problems;
 
 pub use disk_problems::unplaced_problems;
-pub use find::{Health, HealthFacts, Isolation, format_packet_loss, health, problems, segment_health};
+pub use find::{Health, HealthFacts, Isolation, format_packet_loss, health, problems};
 pub use host_problems::{HostFacts, SpaceHistory};
+pub use segments::{SegmentHealth, UnhealthySegments};

@@ -5,11 +5,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, Node, UnixSeconds, Vm};
-use holdfast_director::ha;
-use holdfast_director::vms::{PendingReason, place};
+use holdfast_director::vms::PendingReason;
+use holdfast_director::{HostIndex, ha};
 
 pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
-    let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(map, vm, now)).collect();
+    let hosts = HostIndex::new(map);
+    let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(&hosts, vm, now)).collect();
     if map.disarmed_until > now {
         let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);
         found.push(Problem::new(Code::HaDisarmed, Subject::cluster(), what));
@@ -30,7 +31,7 @@ fn quarantine(map: &ClusterMap, Node { id, name, .. }: &Node) -> Option<Problem>
     Some(Problem::new(Code::HaNoCapacity, Subject::new(ObjectType::Node, id), summary).advice(advice))
 }
 
-fn check_vm(map: &ClusterMap, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
+fn check_vm(hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
     if vm.wanted != DesiredState::Running {
         return None;
     }
@@ -42,8 +43,10 @@ fn check_vm(map: &ClusterMap, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
         let what = if ended.reason.is_empty() { what } else { format!("{what}: {}", ended.reason) };
         return problem(Code::VmCrashing, what);
     }
-    match place(map, vm, now) {
-        _ if vm.run.is_some() => None,
+    if vm.run.is_some() {
+        return None;
+    }
+    match hosts.place(vm, now) {
         // Report no problem if the VM is about to start or its disks are still being created.
         Ok(_) | Err(PendingReason::Task(_) | PendingReason::Backoff { .. }) => None,
         Err(waits) => problem(Code::VmPending, format!("virtual machine {} is pending: {waits}", vm.name)),
@@ -56,10 +59,12 @@ fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Probl
     if map.hosts.len() < 2 {
         return None;
     }
-    let losses = ha::vms_without_capacity(map, now);
-    let (node, first) = losses.first()?;
-    let of_first = losses.iter().filter(|(of, _)| of == node).count();
-    let more = if of_first > 1 { format!(" and {} more", of_first - 1) } else { String::new() };
+    let mut losses = ha::vms_without_capacity(map, now);
+    let (node, first) = losses.next()?;
+    let more = match losses.take_while(|(of, _)| *of == node).count() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
     let what = format!("if node {node} failed, virtual machine {}{more} could not be restarted", first.name);
     Some(Problem::new(Code::HaNoCapacity, Subject::cluster(), what))
 }

@@ -8,10 +8,14 @@ use holdfast_types::{NodeId, ReplicaRef};
 
 /// Returns the disk that replaces `lost`, or `None` if no eligible node is up and has space. `others` lists
 /// the nodes of the segment's other copies.
-pub fn replacement(candidates: &[Candidate], lost: &ReplicaRef, others: &[NodeId]) -> Option<ReplicaRef> {
+pub fn replacement<'a>(
+    candidates: impl IntoIterator<Item = &'a Candidate>,
+    lost: &ReplicaRef,
+    others: &[NodeId],
+) -> Option<ReplicaRef> {
     let may = |c: &&Candidate| c.up && c.replica.disk != lost.disk && !others.contains(&c.replica.node);
     let mut best: Option<&Candidate> = None;
-    for disk in candidates.iter().filter(may) {
+    for disk in candidates.into_iter().filter(may) {
         best = match best {
             Some(b) if !better(disk, b, lost.node) => Some(b),
             _ => Some(disk),

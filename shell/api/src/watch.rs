@@ -7,10 +7,12 @@ pub use crate::cluster::ObjectType;
 use crate::endpoint::{Empty, Endpoint};
 use crate::error::ApiError;
 use crate::routes::Routes;
+use crate::{alarms::Alarm, cluster::Cluster, disks::Disk, images::Image, networks::Network};
+use crate::{nodes::Node, pools::Pool, tasks::Task, vms::Vm, volumes::Volume};
 use futures::stream::BoxStream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::iter;
 
 /// A message in the watch stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -45,21 +47,86 @@ pub enum WatchEvent {
 /// A live stream of state changes.
 pub type WatchEventStream = BoxStream<'static, WatchEvent>;
 
-/// All watched objects, keyed by type and name.
-pub type Objects = BTreeMap<(ObjectType, String), serde_json::Value>;
+/// A watched object in its API representation.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(untagged)]
+pub enum Object {
+    Cluster(Box<Cluster>),
+    Node(Node),
+    Pool(Pool),
+    Disk(Disk),
+    Volume(Volume),
+    Image(Image),
+    Network(Network),
+    Vm(Box<Vm>),
+    Alarm(Box<Alarm>),
+    Task(Box<Task>),
+}
 
-/// Returns the events that transform `before` into `now`.
-pub fn changes(before: &Objects, now: &Objects) -> Vec<WatchEvent> {
-    let gone = before.keys().filter(|key| !now.contains_key(*key));
-    let gone =
-        gone.map(|(object_type, id)| WatchEvent::Removed { object_type: *object_type, id: id.clone() });
-    let set = now.iter().filter(|(key, object)| before.get(*key) != Some(*object));
-    let set = set.map(|((object_type, id), object)| WatchEvent::Set {
-        object_type: *object_type,
-        id: id.clone(),
-        object: object.clone(),
-    });
-    gone.chain(set).collect()
+/// The type of an object, and its name or ID.
+pub type ObjectKey = (ObjectType, String);
+
+impl Object {
+    fn key(&self) -> ObjectKey {
+        match self {
+            Object::Cluster(_) => (ObjectType::Cluster, String::new()),
+            Object::Node(node) => (ObjectType::Node, node.id.to_string()),
+            Object::Pool(pool) => (ObjectType::Pool, pool.name.clone()),
+            Object::Disk(disk) => (ObjectType::Disk, disk.id.clone()),
+            Object::Volume(volume) => (ObjectType::Volume, volume.name.clone()),
+            Object::Image(image) => (ObjectType::Image, image.name.clone()),
+            Object::Network(network) => (ObjectType::Network, network.name.clone()),
+            Object::Vm(vm) => (ObjectType::Vm, vm.name.clone()),
+            Object::Alarm(alarm) => (ObjectType::Alarm, alarm.id.to_string()),
+            Object::Task(task) => (ObjectType::Task, task.id.to_string()),
+        }
+    }
+}
+
+/// All watched objects. They are compared as they are, and only changed ones are turned into JSON.
+#[derive(Debug, Default, PartialEq)]
+pub struct Objects {
+    objects: Vec<Object>,
+    /// The key and position of each object, ordered by key.
+    keys: Vec<(ObjectKey, usize)>,
+}
+
+impl FromIterator<Object> for Objects {
+    fn from_iter<I: IntoIterator<Item = Object>>(objects: I) -> Self {
+        let objects: Vec<Object> = objects.into_iter().collect();
+        let mut keys: Vec<_> = objects.iter().map(Object::key).zip(0..).collect();
+        keys.sort_unstable();
+        Self { objects, keys }
+    }
+}
+
+impl Objects {
+    /// Returns the keys of the objects that were added, changed or removed since `before`.
+    pub fn changed_since(&self, before: &Objects) -> Vec<ObjectKey> {
+        let (mut changed, mut old) = (Vec::new(), before.keys.iter().peekable());
+        for (key, at) in &self.keys {
+            changed.extend(iter::from_fn(|| old.next_if(|(was, _)| was < key)).map(|(was, _)| was.clone()));
+            let was = old.next_if(|(was, _)| was == key).map(|(_, at)| &before.objects[*at]);
+            if was != Some(&self.objects[*at]) {
+                changed.push(key.clone());
+            }
+        }
+        changed.extend(old.map(|(was, _)| was.clone()));
+        changed
+    }
+
+    /// Returns the event that gives a subscriber the current state of an object.
+    pub fn event(&self, key: ObjectKey) -> WatchEvent {
+        let found = self.keys.binary_search_by(|(other, _)| other.cmp(&key));
+        let (object_type, id) = key;
+        match found.map(|at| &self.objects[self.keys[at].1]) {
+            // Serialising plain fields cannot fail.
+            Ok(object) => {
+                WatchEvent::Set { object_type, id, object: serde_json::to_value(object).unwrap_or_default() }
+            }
+            Err(_) => WatchEvent::Removed { object_type, id },
+        }
+    }
 }
 
 const WATCH: Endpoint<(), Empty, Empty, WatchEvent> =
@@ -88,21 +155,25 @@ mod tests {
 
     #[test]
     fn changes_cover_exactly_the_differences_between_two_states() {
-        let objects = |all: &[(&str, u8)]| -> Objects {
-            all.iter().map(|(id, state)| ((ObjectType::Vm, (*id).to_owned()), (*state).into())).collect()
+        let pool = |(name, disks): &(&str, u32)| {
+            Object::Pool(Pool {
+                name: (*name).into(),
+                disks: *disks,
+                size: 0,
+                free: 0,
+                provisioned: 0,
+                volumes: 0,
+            })
         };
-        let (before, now) =
-            (objects(&[("a", 1), ("b", 1), ("c", 1)]), objects(&[("b", 1), ("c", 2), ("d", 1)]));
-        let said: Vec<String> =
-            changes(&before, &now).iter().map(|c| serde_json::to_string(c).unwrap_or_default()).collect();
-        assert_eq!(
-            said,
-            [
-                r#"{"removed":{"type":"vm","id":"a"}}"#,
-                r#"{"set":{"type":"vm","id":"c","object":2}}"#,
-                r#"{"set":{"type":"vm","id":"d","object":1}}"#
-            ]
-        );
-        assert!(changes(&now, &now).is_empty());
+        let before: Objects = [("a", 1), ("c", 1), ("b", 1), ("e", 1)].iter().map(pool).collect();
+        let now: Objects = [("d", 1), ("b", 1), ("c", 2)].iter().map(pool).collect();
+        let describe = |key| match now.event(key) {
+            WatchEvent::Set { id, object, .. } => format!("{id} has {}", object["disks"]),
+            WatchEvent::Removed { id, .. } => format!("{id} is removed"),
+            WatchEvent::Current { .. } => panic!("no object is a marker"),
+        };
+        let events: Vec<String> = now.changed_since(&before).into_iter().map(describe).collect();
+        assert_eq!(events, ["a is removed", "c has 2", "d has 1", "e is removed"]);
+        assert!(now.changed_since(&now).is_empty());
     }
 }

@@ -493,7 +493,7 @@ impl Control {
                 Ok(read) => Response::ReadIndex(read.map(|id| id.index)),
                 Err(_) => Response::NotLeader,
             },
-            Request::Map { than } => self.lead_map(than),
+            Request::Map { than } => self.lead_map(than).await,
             Request::AddMember { node, address } => self.lead_add_member(node, address).await,
             Request::RemoveMember { node } => self.lead_remove_member(node).await,
             Request::Append(_)

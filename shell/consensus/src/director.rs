@@ -1,23 +1,25 @@
 //! The director task. It exchanges heartbeats on every node, and on the leader it proposes the resulting
-//! commands, such as takeovers. The decision logic is in holdfast-director.
+//! commands, such as takeovers. The decision logic is in holdfast-director, and runs on another thread
+//! (planner.rs).
 
 use crate::codec;
 use crate::control::{Control, ProposeError};
 use crate::heartbeat::{Beat, HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus, filler};
+use crate::planner::{Planner, PlanningJob};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{
     BlockedSegment, ClusterMap, Command, CommandResult, Detector, DetectorConfig, Format, Liveness,
-    LivenessChange, PathChange, PathConfig, PathEvent, Paths, Replacement, UnixSeconds, Unplaced,
+    LivenessChange, PathChange, PathConfig, PathEvent, Paths, Replacement, Unplaced,
 };
 use holdfast_director::vms::PlannedStart;
 use holdfast_director::{
-    DeafnessTracker, Decision, DecisionOutcome, Leader, LeaderSearch, LeaderTimeouts, NodeObservation,
+    DeafnessTracker, Decision, DecisionOutcome, LeaderSearch, LeaderTimeouts, NodeObservation,
 };
 use holdfast_types::{NodeId, PeerPath, ProcessIncarnation, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -44,6 +46,8 @@ pub enum DirectorEvent {
         /// The node's new state.
         liveness: Liveness,
     },
+    /// This node sent no heartbeats for this long, which lets other nodes declare it dead.
+    Paused(Duration),
     /// The path to a peer, or its packet loss, changed.
     Path(PathEvent),
     /// This leader committed a batch of node state changes and grants.
@@ -86,6 +90,8 @@ const REST_FACTOR: u32 = 4;
 /// Interval at which planning runs even without a map change, to detect activation timeouts.
 const REPLAN_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A planning job in progress, which yields its duration too.
+type Planning = BoxFuture<'static, ((Planner, Option<Decision>), Duration)>;
 /// A proposal in flight.
 type Proposal = BoxFuture<'static, (Decision, Duration, Result<CommandResult, ProposeError>)>;
 
@@ -111,21 +117,25 @@ pub struct Director {
     next_transfer_at: Instant,
     /// The event to log once the leadership transfer has succeeded.
     transfer_event: Option<DirectorEvent>,
-    leader: Leader,
+    /// `None` while the planner is at work in `planning`.
+    planner: Option<Planner>,
+    planning: Option<Planning>,
+    /// True if the planner has not seen the current map yet.
+    is_new_map: bool,
     started: Instant,
     /// Time of the last heartbeat round.
     ticked: Instant,
-    waiting: Vec<BlockedSegment>,
-    unplaced: Vec<Unplaced>,
     proposal: Option<Proposal>,
     /// The earliest time for the next proposal after a failure.
     retry_at: Instant,
     /// End of the pause that follows a planning pass with nothing to propose. A change in a node's liveness
     /// ends the pause early.
     ///
-    /// The pause keeps planning from using all the CPU time. Each map change triggers a pass over all
-    /// segments, and a failing or returning host causes several map changes per segment.
+    /// The pause keeps planning from using all the CPU time. Each map change triggers a pass, and a
+    /// failing or returning host causes several map changes per segment.
     idle_until: Instant,
+    /// The time when the failure detector last changed a verdict.
+    liveness_changed: Instant,
     next_replan_at: Instant,
     dirty: bool,
     was_leader: bool,
@@ -143,7 +153,7 @@ impl Director {
         let now = Instant::now();
         let detector = Detector::new((config.now)(), config.detector);
         let paths = Paths::new((config.now)(), control.node(), config.paths);
-        let leader = Leader::new(config.terms);
+        let planner = Planner::new(config.terms, events.clone());
         Self {
             control,
             network,
@@ -159,14 +169,15 @@ impl Director {
             search: None,
             next_transfer_at: now,
             transfer_event: None,
-            leader,
+            planner: Some(planner),
+            planning: None,
+            is_new_map: true,
             started: now,
             ticked: now,
-            waiting: Vec::new(),
-            unplaced: Vec::new(),
             proposal: None,
             retry_at: now,
             idle_until: now,
+            liveness_changed: now,
             next_replan_at: now,
             dirty: true,
             was_leader: false,
@@ -206,12 +217,16 @@ impl Director {
                         self.search = None;
                         self.hearing.searched(self.uptime(), result);
                     }
+                    ((planner, decision), took) = pending(&mut self.planning) => {
+                        (self.planning, self.planner) = (None, Some(planner));
+                        decision.into_iter().for_each(|decision| self.propose(decision, took));
+                    }
                     (decision, took, result) = pending(&mut self.proposal) => {
                         self.proposal = None;
                         self.proposed(decision, took, result);
                     }
                 }
-                self.maybe_propose();
+                self.maybe_plan();
             }
         }
         .boxed()
@@ -235,7 +250,7 @@ impl Director {
         self.network.keep_paths(&others.collect());
         self.last_heartbeats.retain(|node, _| map.nodes.contains_key(node));
         self.slow.retain(|node| map.nodes.contains_key(node));
-        self.leader.observe_map(self.uptime(), &map);
+        self.is_new_map = true;
     }
 
     /// Returns the time since this director started, excluding time during which the host was suspended.
@@ -269,6 +284,10 @@ impl Director {
     }
 
     async fn tick(&mut self) {
+        let silence = self.ticked.elapsed();
+        if silence >= Duration::from_nanos(self.config.detector.dead_after.0) {
+            self.emit(DirectorEvent::Paused(silence));
+        }
         self.ticked = Instant::now();
         for news in self.paths.tick((self.config.now)()) {
             if let PathEvent::Changed(PathChange { node, path, .. }) = news {
@@ -318,7 +337,7 @@ impl Director {
         tracing::info!(node = node.0, ?liveness, "failure detector");
         self.emit(DirectorEvent::Liveness { node, liveness });
         self.dirty = true;
-        self.idle_until = Instant::now();
+        (self.liveness_changed, self.idle_until) = (Instant::now(), Instant::now());
     }
 
     /// Returns the node's liveness according to the failure detector. This node is always alive, and a node
@@ -391,23 +410,42 @@ impl Director {
         }
     }
 
-    /// Plans and proposes the next batch, if this node is the leader and no proposal is in flight.
-    fn maybe_propose(&mut self) {
-        let now = Instant::now();
-        let is_due = self.dirty && self.proposal.is_none() && now >= self.retry_at.max(self.idle_until);
-        if !is_due || !self.control.is_leader() {
-            return;
-        }
+    /// Gives the planner its next job, if it is idle and has something to do.
+    fn maybe_plan(&mut self) {
+        let wants_decision = self.wants_decision();
+        let Some(planner) = self.planner.take_if(|_| wants_decision || self.is_new_map) else { return };
+        self.dirty &= !wants_decision;
+        // A map that `watch_nodes` has not seen yet is observed too, so that no decision uses outdated timers.
+        let is_new_map = std::mem::take(&mut self.is_new_map) || self.map.has_changed().unwrap_or(false);
+        let map = self.map.borrow().clone();
+        let decide_on = wants_decision.then(|| self.observations(&map));
+        let (job, began) = (PlanningJob { now: self.uptime(), map, is_new_map, decide_on }, Instant::now());
+        self.planning = Some(planner.run(job).map(move |done| (done, began.elapsed())).boxed());
+    }
+
+    /// Returns true if this node is the leader, no proposal is in flight, and the next decision is due.
+    fn wants_decision(&self) -> bool {
+        let is_due =
+            self.dirty && self.proposal.is_none() && Instant::now() >= self.retry_at.max(self.idle_until);
         // A deaf leader proposes nothing, so skip planning. The exception is an isolated leader, which cannot
         // reach a majority either. It plans without proposing, to record the blocked segments for
         // `holdfast why`.
-        if self.hearing.is_deaf() && !self.hearing.is_isolated() {
+        is_due && self.control.is_leader() && (!self.hearing.is_deaf() || self.hearing.is_isolated())
+    }
+
+    /// Proposes a decision whose planning took `took`, unless it has become wrong in that time.
+    fn propose(&mut self, decision: Decision, took: Duration) {
+        if decision.commands.is_empty() || self.hearing.is_deaf() {
+            // Do not pause if a node's liveness changed while the planner was at work.
+            if self.liveness_changed.elapsed() > took {
+                self.idle_until = Instant::now() + REST_FACTOR * took;
+            }
             return;
         }
-        self.dirty = false;
-        let decision = self.decide();
-        if decision.commands.is_empty() || self.hearing.is_deaf() {
-            self.idle_until = Instant::now() + REST_FACTOR * now.elapsed();
+        if !self.control.is_leader()
+            || decision.down.iter().any(|node| self.liveness(*node) == Liveness::Alive)
+        {
+            self.dirty = true;
             return;
         }
         let control = self.control.clone();
@@ -438,22 +476,6 @@ impl Director {
             }
         };
         map.nodes.keys().map(|node| (*node, seen(node))).collect()
-    }
-
-    fn decide(&mut self) -> Decision {
-        let map = self.map.borrow().clone();
-        let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let clock = UnixSeconds(since_1970.as_secs());
-        let decision = self.leader.decide(self.uptime(), clock, &map, &self.observations(&map));
-        if decision.waiting != self.waiting {
-            self.waiting.clone_from(&decision.waiting);
-            self.emit(DirectorEvent::Waiting(decision.waiting.clone()));
-        }
-        if decision.unplaced != self.unplaced {
-            self.unplaced.clone_from(&decision.unplaced);
-            self.emit(DirectorEvent::Unplaced(decision.unplaced.clone()));
-        }
-        decision
     }
 
     fn proposed(&mut self, done: Decision, took: Duration, result: Result<CommandResult, ProposeError>) {

@@ -15,6 +15,7 @@
 //! Async methods return boxed futures to save compile time. An unboxed future is compiled in the crate that
 //! awaits it, and openraft is large.
 
+mod blocking;
 mod codec;
 mod control;
 mod director;
@@ -23,6 +24,7 @@ mod heartbeat;
 mod lead;
 mod members;
 mod network;
+mod planner;
 mod raft_types;
 mod recover;
 mod search;

@@ -7,6 +7,7 @@
 //! database recovers.
 
 use crate::Control;
+use crate::blocking::blocking;
 use crate::codec;
 use crate::control::ResponseAction;
 use crate::wire::{MAX_MESSAGE_BYTES, Request, Response};
@@ -66,9 +67,11 @@ impl Control {
 
     /// Builds the leader's response to a node whose database is stalled. The response contains the map if the
     /// map is newer than version `than`.
-    pub(crate) fn lead_map(&self, than: u64) -> Response {
+    pub(crate) async fn lead_map(&self, than: u64) -> Response {
         let map = self.peers.map.borrow().clone();
-        let bytes = (map.version > than).then(|| codec::encode_in(map.format, &*map).unwrap_or_default());
+        let encode =
+            move || (map.version > than).then(|| codec::encode_in(map.format, &*map).unwrap_or_default());
+        let bytes = blocking(encode).await;
         let is_too_long = bytes.as_ref().is_some_and(|b| b.len() + ENVELOPE_BYTES > MAX_MESSAGE_BYTES);
         if is_too_long { Response::Unknown } else { Response::Map(bytes) }
     }

@@ -3,6 +3,7 @@
 //! Subscribers see each batch of applied commands as one change. On a stalled node they may see the leader's
 //! map early (stalled.rs), but the version never goes backwards.
 
+use crate::blocking::blocking;
 use crate::codec;
 use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
 use crate::stalled::publish_map;
@@ -87,8 +88,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let replies = entries.into_iter().map(|entry| self.state.apply(entry)).collect();
-        publish_map(&self.map_sender, &self.state.map);
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        let (mut state, map_sender) = (std::mem::take(&mut self.state), self.map_sender.clone());
+        let (state, replies) = blocking(move || {
+            let replies = entries.into_iter().map(|entry| state.apply(entry)).collect();
+            publish_map(&map_sender, &state.map);
+            (state, replies)
+        })
+        .await;
+        self.state = state;
         Ok(replies)
     }
 
@@ -112,10 +120,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), StorageError> {
         let snapshot = StoredSnapshot { meta: meta.clone(), data: snapshot.into_inner() };
         let fault = |e: &codec::CodecError| StorageIOError::read_snapshot(Some(meta.signature()), e);
-        let state = State::from_snapshot(Some(&snapshot)).map_err(|e| fault(&e))?;
+        let (state, snapshot) = blocking(move || (State::from_snapshot(Some(&snapshot)), snapshot)).await;
+        let state = state.map_err(|e| fault(&e))?;
         store(&self.writer, &self.snapshot, snapshot, true).await?;
-        self.state = state;
+        let replaced = std::mem::replace(&mut self.state, state);
         publish_map(&self.map_sender, &self.state.map);
+        // The new map shares no segment with the old one, so freeing the old one takes a while.
+        blocking(move || drop(replaced)).await;
         Ok(())
     }
 
@@ -135,7 +146,8 @@ pub(crate) struct Builder {
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
         let fault = |e: &codec::CodecError| StorageIOError::write_snapshot(Some(self.meta.signature()), e);
-        let data = codec::encode_in(self.map.format, &*self.map).map_err(|e| fault(&e))?;
+        let map = self.map.clone();
+        let data = blocking(move || codec::encode_in(map.format, &*map)).await.map_err(|e| fault(&e))?;
         let snapshot = StoredSnapshot { meta: self.meta.clone(), data };
         store(&self.writer, &self.current, snapshot.clone(), false).await?;
         Ok(to_raft_snapshot(snapshot))
@@ -153,7 +165,8 @@ async fn store(
 ) -> Result<(), StorageError> {
     let last = snapshot.meta.last_log_id;
     let signature = Some(snapshot.meta.signature());
-    let bytes = snapshot.encode().map_err(|e| StorageIOError::write_snapshot(signature.clone(), &e))?;
+    let (bytes, snapshot) = blocking(move || (snapshot.encode(), snapshot)).await;
+    let bytes = bytes.map_err(|e| StorageIOError::write_snapshot(signature.clone(), &e))?;
     let stored = writer.put_snapshot(last, bytes, replaces_log).await;
     stored.map_err(|e| StorageIOError::write_snapshot(signature, &e))?;
     // A newer snapshot may have arrived while this one was being built. Keep the newer one, as the writer

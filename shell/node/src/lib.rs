@@ -1,12 +1,13 @@
 //! The node daemon: startup, shutdown and configuration. This is the only crate that knows all components.
 //!
-//! The daemon has two main threads. The data thread (`holdfast_data`) owns the engine, the disks and every
-//! connection that carries I/O. The `control` thread runs consensus, heartbeats and the API. The threads
-//! exchange reports and commands through queues and share nothing else.
+//! The daemon has three main threads. The data thread (`holdfast_data`) owns the engine, the disks and every
+//! connection that carries I/O. The `liveness` thread runs heartbeats, failure detection and consensus. The
+//! `control` thread runs the API, alarms, VMs and everything else.
 
 pub mod config;
 pub mod control;
 mod files;
+pub mod liveness;
 pub mod recover;
 pub mod run;
 pub mod setup;

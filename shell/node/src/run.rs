@@ -1,5 +1,5 @@
-//! Starts a node: locks the data directory, binds the listeners, starts the data thread, and runs the control
-//! thread until shutdown.
+//! Starts a node: locks the data directory, binds the listeners, starts the data and liveness threads, and
+//! runs the control thread until shutdown.
 //!
 //! The configuration is checked, and the ports for initiators and other nodes are bound, before any disk is
 //! opened. The API and metrics ports are bound later, by a task of the control thread.
@@ -9,10 +9,10 @@ use crate::control::{
     self, Shared,
     disks::{LocalDisks, fresh_nonce},
     events::Events,
-    rpc::RpcClient,
     scrub::ScrubCounters,
 };
 use crate::files;
+use crate::liveness::{Liveness, LivenessThread, heartbeat::Heartbeats, rpc::RpcClient};
 use anyhow::Context;
 use holdfast_api::EventLog;
 use holdfast_api::token::AcceptedTokens;
@@ -21,7 +21,7 @@ use holdfast_data::{DataOptions, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
 use holdfast_net::activation::ActivatedSockets;
-use holdfast_net::{Authority, Identity, Listener, Purpose, Refusals};
+use holdfast_net::{Authority, Identity, Purpose, Refusals};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
 use holdfast_types::NodeId;
@@ -51,11 +51,16 @@ pub struct RunOptions {
 pub fn run(options: &RunOptions) -> anyhow::Result<()> {
     // Read the socket activation environment once, before any thread starts.
     let mut activated = ActivatedSockets::take();
+    let liveness = LivenessThread::start()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(run_node(options, &mut activated))
+    runtime.block_on(run_node(options, &mut activated, liveness.handle()))
 }
 
-async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> anyhow::Result<()> {
+async fn run_node(
+    options: &RunOptions,
+    activated: &mut ActivatedSockets,
+    liveness: Liveness,
+) -> anyhow::Result<()> {
     let dir = DataDir::new(&options.dir);
     let config = dir.load_config()?;
     let _lock = dir.lock()?;
@@ -86,7 +91,7 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
         );
     }
     let refusals = Refusals::default();
-    let listener = Listener::bind(config.node_address(), &identity, &refusals).await?;
+    let listener = liveness.listen(config.node_address(), identity.clone(), refusals.clone()).await?;
     let peer_address = data_address(config.node_address())?;
     let engine = EngineConfig {
         node,
@@ -109,9 +114,9 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
         busy_poll: config.busy_poll,
     };
     let (data, reports) = holdfast_data::start(data_options)?;
-    let caller = RpcClient::new(identity.clone());
-    let control = start_control(&dir, node, &caller).await?;
-    let heartbeats = control::heartbeat::Heartbeats::new(identity.clone(), events.clone());
+    let caller = liveness.rpc_client(identity.clone());
+    let control = start_control(&liveness, &dir, node, &caller).await?;
+    let heartbeats = Heartbeats::new(identity.clone(), events.clone());
     let shared = Arc::new(Shared {
         node,
         config,
@@ -148,11 +153,16 @@ async fn run_node(options: &RunOptions, activated: &mut ActivatedSockets) -> any
     }
     control::members::init_roster(&shared)?;
     *shared.disks.lock().await = LocalDisks::load(&shared)?;
-    control::run(shared, reports, listener).await
+    control::run(shared, reports, listener, liveness).await
 }
 
 /// Starts this node's member of the Raft group.
-async fn start_control(dir: &DataDir, node: NodeId, caller: &RpcClient) -> anyhow::Result<Control> {
+async fn start_control(
+    liveness: &Liveness,
+    dir: &DataDir,
+    node: NodeId,
+    caller: &RpcClient,
+) -> anyhow::Result<Control> {
     // A node without `bootstrap.json` has completed its first start, so it has been a member of the Raft
     // group.
     let was_member = dir.load_bootstrap()?.is_none();
@@ -160,7 +170,7 @@ async fn start_control(dir: &DataDir, node: NodeId, caller: &RpcClient) -> anyho
     let has_others = dir.load_members().ok().flatten().is_none_or(|m| m.members.len() > 1);
     let returning = (was_member && has_others).then(fresh_nonce);
     let config = ControlConfig { node, dir: dir.control(), timings: Timings::default(), returning };
-    let control = Control::start(config, Arc::new(caller.clone())).await?;
+    let control = liveness.start_raft(config, caller.clone()).await?;
     if was_member && !has_others && !control.has_joined().await {
         // The only node of the cluster has lost its Raft state. Fail instead of waiting forever, because no
         // other node can readmit it.

@@ -6,7 +6,7 @@
 use super::nodes::{count_segments_with_copy, forget_tombstones};
 use super::{Changed, Outcome, check_limit, check_path};
 use crate::{ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, SingleResult};
-use alloc::{string::String, sync::Arc};
+use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, NodeId};
 
 /// A disk that joins a pool.
@@ -189,12 +189,12 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
     d.incarnation.0 += 1;
     d.free = d.size;
     (d.state, d.slow) = (DiskState::Ok, false);
-    let now = d.incarnation;
-    for segment in map.segments.values_mut() {
-        if segment.members.iter().any(|m| m.disk == disk) {
-            let members = &mut Arc::make_mut(segment).members;
-            members.iter_mut().filter(|m| m.disk == disk).for_each(|m| m.incarnation = now);
-        }
+    let (node, now) = (d.node, d.incarnation);
+    let on_disk = map.segments.on_node(node).filter(|info| info.members.iter().any(|m| m.disk == disk));
+    for segment in on_disk.map(|info| info.key.segment).collect::<Vec<_>>() {
+        map.segments.update(segment, |info| {
+            info.members.iter_mut().filter(|m| m.disk == disk).for_each(|m| m.incarnation = now);
+        });
     }
     // Remove the disk from all tombstones, because it is now empty and has no copies left to free.
     forget_tombstones(map, |copy| copy.disk == disk);

@@ -7,8 +7,8 @@ use holdfast_types::{ReplicaRef, SegmentInfo};
 
 /// Panics when an invariant does not hold.
 pub(crate) fn check(map: &ClusterMap) {
-    for (id, info) in &map.segments {
-        assert_eq!(*id, info.key.segment, "a segment is listed under its id");
+    for info in map.segments.values() {
+        let id = info.key.segment;
         let volume = map.volumes.get(&id.volume);
         let volume = volume.unwrap_or_else(|| panic!("segment {id} belongs to a volume"));
         let extra = info.members.len().saturating_sub(volume.copies.into());

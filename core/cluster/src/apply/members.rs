@@ -9,7 +9,7 @@
 use super::Changed;
 use crate::evacuate::{has_extra_member, is_dispensable};
 use crate::{ClusterMap, DiskState, NodeState, SingleResult, Tombstone};
-use alloc::{sync::Arc, vec::Vec};
+use alloc::vec::Vec;
 use holdfast_types::{Epoch, ReplicaRef, SegmentCommandResult, SegmentInfo, SegmentKey};
 
 const DONE: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
@@ -34,7 +34,9 @@ pub(super) fn replace(
     if !may_leave(info, &from) || !may_enter(map, info, &from, &to) {
         return REFUSED;
     }
-    members(map, segment).iter_mut().filter(|m| **m == from).for_each(|m| *m = to);
+    map.segments.update(segment.segment, |info| {
+        info.members.iter_mut().filter(|m| **m == from).for_each(|m| *m = to);
+    });
     release(map, segment, from);
     DONE
 }
@@ -57,7 +59,7 @@ pub(super) fn start_move(
     if !must_move || !may_enter(map, info, &from, &to) {
         return REFUSED;
     }
-    members(map, segment).push(to);
+    map.segments.update(segment.segment, |info| info.members.push(to));
     DONE
 }
 
@@ -80,7 +82,7 @@ pub(super) fn remove(
 
 /// Removes a copy from the members of an existing segment, and lists it in a tombstone.
 pub(super) fn release(map: &mut ClusterMap, segment: SegmentKey, copy: ReplicaRef) {
-    members(map, segment).retain(|m| *m != copy);
+    map.segments.update(segment.segment, |info| info.members.retain(|m| *m != copy));
     map.tombstones.entry(segment).or_insert_with(|| Tombstone { copies: Vec::new() }).copies.push(copy);
 }
 
@@ -94,11 +96,6 @@ fn at_epoch(
         Some(info) if info.granted.epoch == expect => Ok(info),
         Some(info) => Err(SegmentCommandResult::Stale { granted: info.granted.epoch }),
     }
-}
-
-fn members(map: &mut ClusterMap, segment: SegmentKey) -> &mut Vec<ReplicaRef> {
-    // Every caller has looked up the segment.
-    &mut Arc::make_mut(map.segments.get_mut(&segment.segment).expect("the segment exists")).members
 }
 
 /// Returns true if `from` is a member and no incarnation of its disk is in the active or granted in-sync set.

@@ -5,7 +5,7 @@
 use super::{Changed, damage, members};
 use crate::evacuate::{is_dispensable, may_join, wanted_copies};
 use crate::{ClusterMap, SingleResult};
-use alloc::{sync::Arc, vec::Vec};
+use alloc::vec::Vec;
 use holdfast_types::{
     ActiveConfig, Epoch, Grant, GrantReason, NodeId, ReplicaRef, SegmentCommand, SegmentCommandResult,
     SegmentInfo,
@@ -117,17 +117,18 @@ fn set_allowed(
 fn execute(map: &mut ClusterMap, command: SegmentCommand) {
     match command {
         SegmentCommand::Grant { segment, owner, owner_incarnation, set, .. } => {
-            // `decide` found the segment.
-            let info = Arc::make_mut(map.segments.get_mut(&segment.segment).expect("the segment exists"));
-            let epoch = Epoch(info.granted.epoch.0 + 1);
-            info.granted = Grant { epoch, owner, owner_incarnation, set };
+            map.segments.update(segment.segment, |info| {
+                let epoch = Epoch(info.granted.epoch.0 + 1);
+                info.granted = Grant { epoch, owner, owner_incarnation, set };
+            });
         }
         SegmentCommand::Activated { segment, epoch, tail } => {
-            // `decide` found the segment.
-            let info = Arc::make_mut(map.segments.get_mut(&segment.segment).expect("the segment exists"));
-            assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
-            let active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
-            let before = core::mem::replace(&mut info.active, active);
+            let before = map.segments.update(segment.segment, |info| {
+                assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
+                let active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
+                core::mem::replace(&mut info.active, active)
+            });
+            let before = before.expect("`decide` found the segment");
             if let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
                 members::release(map, segment, copy);
             }

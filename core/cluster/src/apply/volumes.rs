@@ -88,9 +88,7 @@ pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     if map.volumes.remove(&volume).is_none() {
         return Err(CommandError::NoSuchVolume(volume));
     }
-    let segments: Vec<Arc<SegmentInfo>> = map.segments_of(volume).cloned().collect();
-    for info in segments {
-        map.segments.remove(&info.key.segment);
+    for info in map.segments.remove_volume(volume) {
         map.copy_reports.remove(&info.key.segment);
         map.unreadable_segments.remove(&info.key.segment);
         // List only the segment's members in the tombstone, because no other live copy exists. A copy that
@@ -218,7 +216,7 @@ fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, 
             members,
             min_copies: min_copies(copies),
         };
-        map.segments.insert(segment, Arc::new(info));
+        map.segments.insert(info);
     }
 }
 

@@ -31,17 +31,18 @@ impl MapDiff {
     /// Returns the changes from `before` to `map`.
     pub(crate) fn since(before: &ClusterMap, map: &ClusterMap, node: NodeId) -> Self {
         let mut changed = MapDiff::default();
-        let mut old = before.segments.iter().peekable();
-        for (id, info) in &map.segments {
-            changed.gone.extend(iter::from_fn(|| old.next_if(|(o, _)| *o < id)).map(|(_, was)| was.key));
-            match old.next_if(|(o, _)| *o == id) {
-                Some((_, was)) if Arc::ptr_eq(was, info) || was == info => continue,
-                Some((_, was)) if was.key != info.key => changed.gone.push(was.key),
+        let mut old = before.segments.unshared_with(&map.segments).peekable();
+        for info in map.segments.unshared_with(&before.segments) {
+            let id = info.key.segment;
+            changed.gone.extend(iter::from_fn(|| old.next_if(|was| was.key.segment < id)).map(|was| was.key));
+            match old.next_if(|was| was.key.segment == id) {
+                Some(was) if Arc::ptr_eq(was, info) || was == info => continue,
+                Some(was) if was.key != info.key => changed.gone.push(was.key),
                 _ => {}
             }
             changed.infos.push(info.clone());
         }
-        changed.gone.extend(old.map(|(_, was)| was.key));
+        changed.gone.extend(old.map(|was| was.key));
         let mut old = before.tombstones.iter().peekable();
         for (key, tombstone) in &map.tombstones {
             while old.next_if(|(o, _)| *o < key).is_some() {}
@@ -88,7 +89,7 @@ mod tests {
         let key = key(index, incarnation);
         let mut info = SegmentInfo { key, ..SegmentInfo::default() };
         info.granted.epoch = Epoch(epoch);
-        map.segments.insert(key.segment, Arc::new(info));
+        map.segments.insert(info);
     }
 
     fn disk(node: NodeId, free: u64) -> Disk {
@@ -131,8 +132,8 @@ mod tests {
         put(&mut after, 2, 1, 1);
         put(&mut after, 3, 2, 1);
         put(&mut after, 7, 1, 1);
-        after.segments.remove(&key(0, 1).segment);
-        after.segments.remove(&key(4, 1).segment);
+        let stays = |info: &&Arc<SegmentInfo>| ![0, 4].contains(&info.key.segment.index);
+        after.segments = after.segments.values().filter(stays).cloned().collect();
         let copy =
             |node| ReplicaRef { node, disk: DiskId(u128::from(node.0)), incarnation: DiskIncarnation(1) };
         let of = |nodes: &[NodeId]| Tombstone { copies: nodes.iter().copied().map(copy).collect() };

@@ -42,7 +42,7 @@ fn engine() -> Engine {
     let key = SegmentKey { segment, incarnation: SegmentIncarnation(1) };
     let granted = Grant { epoch: Epoch(1), owner: NodeId(2), ..Grant::default() };
     map.volumes.insert(volume.id, volume);
-    map.segments.insert(segment, SegmentInfo { key, granted, ..SegmentInfo::default() }.into());
+    map.segments.insert(SegmentInfo { key, granted, ..SegmentInfo::default() });
     let mut engine = Engine::new(EngineConfig {
         node: NODE,
         owner: OwnerConfig::default(),

@@ -17,7 +17,7 @@ use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, health, unix_ms, unix_seconds, view};
 use holdfast_alarm::{AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, Problem, due_messages};
 use holdfast_cluster::{ClusterMap, Command, Format};
-use holdfast_health::{HostFacts, SpaceHistory};
+use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
 use holdfast_types::{Growing, NodeId, UnixSeconds};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -99,7 +99,8 @@ impl Notifier {
             let heard = map.nodes.keys().find(|node| !alone.silent.contains(node));
             let speaks = heard == Some(&shared.node) && alone.age.is_some_and(|age| age >= NO_QUORUM_GRACE);
             if speaks || self.local_registry.is_some() {
-                let problems = health::problems(&shared, &map, Some(&alone), Vec::new());
+                let problems =
+                    health::problems(&shared, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
                 self.tick_local(&problems, now).await;
             }
             return;
@@ -108,7 +109,7 @@ impl Notifier {
             // Quorum is back. Keep the local registry until the notification targets have been told that the
             // alarms sent during the outage have ended.
             let is_owed = own.alarms.values().any(|alarm| alarm.notified.0 > 0 && !alarm.end_notified);
-            let problems = health::problems(&shared, &map, None, Vec::new());
+            let problems = health::problems(&shared, &map, &SegmentHealth::new(&map), None, Vec::new());
             self.tick_local(&problems, now).await;
             if !is_owed {
                 (self.local_registry, self.debouncer) = (None, Debouncer::default());
@@ -141,7 +142,8 @@ impl Notifier {
                 problems.clone()
             }
             _ => {
-                let problems = health::problems(&self.shared, map, None, Vec::new());
+                let problems =
+                    health::problems(&self.shared, map, &SegmentHealth::new(map), None, Vec::new());
                 self.cached_problems = Some((map.clone(), Instant::now(), problems.clone()));
                 problems
             }

@@ -523,6 +523,11 @@ impl Events {
             DirectorEvent::Failed(error) => {
                 self.append(EventLevel::Warning, "control", "no-majority", error.to_string(), String::new());
             }
+            DirectorEvent::Paused(silence) => {
+                let what = format!("this node sent no heartbeats for {:.1} s", silence.as_secs_f64());
+                let why = "its daemon got no processor time; other nodes may have declared it dead".into();
+                self.append(EventLevel::Warning, "control", "daemon-paused", what, why);
+            }
             DirectorEvent::Waiting(waiting) => {
                 let what = format!("{} segments have too few reachable copies", waiting.len());
                 let volumes: BTreeSet<u64> = waiting.iter().map(|w| w.segment.segment.volume.0).collect();

@@ -3,9 +3,10 @@
 use super::{Shared, group, unix_seconds, view::Connectivity};
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
-use holdfast_health::{self as health, HealthFacts};
+use holdfast_health::{self as health, HealthFacts, SegmentHealth};
 use holdfast_types::NodeId;
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 /// The time when each current problem was first seen, in Unix milliseconds.
@@ -32,6 +33,7 @@ impl FirstSeen {
 pub fn problems(
     shared: &Shared,
     map: &ClusterMap,
+    segments: &SegmentHealth,
     alone: Option<&Connectivity>,
     preparing: Vec<(NodeId, String)>,
 ) -> Vec<Problem> {
@@ -44,6 +46,7 @@ pub fn problems(
         me: shared.node,
         now: unix_seconds(),
         map,
+        segments: Cow::Borrowed(segments),
         voters: &voters,
         isolation: alone.map(|alone| isolation_reason(shared, alone)),
         write_failures: own.into_iter().chain(others.map(|(node, _)| (*node, None))).collect(),
@@ -65,16 +68,16 @@ pub fn problems(
     }));
     shared.problems_since.update(&mut problems);
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
+    let by_key: BTreeMap<_, _> = alarms().map(|alarm| (alarm.key(), alarm)).collect();
     for problem in &mut problems {
         // Prefer the alarm's start time, so that all nodes report the same time.
-        let known = alarms().find(|alarm| alarm.key() == problem.key());
-        problem.since_ms = known.map(|alarm| alarm.since.as_millis()).or(problem.since_ms);
+        let since = by_key.get(&problem.key()).map(|alarm| alarm.since.as_millis());
+        problem.since_ms = since.or(problem.since_ms);
     }
     if !shared.control.is_leader() {
-        let missing = alarms()
-            .filter(|alarm| is_leader_only(alarm.code) && !problems.iter().any(|p| p.code == alarm.code));
-        let missing: Vec<Problem> = missing.map(problem_from_alarm).collect();
-        problems.extend(missing);
+        let found: BTreeSet<Code> = problems.iter().map(|problem| problem.code).collect();
+        let missing = alarms().filter(|alarm| is_leader_only(alarm.code) && !found.contains(&alarm.code));
+        problems.extend(missing.map(problem_from_alarm));
     }
     problems
 }

@@ -8,7 +8,7 @@
 
 use super::Shared;
 use super::node_requests::{NodeAnswer, NodeRequest};
-use super::rpc::RpcKind;
+use crate::liveness::rpc::RpcKind;
 use anyhow::Context;
 use futures::future::join_all;
 use holdfast_cluster::ClusterMap;
@@ -51,7 +51,8 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
             // Use the new roster even if saving it fails. A node that later starts from an outdated
             // `members.json` requests a newer roster as soon as an unknown peer connects.
             shared.identity.members().set(known.clone());
-            match shared.dir.save_members(&known) {
+            let to_save = known.clone();
+            match shared.with_dir(move |dir| dir.save_members(&to_save)).await {
                 Ok(()) => saved = known,
                 Err(error) => tracing::warn!(%error, "cannot save the member list"),
             }

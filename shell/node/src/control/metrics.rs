@@ -2,7 +2,8 @@
 //!
 //! The engine is queried only when the page is requested, so metrics cost nothing on an idle cluster.
 
-use super::{Shared, heartbeat::PacketTotals, scrub::ScrubCounters};
+use super::{Shared, scrub::ScrubCounters};
+use crate::liveness::heartbeat::PacketTotals;
 use holdfast_alarm::Severity;
 use holdfast_api::{Metrics, metrics::Refresh};
 use holdfast_cluster::{ClusterMap, DiskState};

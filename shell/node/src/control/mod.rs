@@ -1,7 +1,8 @@
-//! The control thread. It runs consensus, heartbeats and the API, opens disks, and handles the engine's
-//! requests to the control plane.
+//! The control thread. It runs the API, alarms and the VM agent, opens disks, and handles the engine's requests
+//! to the control plane.
 //!
-//! All tasks share one current-thread runtime. None of them is on the I/O path.
+//! All tasks share one current-thread runtime. None of them is on the I/O path, and none proves this node alive
+//! (see [`crate::liveness`]). A slow task still delays new maps for the engine, and with them a takeover.
 
 mod abandoned;
 pub mod admin;
@@ -14,7 +15,6 @@ pub mod events;
 pub mod fences;
 pub mod group;
 pub mod health;
-pub mod heartbeat;
 pub mod members;
 pub mod metrics;
 mod node_requests;
@@ -23,7 +23,6 @@ pub mod proposals;
 mod recorder;
 pub mod refusals;
 mod repeats;
-pub mod rpc;
 pub mod scrub;
 pub mod sessions;
 pub mod stop;
@@ -34,13 +33,11 @@ pub mod watch;
 mod why;
 
 use crate::config::{Bootstrap, BootstrapMode, Config, DataDir};
+use crate::liveness::{Liveness, PeerWork, heartbeat::Heartbeats, rpc::RpcClient};
 use crate::setup::check_still_unused;
 use anyhow::Context;
-use bytes::Bytes;
 use disks::{LocalDisks, fresh_nonce};
 use events::Events;
-use futures::future::BoxFuture;
-use heartbeat::Heartbeats;
 use holdfast_api::login::Links;
 use holdfast_api::token::AcceptedTokens;
 use holdfast_cluster::{
@@ -53,8 +50,7 @@ use holdfast_engine::{EngineConfig, EngineEvent, Input};
 use holdfast_net::{Identity, Listener, Purpose, Refusals};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::StoreEvent;
-use holdfast_types::{DiskId, NodeId, SegmentId, SegmentKey};
-use rpc::{RpcClient, RpcKind};
+use holdfast_types::{DiskId, NodeId, ProcessIncarnation, SegmentId, SegmentKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
@@ -68,6 +64,8 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of director events queued for logging.
 const DIRECTOR_EVENTS: usize = 256;
+/// Maximum number of requests and connections from other nodes that wait for the control thread.
+const PEER_WORK_QUEUE: usize = 256;
 /// Interval between checks whether the certificate needs renewal.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Retry delay after a failed certificate renewal. The delay is short so that an operator's fix takes effect
@@ -135,6 +133,15 @@ impl Shared {
         self.control.map().borrow().clone()
     }
 
+    /// Reads or writes the data directory on a blocking thread, because its disk may hang.
+    pub async fn with_dir<T: Send + 'static>(&self, work: impl FnOnce(&DataDir) -> T + Send + 'static) -> T {
+        let dir = self.dir.clone();
+        match tokio::task::spawn_blocking(move || work(&dir)).await {
+            Ok(result) => result,
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    }
+
     /// Returns the latest cluster map, or the local copy if the control plane has no quorum.
     pub async fn newest_map(&self) -> Arc<ClusterMap> {
         match self.control.linearizable_map().await {
@@ -184,15 +191,22 @@ pub async fn run(
     shared: Arc<Shared>,
     reports: mpsc::UnboundedReceiver<Report>,
     listener: Listener,
+    liveness: Liveness,
 ) -> anyhow::Result<()> {
-    let heartbeats = shared.heartbeats.clone();
     let (record, to_record) = std::sync::mpsc::sync_channel(usage::QUEUE_LEN);
     let _recorder = recorder::start(&shared, to_record);
     // Check for lost Raft state before accepting connections. After that, other nodes may readmit this node,
     // which clears the flag.
     let had_forgotten = shared.control.has_lost_state();
     let mut tasks = tokio::task::JoinSet::new();
-    tasks.spawn(accept(shared.clone(), heartbeats.clone(), listener));
+    let (work, to_do) = mpsc::channel(PEER_WORK_QUEUE);
+    tasks.spawn(liveness.clone().serve_peers(
+        listener,
+        shared.control.clone(),
+        shared.heartbeats.clone(),
+        work,
+    ));
+    tasks.spawn(work_for_peers(shared.clone(), to_do));
     // The two unbounded channels below cannot grow without limit. Each segment owner has at most one proposal
     // (grant or activation) in flight, and a node can free only the copies that it holds.
     let (propose, to_propose) = mpsc::unbounded_channel();
@@ -225,7 +239,7 @@ pub async fn run(
     tasks.spawn(api::serve(shared.clone()));
     tasks.spawn(vms::run(shared.clone()));
     tasks.spawn(vms::networks::maintain_bridges(shared.clone()));
-    tasks.spawn(start_up(shared.clone(), heartbeats, had_forgotten));
+    tasks.spawn(start_up(shared.clone(), liveness, had_forgotten));
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
     let result = loop {
@@ -250,12 +264,8 @@ pub async fn run(
     result
 }
 
-/// Registers this daemon incarnation, opens the disks, and then takes part in failure detection.
-async fn start_up(
-    shared: Arc<Shared>,
-    heartbeats: Arc<Heartbeats>,
-    had_forgotten: bool,
-) -> anyhow::Result<()> {
+/// Registers this daemon incarnation, and then takes part in failure detection and opens the disks.
+async fn start_up(shared: Arc<Shared>, liveness: Liveness, had_forgotten: bool) -> anyhow::Result<()> {
     let bootstrap = shared.dir.load_bootstrap()?;
     match &bootstrap {
         Some(bootstrap) if matches!(bootstrap.start, BootstrapMode::Init { .. }) => {
@@ -274,17 +284,29 @@ async fn start_up(
     let CommandResult::Incarnation(incarnation) = shared.propose_until_done(command).await? else {
         anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
     };
-    // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
-    // stale map, the engine would refuse recently created volumes.
-    let map = shared.wait_for_newest_map().await;
-    shared.data.input(Input::Map(map.clone()));
-    shared.data.input(Input::Started(incarnation));
-    tracing::info!(node = shared.node.0, incarnation = incarnation.0, "started");
-    shared.events.started(incarnation);
-    if had_forgotten {
-        shared.events.readmitted();
-    }
-    open_disks(&shared, bootstrap.as_ref(), &map).await?;
+    let storage = async {
+        // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
+        // stale map, the engine would refuse recently created volumes.
+        let map = shared.wait_for_newest_map().await;
+        shared.data.input(Input::Map(map.clone()));
+        shared.data.input(Input::Started(incarnation));
+        tracing::info!(node = shared.node.0, incarnation = incarnation.0, "started");
+        shared.events.started(incarnation);
+        if had_forgotten {
+            shared.events.readmitted();
+        }
+        open_disks(&shared, bootstrap.as_ref(), &map).await?;
+        add_first_disks(&shared, bootstrap.as_ref()).await?;
+        abandoned::end_abandoned_sessions(shared.clone()).await;
+        Ok(())
+    };
+    // Other nodes expect heartbeats from now on, however long the disks take.
+    tokio::try_join!(direct(&shared, liveness, incarnation), storage)?;
+    Ok(())
+}
+
+/// Runs the director on the liveness thread, and logs its events.
+async fn direct(shared: &Shared, liveness: Liveness, incarnation: ProcessIncarnation) -> anyhow::Result<()> {
     let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
     let config = DirectorConfig {
         detector: holdfast_cluster::DetectorConfig::default(),
@@ -297,19 +319,14 @@ async fn start_up(
         },
         now: boot_time,
     };
-    let director = Director::new(shared.control.clone(), heartbeats, config, events);
+    let director = Director::new(shared.control.clone(), shared.heartbeats.clone(), config, events);
     let log = async {
         while let Some(event) = directed.recv().await {
             shared.events.director(&event);
         }
-    };
-    let running = async {
-        tokio::join!(director.run(), log, abandoned::end_abandoned_sessions(shared.clone()));
         Ok(())
     };
-    // Add the first disks while the director (in `running`) already sends heartbeats, because preparing a
-    // disk can take a minute.
-    tokio::try_join!(add_first_disks(&shared, bootstrap.as_ref()), running)?;
+    tokio::try_join!(liveness.run_director(director), log)?;
     Ok(())
 }
 
@@ -408,37 +425,26 @@ pub(super) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {
     }
 }
 
-/// Accepts connections from other nodes and dispatches them by purpose.
-async fn accept(shared: Arc<Shared>, heartbeats: Arc<Heartbeats>, listener: Listener) -> anyhow::Result<()> {
-    loop {
-        let accepted = listener.accept().await;
-        match accepted.purpose {
-            Purpose::Heartbeat => {
-                drop(tokio::spawn(heartbeats.clone().serve(accepted.node, accepted.path, accepted.stream)))
+/// Handles the requests and connections that the liveness thread receives from other nodes.
+async fn work_for_peers(shared: Arc<Shared>, mut work: mpsc::Receiver<PeerWork>) -> anyhow::Result<()> {
+    while let Some(work) = work.recv().await {
+        let shared = shared.clone();
+        tokio::spawn(async move {
+            match work {
+                PeerWork::Request { from, reply, .. } if shared.map().was_removed(from) => {
+                    drop(reply.send(node_requests::refusal_reply()));
+                }
+                PeerWork::Request { request, reply, .. } => {
+                    drop(reply.send(node_requests::handle_request(&shared, request).await));
+                }
+                PeerWork::Stream(accepted) => match accepted.purpose {
+                    Purpose::Memory => vms::migration::receive(shared, accepted.stream).await,
+                    which => vms::console::serve(shared, accepted.stream, which).await,
+                },
             }
-            Purpose::Control => {
-                let shared = shared.clone();
-                let answer = move |from, kind, request| -> BoxFuture<'static, Bytes> {
-                    let shared = shared.clone();
-                    Box::pin(async move {
-                        match kind {
-                            RpcKind::Consensus => shared.control.serve(from, request).await,
-                            RpcKind::Node if shared.map().was_removed(from) => node_requests::refusal_reply(),
-                            RpcKind::Node => node_requests::handle_request(&shared, request).await,
-                        }
-                    })
-                };
-                tokio::spawn(rpc::serve(accepted.node, accepted.stream, answer));
-            }
-            which @ (Purpose::Console | Purpose::Screen) => {
-                drop(tokio::spawn(vms::console::serve(shared.clone(), accepted.stream, which)));
-            }
-            Purpose::Memory => drop(tokio::spawn(vms::migration::receive(shared.clone(), accepted.stream))),
-            // These connections do not belong here: the data thread's own listener handles `Data` and `Bulk`,
-            // and `Listener` handles `Relay` internally.
-            Purpose::Data | Purpose::Bulk | Purpose::Relay => {}
-        }
+        });
     }
+    anyhow::bail!("the liveness thread has ended")
 }
 
 /// Sends every new cluster map and every change of peer addresses to the data thread.

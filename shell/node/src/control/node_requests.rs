@@ -3,9 +3,9 @@
 use super::api::{NodeBackend, stats};
 use super::check::{self, SegmentCheckResult};
 use super::preparing::{self, PreparingDisk};
-use super::rpc::RpcKind;
 use super::vms::{ProcessReport, guest_agent};
 use super::{Shared, admin, fences, members, sessions, unix_ms, why};
+use crate::liveness::rpc::RpcKind;
 use bytes::Bytes;
 use holdfast_api::event_log::{LogQuery, StoredEvent};
 use holdfast_api::tasks::Progress;

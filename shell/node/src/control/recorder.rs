@@ -1,7 +1,7 @@
 //! Connects the flight recorder to this node's heartbeat data and disk list.
 
 use super::Shared;
-use super::heartbeat::Heartbeats;
+use crate::liveness::heartbeat::Heartbeats;
 use holdfast_cluster::ClusterMap;
 use holdfast_recorder::{Peer, RecordData, Recorder, SampleSource};
 use holdfast_types::NodeId;

@@ -72,19 +72,20 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
                 let findings = checked.findings.len() as u64 + checked.unlisted;
                 shared.scrubbed.findings.fetch_add(findings, Ordering::Relaxed);
             }
-            save_progress(&shared, at);
+            save_progress(&shared, at).await;
         }
         through = now;
         if any {
-            save_progress(&shared, now);
+            save_progress(&shared, now).await;
         }
     }
 }
 
 /// Persists the scrub progress. A failure is only logged, because at worst some segments are scrubbed again
 /// after a restart.
-fn save_progress(shared: &Shared, through: UnixSeconds) {
-    if let Err(error) = shared.dir.save_scrub(ScrubState { through_unix_seconds: through.0 }) {
+async fn save_progress(shared: &Shared, through: UnixSeconds) {
+    let state = ScrubState { through_unix_seconds: through.0 };
+    if let Err(error) = shared.with_dir(move |dir| dir.save_scrub(state)).await {
         tracing::warn!(%error, "cannot save the scrub progress");
     }
 }

@@ -4,13 +4,12 @@ use super::Shared;
 use crate::config::Ports;
 use holdfast_alarm::Problem;
 use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
-use holdfast_api::token::to_hex;
 use holdfast_api::volumes::{CopyState, VolumeUrls};
 use holdfast_api::{disks, nodes as api_nodes, pools as api_pools, volumes};
+use holdfast_checksum::crc32c;
 use holdfast_cluster::{ClusterMap, DiskState, NodeState, unmovable_copies};
-use holdfast_health::{Health, health, segment_health};
-use holdfast_net::pin::sha256;
-use holdfast_types::{NodeId, ReplicaRef, SegmentInfo};
+use holdfast_health::{Health, SegmentHealth, UnhealthySegments, health};
+use holdfast_types::{NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -36,8 +35,7 @@ pub fn nodes(map: &ClusterMap, leader: Option<NodeId>) -> Vec<api_nodes::Node> {
 }
 
 pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<NodeId>) -> api_nodes::Node {
-    let owned = map.segments.values().filter(|s| s.granted.owner == node.id).count();
-    let copies = map.segments.values().flat_map(|s| &s.members).filter(|r| r.node == node.id).count();
+    let of_node = (node.id, ProcessIncarnation(0))..=(node.id, ProcessIncarnation(u64::MAX));
     api_nodes::Node {
         id: node.id.0,
         name: node.name.clone(),
@@ -46,15 +44,15 @@ pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<Node
         leader: leader == Some(node.id) && node.state.is_responsive(),
         incarnation: node.incarnation.0,
         disks: map.disks_of(node.id).count() as u32,
-        owned_segments: owned as u64,
-        copies: copies as u64,
+        owned_segments: map.segments.count_by_owner().range(of_node).map(|(_, count)| count).sum(),
+        copies: map.disks_of(node.id).map(|disk| map.copies_on_disk(disk)).sum(),
         maintenance: map.maintenance.contains_key(&node.id),
         quarantine_reason: map.quarantine_reason(node.id).map(str::to_owned),
     }
 }
 
 pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
-    let copies = map.segments.values().flat_map(|s| &s.members).filter(|r| r.disk == disk.id).count();
+    let copies = map.copies_on_disk(disk);
     let evacuation = map.evacuating.contains(&disk.id).then(|| disks::Evacuation {
         unmovable_copies: unmovable_copies(map).get(&disk.id).copied().unwrap_or(0),
     });
@@ -77,7 +75,7 @@ pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
         pool: disk.pool.clone(),
         size: disk.size,
         free: disk.free,
-        copies: copies as u64,
+        copies,
         evacuation,
     }
 }
@@ -125,9 +123,16 @@ pub fn segment(map: &ClusterMap, info: &SegmentInfo) -> volumes::Segment {
     }
 }
 
+/// Returns the API representation of all volumes.
+pub fn volumes(map: &ClusterMap, segments: &SegmentHealth) -> impl Iterator<Item = volumes::Volume> {
+    map.volumes.values().map(|volume| volume_with_health(volume, segments.of_volume(volume.id)))
+}
+
 pub fn volume(map: &ClusterMap, volume: &holdfast_cluster::Volume) -> volumes::Volume {
-    let health =
-        map.segments_of(volume.id).map(|s| segment_health(map, s, volume.copies)).max().unwrap_or_default();
+    volume_with_health(volume, UnhealthySegments::of_volume(map, volume.id).health())
+}
+
+fn volume_with_health(volume: &holdfast_cluster::Volume, health: Health) -> volumes::Volume {
     volumes::Volume {
         id: volume.id.0,
         name: volume.name.clone(),
@@ -136,7 +141,7 @@ pub fn volume(map: &ClusterMap, volume: &holdfast_cluster::Volume) -> volumes::V
         copies: volume.copies,
         health,
         created_ms: volume.created.as_millis(),
-        iqn: format!("{}{}", holdfast_iscsi::IQN_PREFIX, volume.name),
+        iqn: [holdfast_iscsi::IQN_PREFIX, &volume.name].concat(),
         revision: volume_revision(volume),
     }
 }
@@ -232,6 +237,7 @@ fn last_majority_contact(
 /// Builds the cluster summary. `alone` is set if this node cannot reach a majority.
 pub fn cluster_summary(
     map: &ClusterMap,
+    segments: &SegmentHealth,
     leader: Option<NodeId>,
     alone: Option<&Connectivity>,
     answered_by: NodeId,
@@ -249,40 +255,31 @@ pub fn cluster_summary(
         unreachable_nodes: alone.map_or_else(Vec::new, |a| a.silent.iter().map(|n| n.0).collect()),
         health: health(&problems),
         problems,
-        segments: segment_counts(map),
+        segments: segment_counts(map, segments),
     }
 }
 
 /// Builds the cluster summary together with all nodes, pools and volumes.
 pub fn status(
     map: &ClusterMap,
+    segments: &SegmentHealth,
     leader: Option<NodeId>,
     alone: Option<&Connectivity>,
     answered_by: NodeId,
     problems: Vec<Problem>,
 ) -> Status {
     Status {
-        whole: cluster_summary(map, leader, alone, answered_by, problems),
+        whole: cluster_summary(map, segments, leader, alone, answered_by, problems),
         nodes: nodes(map, leader.filter(|_| alone.is_none())),
         pools: pools(map),
-        volumes: map.volumes.values().map(|v| volume(map, v)).collect(),
+        volumes: volumes(map, segments).collect(),
     }
 }
 
-fn segment_counts(map: &ClusterMap) -> SegmentCounts {
-    let mut counts = SegmentCounts::default();
-    for info in map.segments.values() {
-        let volume = map.volumes.get(&info.key.segment.volume);
-        counts.total += 1;
-        match segment_health(map, info, volume.map_or(0, |v| v.copies)) {
-            Health::Healthy => counts.healthy += 1,
-            Health::Degraded => counts.degraded += 1,
-            Health::Stalled => counts.stalled += 1,
-        }
-        let resyncing = info.members.iter().any(|r| copy_state(map, info, r) == CopyState::Resyncing);
-        counts.resyncing += u64::from(resyncing);
-    }
-    counts
+fn segment_counts(map: &ClusterMap, segments: &SegmentHealth) -> SegmentCounts {
+    let (total, UnhealthySegments { degraded, stalled, resyncing, .. }) =
+        (map.segments.len() as u64, segments.total());
+    SegmentCounts { total, healthy: total - degraded - stalled, degraded, stalled, resyncing }
 }
 
 /// Returns a revision string that changes whenever the volume's settings change.
@@ -293,8 +290,7 @@ pub fn volume_revision(volume: &holdfast_cluster::Volume) -> String {
 /// Returns a short hash of a value, for use as its revision.
 pub fn revision(of: &impl Serialize) -> String {
     // Serialising plain fields cannot fail.
-    let hash = sha256(&serde_json::to_vec(of).unwrap_or_default());
-    to_hex(&hash[..4])
+    format!("{:08x}", crc32c(&postcard::to_extend(of, Vec::with_capacity(128)).unwrap_or_default()))
 }
 
 #[cfg(test)]

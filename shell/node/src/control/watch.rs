@@ -5,14 +5,20 @@
 
 use super::api::NodeBackend;
 use super::vms::tasks::progress;
+use super::vms::view::Reports;
 use super::{alarms, health, unix_seconds, view, vms::view as vm_view};
 use futures::stream::{self, StreamExt};
 use holdfast_alarm::{Alarm, AlarmRegistry};
 use holdfast_api::backend::Answer;
-use holdfast_api::cluster::ObjectType;
-use holdfast_api::watch::{Objects, Watch, WatchEvent, WatchEventStream, changes};
-use holdfast_cluster::{ClusterMap, UnixSeconds};
-use serde::Serialize;
+use holdfast_api::cluster::Cluster;
+use holdfast_api::tasks::Progress;
+use holdfast_api::watch::{Object, Objects, Watch, WatchEvent, WatchEventStream};
+use holdfast_cluster::{ClusterMap, Task, UnixSeconds};
+use holdfast_director::HostIndex;
+use holdfast_health::SegmentHealth;
+use holdfast_types::NodeId;
+use std::collections::BTreeMap;
+use std::iter;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -56,60 +62,59 @@ impl WatchState {
     }
 }
 
-/// Cache of the objects that change only with the cluster map.
-#[derive(Default)]
-struct MapObjectCache {
-    map: Option<Arc<ClusterMap>>,
-    objects: Objects,
+/// The state from which the watched objects are built.
+pub struct WatchedState<'a> {
+    pub map: &'a ClusterMap,
+    pub segments: &'a SegmentHealth,
+    pub summary: Cluster,
+    pub leader: Option<NodeId>,
+    pub reports: &'a Reports,
+    /// Progress of the running tasks, by task ID.
+    pub progress: BTreeMap<u64, Progress>,
+    pub clock: UnixSeconds,
 }
 
-fn add(to: &mut Objects, object_type: ObjectType, id: impl ToString, object: &impl Serialize) {
-    // Serialising plain fields cannot fail.
-    to.insert((object_type, id.to_string()), serde_json::to_value(object).unwrap_or_default());
+impl WatchedState<'_> {
+    pub fn objects(self) -> Objects {
+        let Self { map, segments, summary, leader, reports, progress, clock } = self;
+        let (hosts, has_majority) = (HostIndex::new(map), summary.control_quorum);
+        let vm = |vm| vm_view::vm(map, &hosts, vm, reports, clock, has_majority);
+        let task = |task: &Task| vm_view::task(task, progress.get(&task.id.0).copied());
+        let alarms = map.alarms.iter().flat_map(|book| {
+            recent_alarms(book, clock).map(move |alarm| alarms::show(alarm, book.muted_until(alarm, clock)))
+        });
+        iter::once(Object::Cluster(summary.into()))
+            .chain(view::nodes(map, leader).into_iter().map(Object::Node))
+            .chain(view::pools(map).into_iter().map(Object::Pool))
+            .chain(map.disks.values().map(|disk| Object::Disk(view::disk(map, disk))))
+            .chain(view::volumes(map, segments).map(Object::Volume))
+            .chain(map.images.values().map(|image| Object::Image(vm_view::image(map, image))))
+            .chain(vm_view::networks(map).map(Object::Network))
+            .chain(map.vms.values().map(|its| Object::Vm(vm(its).into())))
+            .chain(alarms.map(|alarm| Object::Alarm(alarm.into())))
+            .chain(map.tasks.values().map(|its| Object::Task(task(its).into())))
+            .collect()
+    }
 }
 
 impl NodeBackend {
-    /// Builds a snapshot of all watched objects. Reuses the objects in `before` if the map is unchanged.
-    async fn build_snapshot(&self, before: &mut MapObjectCache) -> Snapshot {
+    async fn build_snapshot(&self) -> Snapshot {
         let shared = &self.0;
         let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
         let map = view::observed_map(shared);
-        if before.map.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &map)) {
-            *before = MapObjectCache {
-                objects: map_objects(&map, shared.control.leader()),
-                map: Some(map.clone()),
-            };
-        }
-        let mut all = before.objects.clone();
-        let problems = health::problems(shared, &map, alone.as_ref(), Vec::new());
-        let leader = shared.control.leader();
-        add(
-            &mut all,
-            ObjectType::Cluster,
-            "",
-            &view::cluster_summary(&map, leader, alone.as_ref(), shared.node, problems),
-        );
-        let ((reports, raw), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
-        for vm in map.vms.values() {
-            add(&mut all, ObjectType::Vm, &vm.name, &vm_view::vm(&map, vm, &reports, clock, alone.is_none()));
-        }
-        for alarm in map.alarms.iter().flat_map(|book| recent_alarms(book, clock)) {
-            let until = map.alarms.as_ref().and_then(|book| book.muted_until(alarm, clock));
-            add(&mut all, ObjectType::Alarm, alarm.id, &alarms::show(alarm, until));
-        }
-        let progress = progress(&raw);
-        for task in map.tasks.values() {
-            let so_far = progress.get(&task.id.0).copied();
-            add(&mut all, ObjectType::Task, task.id.0, &vm_view::task(task, so_far));
-        }
-        Arc::new((all, map.version))
+        let (segments, leader) = (&SegmentHealth::new(&map), shared.control.leader());
+        let problems = health::problems(shared, &map, segments, alone.as_ref(), Vec::new());
+        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.node, problems);
+        let (reports, raw) = &self.fetch_vm_reports(&map).await;
+        let (progress, clock) = (progress(raw), unix_seconds());
+        let state = WatchedState { map: &map, segments, summary, leader, reports, progress, clock };
+        Arc::new((state.objects(), map.version))
     }
 
     /// Publishes changed snapshots for as long as there are subscribers.
     async fn publish_snapshots(self) {
-        let mut of_map = MapObjectCache::default();
         while self.0.watched.continue_polling() {
-            let seen = self.build_snapshot(&mut of_map).await;
+            let seen = self.build_snapshot().await;
             self.0.watched.snapshot.send_if_modified(|known| {
                 let is_news = known.as_ref().is_none_or(|known| known.0 != seen.0);
                 if is_news {
@@ -120,21 +125,6 @@ impl NodeBackend {
             sleep(SNAPSHOT_INTERVAL).await;
         }
     }
-}
-
-fn map_objects(map: &ClusterMap, leader: Option<holdfast_types::NodeId>) -> Objects {
-    let mut all = Objects::new();
-    view::nodes(map, leader).iter().for_each(|node| add(&mut all, ObjectType::Node, node.id, node));
-    view::pools(map).iter().for_each(|pool| add(&mut all, ObjectType::Pool, &pool.name, pool));
-    map.disks.values().for_each(|disk| add(&mut all, ObjectType::Disk, disk.id, &view::disk(map, disk)));
-    map.volumes.values().for_each(|v| add(&mut all, ObjectType::Volume, &v.name, &view::volume(map, v)));
-    map.images
-        .values()
-        .for_each(|image| add(&mut all, ObjectType::Image, &image.name, &vm_view::image(map, image)));
-    map.networks
-        .values()
-        .for_each(|n| add(&mut all, ObjectType::Network, &n.name, &vm_view::network(map, n)));
-    all
 }
 
 /// Returns the alarms that are active or ended recently.
@@ -150,7 +140,7 @@ struct Reader {
 }
 
 impl Reader {
-    async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<WatchEvent>>, Self)> {
+    async fn next(mut self) -> Option<(WatchEventStream, Self)> {
         let now = loop {
             // On timeout, continue anyway to send a keep-alive.
             if let Ok(ended) = timeout(KEEPALIVE_INTERVAL, self.snapshots.changed()).await {
@@ -161,10 +151,12 @@ impl Reader {
                 break now;
             }
         };
-        let mut said = changes(&self.last_sent.0, &now.0);
-        said.push(WatchEvent::Current { revision: now.1 });
-        self.last_sent = now;
-        Some((stream::iter(said), self))
+        let (changed, current) =
+            (now.0.changed_since(&self.last_sent.0), WatchEvent::Current { revision: now.1 });
+        self.last_sent = now.clone();
+        // Build each event only when the connection takes it. The first batch has every object.
+        let events = changed.into_iter().map(move |key| now.0.event(key)).chain([current]);
+        Some((stream::iter(events).boxed(), self))
     }
 }
 

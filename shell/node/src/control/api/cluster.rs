@@ -4,6 +4,7 @@ use super::NodeBackend;
 use crate::control::{health, view};
 use holdfast_api::backend::Answer;
 use holdfast_api::cluster::{Clusters, Status};
+use holdfast_health::SegmentHealth;
 
 impl Clusters for NodeBackend {
     fn status(&self) -> Answer<'_, Status> {
@@ -24,8 +25,9 @@ impl Clusters for NodeBackend {
                 }
             };
             let preparing = if alone.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
-            let problems = health::problems(shared, &map, alone.as_ref(), preparing);
-            Ok(view::status(&map, shared.control.leader(), alone.as_ref(), shared.node, problems))
+            let segments = SegmentHealth::new(&map);
+            let problems = health::problems(shared, &map, &segments, alone.as_ref(), preparing);
+            Ok(view::status(&map, &segments, shared.control.leader(), alone.as_ref(), shared.node, problems))
         })
     }
 }

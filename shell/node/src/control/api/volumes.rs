@@ -13,6 +13,7 @@ use holdfast_api::volumes::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, TaskWork};
+use holdfast_health::SegmentHealth;
 use holdfast_types::{NodeId, VolumeId};
 
 impl NodeBackend {
@@ -89,7 +90,7 @@ impl Volumes for NodeBackend {
     fn volumes(&self, query: ListQuery) -> Answer<'_, List<Volume>> {
         Box::pin(async move {
             let map = view::observed_map(&self.0);
-            let all = map.volumes.values().map(|v| view::volume(&map, v)).collect();
+            let all = view::volumes(&map, &SegmentHealth::new(&map)).collect();
             query.page(all, map.version, |volume: &Volume| volume.name.clone())
         })
     }

@@ -21,11 +21,10 @@ use holdfast_cluster::{
     SingleCommand, USER_NETWORK, VmExit, VmExitKind,
 };
 use holdfast_director::ha::has_failover_capacity_for;
-use holdfast_director::migration;
-use holdfast_director::vms::usable_mib;
+use holdfast_director::{HostIndex, migration, usable_mib};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
-use holdfast_types::{BLOCK_BYTES, Growing, ProcessId, VmId};
+use holdfast_types::{BLOCK_BYTES, Growing, NodeId, ProcessId, VmId};
 use holdfast_vm::{Seed, SeedUser, uuid_text};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -42,6 +41,10 @@ impl NodeBackend {
     pub(crate) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, Vec<NodeReport>) {
         let mut nodes: Vec<_> = map.vms.values().filter_map(|vm| vm.run).map(|run| run.node).collect();
         nodes.extend(map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.node));
+        self.fetch_reports_of(map, nodes).await
+    }
+
+    async fn fetch_reports_of(&self, map: &ClusterMap, mut nodes: Vec<NodeId>) -> (Reports, Vec<NodeReport>) {
         nodes.sort_unstable();
         nodes.dedup();
         nodes.retain(|node| map.nodes.get(node).is_some_and(|n| n.state.is_responsive()));
@@ -61,9 +64,9 @@ impl NodeBackend {
 
     pub(in crate::control) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
         let vm = self.find_vm(map, name)?;
-        let (reports, _) = self.fetch_vm_reports(map).await;
+        let (reports, _) = self.fetch_reports_of(map, vm.run.iter().map(|run| run.node).collect()).await;
         let has_majority = cluster_view::Connectivity::now(&self.0).hears_majority();
-        Ok(view::vm(map, vm, &reports, unix_seconds(), has_majority))
+        Ok(view::vm(map, &HostIndex::new(map), vm, &reports, unix_seconds(), has_majority))
     }
 
     async fn make_vm(&self, request: CreateVm) -> Result<Task, ApiError> {
@@ -226,13 +229,13 @@ impl NodeBackend {
             return Err(does_not_run(name));
         }
         let to = match request.node {
-            None => migration::target(&map, vm).map_err(|why| {
+            None => HostIndex::new(&map).migration_target(vm).map_err(|why| {
                 let next = "see `holdfast vm show` and `holdfast node ls`";
                 refused(format!("no other node can take virtual machine {name}: {why}"), next)
             })?,
             Some(node) => {
                 let to = self.find_node(&node)?;
-                migration::can_take(&map, vm, to).map_err(|why| {
+                HostIndex::new(&map).can_take(vm, to).map_err(|why| {
                     let next = "omit --to to choose a node automatically";
                     refused(format!("node {to} cannot take virtual machine {name}: {why}"), next)
                 })?;
@@ -393,8 +396,12 @@ impl Vms for NodeBackend {
             let map = cluster_view::observed_map(&self.0);
             let ((reports, _), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
             let has_majority = cluster_view::Connectivity::now(&self.0).hears_majority();
-            let mut all: Vec<Vm> =
-                map.vms.values().map(|vm| view::vm(&map, vm, &reports, clock, has_majority)).collect();
+            let hosts = HostIndex::new(&map);
+            let mut all: Vec<Vm> = map
+                .vms
+                .values()
+                .map(|vm| view::vm(&map, &hosts, vm, &reports, clock, has_majority))
+                .collect();
             all.sort_by(|a, b| a.name.cmp(&b.name));
             query.page(all, map.version, |vm| vm.name.clone())
         })

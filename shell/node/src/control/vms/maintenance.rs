@@ -26,7 +26,7 @@ fn maintenance(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> Maintenance
             reason: None,
         })
     };
-    let waits = evacuation(map, node, unix_seconds()).into_iter().map(leaving);
+    let waits = evacuation(map, node).into_iter().map(leaving);
     let blocked = volumes_blocked_without(map, node);
     let names = |is_single: bool| {
         let volumes = blocked.iter().filter_map(|id| map.volumes.get(id));

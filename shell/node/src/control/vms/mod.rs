@@ -145,17 +145,17 @@ impl LocalVms {
 
 /// A node's report about one VM process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ProcessReport {
-    pub(super) process: u64,
-    pub(super) state: ProcessState,
+pub struct ProcessReport {
+    pub process: u64,
+    pub state: ProcessState,
     /// The network addresses that the guest reports.
     #[serde(default)]
-    pub(super) interfaces: Vec<GuestInterface>,
+    pub interfaces: Vec<GuestInterface>,
 }
 
 /// The run state of a VM process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ProcessState {
+pub enum ProcessState {
     Starting,
     Running,
     /// Paused for the given reason.

@@ -9,7 +9,6 @@ use holdfast_api::networks::{AddNetwork, Network, Networks};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, Uplink};
 use holdfast_qemu::{Bridge, BridgeStatus, reconcile_bridges};
-use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -81,7 +80,7 @@ impl Networks for NodeBackend {
     fn networks(&self, query: ListQuery) -> Answer<'_, List<Network>> {
         Box::pin(async move {
             let map = cluster_view::observed_map(&self.0);
-            let all = map.networks.values().map(|network| view::network(&map, network)).collect();
+            let all = view::networks(&map).collect();
             query.page(all, map.version, |network: &Network| network.name.clone())
         })
     }
@@ -109,6 +108,7 @@ impl Networks for NodeBackend {
 }
 
 fn find(map: &ClusterMap, name: &str) -> Result<Network, ApiError> {
-    let network: Option<&Growing<_>> = map.networks.get(name);
-    network.map(|network| view::network(map, network)).ok_or_else(|| ApiError::not_found("network", name))
+    view::networks(map)
+        .find(|network| network.name == name)
+        .ok_or_else(|| ApiError::not_found("network", name))
 }

@@ -11,23 +11,25 @@ use holdfast_api::vms::{
 use holdfast_cluster::{
     BootFrom, ClusterMap, DesiredState, Interface, NodeState, USER_NETWORK, UnixSeconds, VmExitKind,
 };
-use holdfast_director::vms::{TAKEOVER_AFTER, place};
+use holdfast_director::HostIndex;
+use holdfast_director::vms::TAKEOVER_AFTER;
 use holdfast_qemu::GuestInterface;
-use holdfast_types::{Growing, NodeId};
+use holdfast_types::NodeId;
 use holdfast_vm::mac_text;
 use std::collections::BTreeMap;
 
 /// Process reports by node. `None` means that the node did not reply.
-pub(crate) type Reports = BTreeMap<NodeId, Option<Vec<ProcessReport>>>;
+pub type Reports = BTreeMap<NodeId, Option<Vec<ProcessReport>>>;
 
 pub(crate) fn vm(
     map: &ClusterMap,
+    hosts: &HostIndex,
     vm: &holdfast_cluster::Vm,
     reports: &Reports,
     clock: UnixSeconds,
     has_majority: bool,
 ) -> Vm {
-    let (state, reason) = state(map, vm, reports, clock, has_majority);
+    let (state, reason) = state(map, hosts, vm, reports, clock, has_majority);
     let disk = |disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
@@ -128,6 +130,7 @@ fn boot(from: &[BootFrom]) -> Vec<BootDevice> {
 
 fn state(
     map: &ClusterMap,
+    hosts: &HostIndex,
     vm: &holdfast_cluster::Vm,
     reports: &Reports,
     clock: UnixSeconds,
@@ -137,16 +140,15 @@ fn state(
         return (VmState::Creating, Some(format!("task {} is creating its disks", task.0)));
     }
     let Some(run) = vm.run else {
-        return match (vm.wanted, place(map, vm, clock)) {
-            (DesiredState::Stopped | DesiredState::ShutDown, _) => (VmState::Stopped, None),
-            (DesiredState::Running, _) if !has_majority => {
-                (VmState::Pending, Some("no VM starts until the control plane has a majority".into()))
-            }
-            (DesiredState::Running, Ok(node)) => {
-                (VmState::Pending, Some(format!("{} on node {node}", Vm::ABOUT_TO_START)))
-            }
-            (DesiredState::Running, Err(waits)) => (VmState::Pending, Some(waits.to_string())),
+        if vm.wanted != DesiredState::Running {
+            return (VmState::Stopped, None);
+        }
+        let reason = match has_majority.then(|| hosts.place(vm, clock)) {
+            None => "no VM starts until the control plane has a majority".into(),
+            Some(Ok(node)) => format!("{} on node {node}", Vm::ABOUT_TO_START),
+            Some(Err(reason)) => reason.to_string(),
         };
+        return (VmState::Pending, Some(reason));
     };
     let node = run.node;
     if map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive()) {
@@ -192,12 +194,26 @@ pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image 
     }
 }
 
-pub(crate) fn network(map: &ClusterMap, network: &holdfast_cluster::Network) -> Network {
+/// Returns the API representation of all networks.
+pub(crate) fn networks(map: &ClusterMap) -> impl Iterator<Item = Network> {
+    let mut vms: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for vm in map.vms.values() {
+        for interface in &vm.definition.interfaces {
+            let names = vms.entry(&interface.network).or_default();
+            // A VM may have several interfaces on one network.
+            if names.last() != Some(&vm.name) {
+                names.push(vm.name.clone());
+            }
+        }
+    }
+    map.networks
+        .iter()
+        .map(move |(name, its)| network(map, its, vms.remove(name.as_str()).unwrap_or_default()))
+}
+
+fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<String>) -> Network {
     let hosts = || map.hosts.iter().map(|(node, host)| (node.0, host.lacks_bridge(&network.bridge)));
     let missing = hosts().filter_map(|(node, reason)| Some(MissingBridge { node, reason: reason? }));
-    let is_on = |vm: &&Growing<holdfast_cluster::Vm>| {
-        vm.definition.interfaces.iter().any(|interface| interface.network == network.name)
-    };
     Network {
         name: network.name.clone(),
         bridge: network.bridge.clone(),
@@ -205,7 +221,7 @@ pub(crate) fn network(map: &ClusterMap, network: &holdfast_cluster::Network) -> 
         vlan: network.uplink.as_ref().and_then(|uplink| uplink.vlan),
         nodes: hosts().filter(|(_, missing)| missing.is_none()).map(|(node, _)| node).collect(),
         missing: missing.collect(),
-        vms: map.vms.values().filter(is_on).map(|vm| vm.name.clone()).collect(),
+        vms,
         created_ms: network.created.as_millis(),
     }
 }

@@ -2,11 +2,12 @@
 //! proposals and `NodeRequest`s.
 //!
 //! A frame's header holds the request ID and, in a request, the kind. The payload is the request or the
-//! reply.
+//! reply. An empty reply means that the node has too many `NodeRequest`s in progress.
 
+use super::PeerWork;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_consensus::{Transport, TransportError, TransportFault};
+use holdfast_consensus::{Control, Transport, TransportError, TransportFault};
 use holdfast_net::{
     ConnectError, Dialled, FrameReader, FrameWriter, Identity, NodeStream, Purpose, dial, outdated,
 };
@@ -15,13 +16,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// Timeout for a consensus request. The consensus library has shorter timeouts of its own.
 const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a `NodeRequest`. It is long because a segment check reads every copy in full.
 const NODE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Maximum number of concurrently served requests per peer. Further requests wait in the socket.
+/// Maximum number of concurrently served requests of each kind per peer.
 const MAX_IN_FLIGHT: usize = 256;
 
 /// The service to which a request is addressed.
@@ -51,6 +53,8 @@ pub struct RpcClient(Arc<Inner>);
 
 struct Inner {
     identity: Identity,
+    /// The runtime on which the connections run.
+    runtime: Handle,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
 }
 
@@ -70,8 +74,8 @@ struct Request {
 
 impl RpcClient {
     /// Creates a client. Connections are opened on first use.
-    pub fn new(identity: Identity) -> Self {
-        Self(Arc::new(Inner { identity, peers: Mutex::default() }))
+    pub(super) fn new(identity: Identity, runtime: Handle) -> Self {
+        Self(Arc::new(Inner { identity, runtime, peers: Mutex::default() }))
     }
 
     /// Sends a request to a node and waits for the reply.
@@ -97,6 +101,9 @@ impl RpcClient {
             RpcKind::Node => NODE_TIMEOUT,
         };
         match tokio::time::timeout(limit, wait).await {
+            Ok(Ok(Ok(reply))) if reply.is_empty() => {
+                Err(fault(TransportFault::NoAnswer { why: "it has too many requests in progress".into() }))
+            }
             Ok(Ok(result)) => result.map_err(fault),
             Ok(Err(_)) => Err(no_answer()),
             Err(_) => Err(fault(TransportFault::NoAnswer { why: "no answer in time".into() })),
@@ -109,7 +116,7 @@ impl RpcClient {
             Some(peer) if peer.address == address && !peer.requests.is_closed() => peer.requests.clone(),
             _ => {
                 let (requests, receive) = mpsc::channel(MAX_IN_FLIGHT);
-                tokio::spawn(run_peer(self.0.identity.clone(), to, address, receive));
+                self.0.runtime.spawn(run_peer(self.0.identity.clone(), to, address, receive));
                 peers.insert(to, Peer { address, requests: requests.clone() });
                 requests
             }
@@ -191,14 +198,11 @@ fn fail_queued(first: Request, mut requests: mpsc::Receiver<Request>, error: &Co
 }
 
 /// Serves requests on an incoming control connection until it closes.
-pub async fn serve<F>(from: NodeId, stream: NodeStream, answer: F)
-where
-    F: Fn(NodeId, RpcKind, Bytes) -> BoxFuture<'static, Bytes> + Send + Sync + 'static,
-{
+pub(super) async fn serve(from: NodeId, stream: NodeStream, control: Control, work: mpsc::Sender<PeerWork>) {
     let (read, write) = stream.into_split();
     let mut reader = FrameReader::new(read);
     let (answers, mut to_write) = mpsc::channel::<(Bytes, Bytes)>(MAX_IN_FLIGHT);
-    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+    let [consensus_permits, node_permits] = [(); 2].map(|()| Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
     let writing = tokio::spawn(async move {
         let mut writer = FrameWriter::new(write);
         while let Some((header, payload)) = to_write.recv().await {
@@ -210,15 +214,33 @@ where
     while let Ok(Some(frame)) = reader.read().await {
         let Some((number, rest)) = frame.header.split_first_chunk::<8>() else { break };
         let Some(kind) = rest.first().and_then(|code| RpcKind::from_code(*code)) else { break };
-        let Ok(permit) = permits.clone().acquire_owned().await else { break };
         let header = Bytes::copy_from_slice(number);
-        let (reply, answers) = (answer(from, kind, frame.payload), answers.clone());
-        tokio::spawn(async move {
-            let payload = reply.await;
+        // Further consensus requests wait in the socket. Further node requests are refused instead, because
+        // a busy control thread would otherwise hold up the consensus requests behind them.
+        let permit = match kind {
+            RpcKind::Consensus => consensus_permits.clone().acquire_owned().await.ok(),
+            RpcKind::Node => node_permits.clone().try_acquire_owned().ok(),
+        };
+        let Some(permit) = permit else {
             // The peer may have disconnected; ignore the error.
+            let _ = answers.send((header, Bytes::new())).await;
+            continue;
+        };
+        let (control, work, answers) = (control.clone(), work.clone(), answers.clone());
+        tokio::spawn(async move {
+            let payload = match kind {
+                RpcKind::Consensus => control.serve(from, frame.payload).await,
+                RpcKind::Node => ask_control_thread(&work, from, frame.payload).await.unwrap_or_default(),
+            };
             let _ = answers.send((header, payload)).await;
             drop(permit);
         });
     }
     writing.abort();
+}
+
+async fn ask_control_thread(work: &mpsc::Sender<PeerWork>, from: NodeId, request: Bytes) -> Option<Bytes> {
+    let (reply, replied) = oneshot::channel();
+    work.send(PeerWork::Request { from, request, reply }).await.ok()?;
+    replied.await.ok()
 }

@@ -1,0 +1,209 @@
+//! A cluster that exists only as its map. The real leader decides, and its commands take effect at once.
+
+use crate::cpu_time;
+use holdfast_cluster::{
+    ClusterMap, Command, Definition, DesiredState, Format, HostCapabilities, Interface, Liveness, Network,
+    NewDisk, NewNode, NewVm, SingleCommand, UnixSeconds, VmExit, VmExitKind, apply,
+};
+use holdfast_director::{ACTIVATION_TIMEOUT, Decision, Leader, LeaderTimeouts, NodeObservation};
+use holdfast_types::{
+    ClusterId, DiskId, GrantReason, KeyHash, LogPosition, NodeId, SegmentCommand, SegmentInfo, Time,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub const VOLUMES_PER_VM: usize = 4;
+const VOLUME_BYTES: u64 = 40 << 30;
+const VM_MEMORY_MIB: u32 = 4096;
+const DISKS_PER_HOST: u16 = 4;
+const DISK_BYTES: u64 = 8 << 40;
+const POOL: &str = "default";
+const NETWORK: &str = "lan";
+const BRIDGE: &str = "br0";
+/// The wall clock at the start, in Unix seconds.
+const EPOCH: u64 = 1_800_000_000;
+
+/// A cluster map, and the leader that keeps it healthy.
+#[derive(Clone)]
+pub struct Cluster {
+    pub map: Arc<ClusterMap>,
+    leader: Leader,
+    /// The node that sends no heartbeats.
+    dead: Option<NodeId>,
+    /// Time since the start. It advances by the CPU time of each step, and by a second if nothing is to do.
+    pub now: Duration,
+}
+
+impl Cluster {
+    /// Returns a healthy cluster in which all VMs run.
+    pub fn new(hosts: u16, vms: usize) -> Self {
+        let mut map = ClusterMap::default();
+        let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
+        let node =
+            |n: u16| NewNode { name: format!("host{n}"), address: address(n), key: KeyHash([n as u8; 32]) };
+        change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: node(1) });
+        (2..=hosts).for_each(|n| change(Command::AddNode(node(n))));
+        change(Command::RaiseFormat { to: Format::KNOWN });
+        let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
+        change(Command::CreateNetwork(network.into()));
+        // The VMs use about two thirds of the memory.
+        let memory_mib = vms.div_ceil(hosts.into()) as u32 * VM_MEMORY_MIB * 5 / 3;
+        let (qemu, bridges) = ("7.2".into(), [BRIDGE.to_owned()].into());
+        let capabilities = HostCapabilities { cpus: 64, memory_mib, qemu, bridges, ..Default::default() };
+        for node in (1..=hosts).map(NodeId) {
+            change(Command::NodeStarted { node, boot_nonce: 1, address: address(node.0) });
+            change(Command::SetHostCapabilities { node, facts: capabilities.clone().into() });
+            for n in 0..DISKS_PER_HOST {
+                let (disk, path) = (
+                    DiskId(u128::MAX / 1000 * u128::from(node.0) + u128::from(n)),
+                    format!("/dev/nvme{n}n1"),
+                );
+                change(Command::AddDisk {
+                    disk,
+                    node,
+                    size: DISK_BYTES,
+                    path,
+                    pool: POOL.into(),
+                    boot_nonce: 1,
+                });
+            }
+        }
+        (0..vms).for_each(|n| change(Command::CreateVm(new_vm(n).into())));
+        let terms = LeaderTimeouts {
+            stuck_after: ACTIVATION_TIMEOUT,
+            replace_after: holdfast_types::Duration::from_secs(600),
+        };
+        let mut cluster =
+            Self { map: Arc::new(map), leader: Leader::new(terms), dead: None, now: Duration::ZERO };
+        cluster.activate_grants();
+        while !cluster.all_vms_run() {
+            cluster.step();
+        }
+        cluster
+    }
+
+    pub fn clock(&self) -> UnixSeconds {
+        UnixSeconds(EPOCH + self.now.as_secs())
+    }
+
+    /// Returns the leader's next decision, without applying it.
+    pub fn decide(&mut self) -> Decision {
+        let seen: BTreeMap<_, _> = (self.map.nodes.values())
+            .map(|node| {
+                let liveness = if self.dead == Some(node.id) { Liveness::Dead } else { Liveness::Alive };
+                (node.id, NodeObservation { liveness, run: node.incarnation, max_format: Format::KNOWN })
+            })
+            .collect();
+        let now = Time(self.now.as_nanos() as u64);
+        self.leader.observe_map(now, &self.map);
+        self.leader.decide(now, self.clock(), &self.map, &seen)
+    }
+
+    /// Applies the next decision and activates its grants. Returns the time that the decision took.
+    pub fn step(&mut self) -> Duration {
+        let (decision, deciding) = cpu_time(|| self.decide());
+        let ((), applying) = cpu_time(|| {
+            self.commit(decision.commands.clone());
+            self.activate_grants();
+        });
+        self.now += if decision.commands.is_empty() { Duration::from_secs(1) } else { deciding + applying };
+        deciding
+    }
+
+    /// Applies commands as the Raft state machine does: to a copy, while readers still hold the old map.
+    pub fn commit(&mut self, commands: impl IntoIterator<Item = SingleCommand>) {
+        let _published = self.map.clone();
+        for command in commands {
+            apply(Arc::make_mut(&mut self.map), command).expect("the command is valid");
+        }
+    }
+
+    fn activate_grants(&mut self) {
+        let granted = self.map.unsettled_segments().filter(|info| info.active.epoch != info.granted.epoch);
+        let activate = |info: &Arc<SegmentInfo>| {
+            let (segment, epoch) = (info.key, info.granted.epoch);
+            let tail = LogPosition::new(epoch, info.active.tail.lsn.next());
+            SingleCommand::Segment(SegmentCommand::Activated { segment, epoch, tail })
+        };
+        self.commit(granted.map(activate).collect::<Vec<_>>());
+    }
+
+    /// Returns true if every VM has a process on a live host.
+    pub fn all_vms_run(&self) -> bool {
+        self.map.vms.values().all(|vm| vm.run.is_some_and(|run| Some(run.node) != self.dead))
+    }
+
+    /// Returns true if every segment is granted to a daemon that still runs.
+    pub fn all_segments_are_served(&self) -> bool {
+        let mut owners = self.map.segments.count_by_owner().keys();
+        owners.all(|(node, run)| Some(*node) != self.dead && self.map.nodes[node].incarnation == *run)
+    }
+
+    /// Stops the heartbeats of a node.
+    pub fn kill(&mut self, node: NodeId) {
+        self.dead = Some(node);
+    }
+
+    /// Drops the dead node's copies from their in-sync sets, as the owners do when they write.
+    pub fn drop_dead_copies(&mut self) {
+        let drop = |info: &Arc<SegmentInfo>| {
+            SingleCommand::Segment(SegmentCommand::Grant {
+                segment: info.key,
+                expect: info.granted.epoch,
+                owner: info.granted.owner,
+                owner_incarnation: info.granted.owner_incarnation,
+                set: info.active.set.iter().filter(|copy| Some(copy.node) != self.dead).copied().collect(),
+                reason: GrantReason::Drop,
+            })
+        };
+        let drops: Vec<_> =
+            self.dead.iter().flat_map(|node| self.map.segments.on_node(*node)).map(drop).collect();
+        self.commit(drops);
+        self.activate_grants();
+    }
+
+    /// Restarts all daemons, which then report that their VMs are gone.
+    pub fn cut_power(&mut self) {
+        let (map, at) = (self.map.clone(), self.clock());
+        let started = |node: &NodeId| SingleCommand::NodeStarted {
+            node: *node,
+            boot_nonce: 2,
+            address: address(node.0),
+        };
+        self.commit(map.nodes.keys().map(started));
+        self.commit(map.vms.values().filter_map(|vm| {
+            let run = vm.run?;
+            let ended = VmExit { ending: VmExitKind::Crashed, node: run.node, at, ..VmExit::default() };
+            Some(SingleCommand::VmEnded { vm: vm.id, process: run.process, ended: ended.into() })
+        }));
+    }
+}
+
+fn address(node: u16) -> String {
+    format!("192.0.2.{node}:7400")
+}
+
+pub fn new_vm(number: usize) -> NewVm {
+    let name = format!("machine-{number}");
+    let disk = |n| NewDisk {
+        name: format!("{name}-{n}"),
+        size: VOLUME_BYTES,
+        copies: 3,
+        pool: POOL.into(),
+        ..Default::default()
+    };
+    let [.., high, low] = number.to_be_bytes();
+    let interface =
+        Interface { mac: [0x52, 0, 0, 0, high, low], network: NETWORK.into(), ..Default::default() };
+    let interfaces = vec![interface.into()];
+    NewVm {
+        uuid: number as u128 + 1,
+        definition: Definition { cpus: 2, memory_mib: VM_MEMORY_MIB, interfaces, ..Default::default() }
+            .into(),
+        disks: (0..VOLUMES_PER_VM).map(|n| disk(n).into()).collect(),
+        wanted: DesiredState::Running,
+        name,
+        ..NewVm::default()
+    }
+}

@@ -1,0 +1,71 @@
+//! The work that a daemon does on a map, through the functions that the daemon calls. Waiting for other nodes
+//! and for disks is not part of it.
+
+use crate::cluster::{Cluster, new_vm};
+use crate::median_time;
+use holdfast_alarm::{AlarmRegistry, Debouncer, Problem};
+use holdfast_api::watch::Objects;
+use holdfast_cluster::SingleCommand;
+use holdfast_director::ha::has_failover_capacity_for;
+use holdfast_health::{HealthFacts, SegmentHealth, problems};
+use holdfast_node::control::view;
+use holdfast_node::control::vms::{ProcessReport, ProcessState, view::Reports};
+use holdfast_node::control::watch::WatchedState;
+use holdfast_types::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const ME: NodeId = NodeId(1);
+
+fn health(cluster: &Cluster) -> (SegmentHealth, Vec<Problem>) {
+    let facts = HealthFacts { now: cluster.clock(), ..HealthFacts::from_map(&cluster.map, ME) };
+    let problems = problems(&facts);
+    (facts.segments.into_owned(), problems)
+}
+
+pub fn decision(cluster: &Cluster) -> Duration {
+    let mut cluster = cluster.clone();
+    median_time(|| cluster.decide())
+}
+
+pub fn alarm_check(cluster: &Cluster) -> Duration {
+    median_time(|| {
+        Debouncer::default().evaluate(cluster.clock(), &health(cluster).1, &AlarmRegistry::default())
+    })
+}
+
+/// Measures building the state of an open console, and finding out what to send.
+pub fn console_update(cluster: &Cluster) -> Duration {
+    let (map, mut reports) = (&cluster.map, Reports::new());
+    for run in map.vms.values().filter_map(|vm| vm.run) {
+        let report =
+            ProcessReport { process: run.process.0, state: ProcessState::Running, interfaces: Vec::new() };
+        reports.entry(run.node).or_default().get_or_insert_default().push(report);
+    }
+    let objects = || -> Objects {
+        let ((segments, problems), leader) = (health(cluster), Some(ME));
+        let summary = view::cluster_summary(map, &segments, leader, None, ME, problems);
+        let (segments, reports, progress, clock) = (&segments, &reports, BTreeMap::new(), cluster.clock());
+        WatchedState { map, segments, summary, leader, reports, progress, clock }.objects()
+    };
+    let before = objects();
+    median_time(|| objects().changed_since(&before))
+}
+
+/// Measures the answer to `GET /v1/status`, up to its JSON text.
+pub fn status(cluster: &Cluster) -> Duration {
+    median_time(|| {
+        let (segments, problems) = health(cluster);
+        serde_json::to_vec(&view::status(&cluster.map, &segments, Some(ME), None, ME, problems))
+    })
+}
+
+/// Measures the check of the failover capacity for a new VM, and its creation.
+pub fn vm_run(cluster: &Cluster) -> Duration {
+    let new = new_vm(cluster.map.vms.len());
+    median_time(|| {
+        let fits = has_failover_capacity_for(&cluster.map, &new, cluster.clock());
+        cluster.clone().commit([SingleCommand::CreateVm(new.clone().into())]);
+        fits
+    })
+}

@@ -1,0 +1,202 @@
+//! An index of the hosts and their free memory, from which VMs are placed.
+//!
+//! Building the index reads every VM once. Build it once per map, never once per VM or host. A plan records
+//! its own placements in the index, so that later VMs see the remaining memory.
+
+use crate::vms::{PendingReason, restart_delay};
+use alloc::vec;
+use alloc::vec::Vec;
+use holdfast_cluster::{ClusterMap, HostCapabilities, NodeState, UnixSeconds, Vm, VmExitKind};
+use holdfast_types::NodeId;
+
+/// Share of a host's memory that VMs may use.
+const MEMORY_PER_CENT: u64 = 90;
+
+/// The hosts of one cluster map.
+#[derive(Clone, Debug)]
+pub struct HostIndex<'a> {
+    pub(crate) map: &'a ClusterMap,
+    /// The hosts, ordered by node ID.
+    hosts: Vec<HostLoad<'a>>,
+    /// A node that counts as down, whatever the map says.
+    failed: Option<NodeId>,
+}
+
+/// A host and the memory that its VMs use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostLoad<'a> {
+    pub node: NodeId,
+    pub capabilities: &'a HostCapabilities,
+    /// True if the node is up and not in maintenance.
+    is_available: bool,
+    /// Memory of the VMs that run on this host or are migrating to it.
+    assigned_mib: u64,
+}
+
+impl HostLoad<'_> {
+    pub fn free_mib(&self) -> u64 {
+        usable_mib(self.capabilities).saturating_sub(self.assigned_mib)
+    }
+}
+
+impl<'a> HostIndex<'a> {
+    pub fn new(map: &'a ClusterMap) -> Self {
+        let mut index = Self { map, hosts: Vec::new(), failed: None };
+        let hosts = map.hosts.iter().map(|(node, capabilities)| HostLoad {
+            node: *node,
+            capabilities,
+            is_available: index.is_available(*node),
+            assigned_mib: 0,
+        });
+        index.hosts = hosts.collect();
+        for vm in map.vms.values() {
+            nodes_of(vm).for_each(|node| index.assign(node, vm.definition.memory_mib));
+        }
+        index
+    }
+
+    /// Chooses a host for a VM that has no live process, or returns the reason why the VM is pending.
+    pub fn place(&self, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, PendingReason> {
+        if let Some(task) = vm.creation_task {
+            return Err(PendingReason::Task(task));
+        }
+        if let Some(delay) = restart_delay(vm, clock) {
+            return Err(delay);
+        }
+        let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
+        // A pinned VM may start only on its previous host, unless that host has been removed from the cluster.
+        if let Some(home) = home.filter(|home| vm.pinned && self.map.nodes.contains_key(home)) {
+            let missing = || self.host(home).and_then(|host| self.missing_requirement(vm, host));
+            return match self.map.maintenance.contains_key(&home) {
+                true => Err(PendingReason::Maintenance(home)),
+                false if self.is_available(home) => missing().map_or(Ok(home), Err),
+                false => Err(PendingReason::HostDown(home)),
+            };
+        }
+        let refused =
+            vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.node);
+        let needed_mib = u64::from(vm.memory_at_start());
+        let is_connected = |host: &HostLoad| self.missing_requirement(vm, host).is_none();
+        let roomy = self.usable().filter(|host| host.free_mib() >= needed_mib);
+        self.best(vm, roomy, refused, is_connected).ok_or_else(|| self.why_no_host(vm))
+    }
+
+    /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
+    /// `refused`. Then prefers the most copies of the VM's disks, then the most free memory.
+    pub(crate) fn best<'b>(
+        &self,
+        vm: &Vm,
+        candidates: impl Iterator<Item = &'b HostLoad<'b>>,
+        refused: Option<NodeId>,
+        is_eligible: impl Fn(&HostLoad) -> bool,
+    ) -> Option<NodeId> {
+        let mut copies = None;
+        let mut best = None;
+        for host in candidates {
+            let copies = copies.get_or_insert_with(|| self.copies_by_node(vm))[usize::from(host.node.0)];
+            let rank = Some((Some(host.node) != refused, copies, host.free_mib(), host.node));
+            // Eligibility is the expensive check, so only a host that would win gets it.
+            if rank > best && is_eligible(host) {
+                best = rank;
+            }
+        }
+        best.map(|(.., node)| node)
+    }
+
+    fn why_no_host(&self, vm: &Vm) -> PendingReason {
+        let missing = || self.usable().map(|host| self.missing_requirement(vm, host));
+        let first_missing = missing().flatten().next();
+        let others_lack_network = first_missing.is_some();
+        if let Some(requirement) = first_missing.filter(|_| missing().all(|missing| missing.is_some())) {
+            return requirement;
+        }
+        let first =
+            self.hosts.iter().find(|host| host.is_available).filter(|_| self.usable().next().is_none());
+        let lacks = first.map(|host| host.capabilities.lacks.clone());
+        PendingReason::NoHost { memory_mib: vm.memory_at_start(), others_lack_network, lacks }
+    }
+
+    /// Checks the host for the UEFI firmware and networks that the VM needs. Returns the first missing
+    /// requirement.
+    pub(crate) fn missing_requirement(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
+        let (node, pinned) = (host.node, vm.pinned);
+        if vm.definition.uefi.is_some() && !host.capabilities.uefi {
+            return Some(PendingReason::Uefi { pinned, node });
+        }
+        let mut networks = vm.definition.interfaces.iter().filter_map(|i| self.map.networks.get(&i.network));
+        networks.find_map(|network| {
+            let why = host.capabilities.lacks_bridge(&network.bridge)?;
+            Some(PendingReason::Network { name: network.name.clone(), pinned, node, why })
+        })
+    }
+
+    /// Counts the segments of the VM's disks that have a copy on each host. The result is indexed by node ID.
+    fn copies_by_node(&self, vm: &Vm) -> Vec<u32> {
+        let mut copies = vec![0; self.hosts.last().map_or(0, |last| usize::from(last.node.0) + 1)];
+        for disk in &vm.definition.disks {
+            self.map.segments.nodes_of_volume(disk.volume).for_each(|node| {
+                copies.get_mut(usize::from(node.0)).into_iter().for_each(|count| *count += 1);
+            });
+        }
+        copies
+    }
+
+    /// Records that the VM starts on `node`, which frees the memory of its earlier processes.
+    pub(crate) fn start(&mut self, vm: &Vm, node: NodeId) {
+        for earlier in nodes_of(vm) {
+            if let Some(host) = self.host_mut(earlier) {
+                host.assigned_mib -= u64::from(vm.definition.memory_mib);
+            }
+        }
+        self.assign(node, vm.memory_at_start());
+    }
+
+    pub(crate) fn assign(&mut self, node: NodeId, memory_mib: u32) {
+        if let Some(host) = self.host_mut(node) {
+            host.assigned_mib += u64::from(memory_mib);
+        }
+    }
+
+    /// Returns the index as it would be if `node` were down.
+    pub(crate) fn without(&self, node: NodeId) -> Self {
+        let mut index = Self { failed: Some(node), ..self.clone() };
+        index.host_mut(node).into_iter().for_each(|host| host.is_available = false);
+        index
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &HostLoad<'a>> {
+        self.hosts.iter()
+    }
+
+    /// Returns the hosts that can start VMs now.
+    pub(crate) fn usable(&self) -> impl Iterator<Item = &HostLoad<'a>> {
+        self.all().filter(|host| host.is_available && host.capabilities.lacks.is_empty())
+    }
+
+    pub(crate) fn host(&self, node: NodeId) -> Option<&HostLoad<'a>> {
+        self.hosts.get(self.position(node)?)
+    }
+
+    fn host_mut(&mut self, node: NodeId) -> Option<&mut HostLoad<'a>> {
+        self.position(node).map(|at| &mut self.hosts[at])
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.hosts.binary_search_by_key(&node, |host| host.node).ok()
+    }
+
+    fn is_available(&self, node: NodeId) -> bool {
+        let is_up = self.map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up);
+        is_up && self.failed != Some(node) && !self.map.maintenance.contains_key(&node)
+    }
+}
+
+/// Returns the nodes on which the VM has a process.
+fn nodes_of(vm: &Vm) -> impl Iterator<Item = NodeId> {
+    vm.run.map(|run| run.node).into_iter().chain(vm.migration.map(|other| other.node))
+}
+
+/// Returns the total memory that VMs may use on the host.
+pub fn usable_mib(host: &HostCapabilities) -> u64 {
+    u64::from(host.memory_mib) * MEMORY_PER_CENT / 100
+}

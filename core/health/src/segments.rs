@@ -1,0 +1,147 @@
+//! The health of all segments of one cluster map, counted once for problems, status and volume lists.
+
+use crate::Health;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use holdfast_alarm::{Code, Problem, Subject};
+use holdfast_cluster::ClusterMap;
+use holdfast_types::{SegmentInfo, VolumeId, write_quorum};
+
+/// Maximum number of volumes named in one problem summary.
+const MAX_LISTED_VOLUMES: usize = 5;
+
+/// The segments that are not healthy, counted by volume.
+#[derive(Clone, Debug, Default)]
+pub struct SegmentHealth {
+    by_volume: BTreeMap<VolumeId, UnhealthySegments>,
+}
+
+/// Numbers of segments that are not healthy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnhealthySegments {
+    pub degraded: u64,
+    pub stalled: u64,
+    /// Number of stalled segments that wait for a salvage.
+    to_salvage: u64,
+    /// Number of segments, healthy or not, with a reachable copy outside the in-sync set S.
+    pub resyncing: u64,
+}
+
+impl UnhealthySegments {
+    /// Counts the segments of one volume. Use [`SegmentHealth`] for many volumes.
+    pub fn of_volume(map: &ClusterMap, volume: VolumeId) -> Self {
+        let mut counts = Self::default();
+        let copies = map.volumes.get(&volume).map_or(0, |volume| volume.copies);
+        map.segments_of(volume).for_each(|info| counts.add(map, info, copies));
+        counts
+    }
+
+    /// Returns the health of the worst segment.
+    pub fn health(&self) -> Health {
+        match (self.stalled, self.degraded) {
+            (0, 0) => Health::Healthy,
+            (0, _) => Health::Degraded,
+            _ => Health::Stalled,
+        }
+    }
+
+    /// Counts a segment that should have `copies` copies.
+    fn add(&mut self, map: &ClusterMap, info: &SegmentInfo, copies: u8) {
+        let set = &info.active.set;
+        let reachable = set.iter().filter(|r| map.reachable(r)).count();
+        let needs_salvage = map.needs_salvage(info);
+        let is_stalled = reachable < write_quorum(set.len())
+            || set.len() < usize::from(info.min_copies)
+            || info.active.epoch != info.granted.epoch
+            || map.nodes.get(&info.granted.owner).is_none_or(|owner| !owner.state.is_responsive())
+            || needs_salvage;
+        self.stalled += u64::from(is_stalled);
+        self.degraded += u64::from(!is_stalled && reachable < usize::from(copies));
+        self.to_salvage += u64::from(needs_salvage);
+        self.resyncing += u64::from(info.members.iter().any(|r| !set.contains(r) && map.reachable(r)));
+    }
+}
+
+impl SegmentHealth {
+    pub fn new(map: &ClusterMap) -> Self {
+        let mut by_volume = Vec::new();
+        let mut copies = 0;
+        for info in map.segments_to_check() {
+            let volume = info.key.segment.volume;
+            if by_volume.last().is_none_or(|(last, _)| *last != volume) {
+                by_volume.push((volume, UnhealthySegments::default()));
+                copies = map.volumes.get(&volume).map_or(0, |volume| volume.copies);
+            }
+            by_volume.last_mut().into_iter().for_each(|(_, counts)| counts.add(map, info, copies));
+        }
+        Self { by_volume: by_volume.into_iter().collect() }
+    }
+
+    pub fn of_volume(&self, volume: VolumeId) -> Health {
+        self.by_volume.get(&volume).map_or(Health::Healthy, UnhealthySegments::health)
+    }
+
+    /// Returns the counts for the whole cluster.
+    pub fn total(&self) -> UnhealthySegments {
+        self.by_volume.values().fold(UnhealthySegments::default(), |sum, counts| UnhealthySegments {
+            degraded: sum.degraded + counts.degraded,
+            stalled: sum.stalled + counts.stalled,
+            to_salvage: sum.to_salvage + counts.to_salvage,
+            resyncing: sum.resyncing + counts.resyncing,
+        })
+    }
+
+    pub(crate) fn blocked_problem(&self, map: &ClusterMap) -> Option<Problem> {
+        // A segment that needs salvage has its own problem, with the command that helps.
+        let (count, volumes) = self.describe(map, |counts| counts.stalled - counts.to_salvage)?;
+        let what = match count {
+            1 => "segment is blocked: too few of its copies are",
+            _ => "segments are blocked: too few of their copies are",
+        };
+        let what = format!("{count} {what} reachable ({volumes})");
+        Some(Problem::new(Code::WritesBlocked, Subject::cluster(), what))
+    }
+
+    pub(crate) fn degraded_problem(&self, map: &ClusterMap) -> Option<Problem> {
+        let (count, volumes) = self.describe(map, |counts| counts.degraded)?;
+        let what = match count {
+            1 => "segment has fewer copies than it should",
+            _ => "segments have fewer copies than they should",
+        };
+        Some(Problem::new(Code::CopiesMissing, Subject::cluster(), format!("{count} {what} ({volumes})")))
+    }
+
+    /// Returns the sum of `count` and a list of the volumes that add to it, or `None` if the sum is zero.
+    fn describe(&self, map: &ClusterMap, count: impl Fn(&UnhealthySegments) -> u64) -> Option<(u64, String)> {
+        let affected = self.by_volume.iter().filter(|(_, counts)| count(counts) > 0);
+        let names = affected.filter_map(|(id, _)| Some(map.volumes.get(id)?.name.as_str())).collect();
+        Some(count(&self.total())).filter(|total| *total > 0).map(|total| (total, volume_list(names)))
+    }
+}
+
+/// Formats volume names in alphabetical order, abbreviating a long list.
+fn volume_list(mut names: Vec<&str>) -> String {
+    let noun = if names.len() == 1 { "volume" } else { "volumes" };
+    let mut more = String::new();
+    if names.len() > MAX_LISTED_VOLUMES {
+        more = format!(" and {} more", names.len() - MAX_LISTED_VOLUMES);
+        names.select_nth_unstable(MAX_LISTED_VOLUMES);
+        names.truncate(MAX_LISTED_VOLUMES);
+    }
+    names.sort_unstable();
+    format!("{noun} {}{more}", names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_names_some_of_the_volumes_and_counts_the_others() {
+        let names = Vec::from(["v6", "v5", "v0", "v3", "v2", "v1", "v4"]);
+        assert_eq!(volume_list(names), "volumes v0, v1, v2, v3, v4 and 2 more");
+        assert_eq!(volume_list(Vec::from(["web"])), "volume web");
+    }
+}

@@ -1,0 +1,162 @@
+//! `./x soak`: runs many daemons for a long time with ordinary work, and fails if a running node is declared
+//! dead. In each round, the leader is killed and restarted, and a data directory hangs under a restarting VM.
+//!
+//! A silence that a lack of CPU time explains is counted separately, and is no failure.
+
+use holdfast_tests::deaths::{Death, time_of};
+use holdfast_tests::preload::FlushFaults;
+use holdfast_tests::process::{CpuWaits, Signal};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::writer::{WritePlan, Writer};
+use holdfast_tests::{Cluster, Options, until};
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
+
+const VMS: [&str; 2] = ["web", "mail"];
+/// Duration of the ordinary work in each round.
+const WORK_FOR: Duration = Duration::from_secs(90);
+const DOWN_FOR: Duration = Duration::from_secs(3);
+const HUNG_FOR: Duration = Duration::from_secs(15);
+
+/// A daemon process of a node.
+struct Run {
+    node: usize,
+    waits: CpuWaits,
+    killed: Option<SystemTime>,
+}
+
+struct Soak {
+    cluster: Cluster,
+    flushes: FlushFaults,
+    runs: Vec<Run>,
+    /// The verdicts of all failure detectors, by observer, node and time.
+    deaths: BTreeMap<(usize, usize, SystemTime), Death>,
+    /// The `daemon-paused` events, by node and time.
+    pauses: BTreeSet<(String, SystemTime)>,
+}
+
+fn setting(name: &str) -> u64 {
+    std::env::var(name).ok().and_then(|value| value.parse().ok()).expect("./x soak sets the variable")
+}
+
+impl Soak {
+    /// Starts recording a daemon once it sends heartbeats.
+    fn record_run(&mut self, node: usize) {
+        self.runs.push(Run { node, waits: CpuWaits::record(vec![self.cluster.pid(node)]), killed: None });
+    }
+
+    /// Runs a command until it succeeds, because it may fail while a leader is elected.
+    fn insist(&self, node: usize, arguments: &[&str]) {
+        until(&arguments.join(" "), LIMIT, || self.cluster.try_cli(node, arguments).is_ok());
+    }
+
+    fn work(&self, round: usize) {
+        let (cluster, began) = (&self.cluster, Instant::now());
+        self.insist(1, &["vm", "migrate", VMS[round % VMS.len()]]);
+        for turn in (round * 7..).take_while(|_| began.elapsed() < WORK_FOR) {
+            let (node, name) = (turn % cluster.size() + 1, format!("v{round}-{turn}"));
+            // A failed request is no concern of this test.
+            let _ = cluster.try_cli(node, &["volume", "create", &name, "--size", "4G"]);
+            for list in [&["status"][..], &["vm", "ls"], &["ha", "status"]] {
+                let _ = cluster.try_cli(node, list);
+            }
+            let _ = cluster.try_cli(node, &["volume", "rm", &name, "--yes"]);
+            sleep(Duration::from_secs(2));
+        }
+    }
+
+    fn hang_under_a_restarting_vm(&self, vm: &str) {
+        let home = self.cluster.wait_vm_runs(vm, None);
+        self.flushes.hang(self.cluster.pid(home));
+        self.cluster.signal_vms(home, Signal::Kill);
+        sleep(HUNG_FOR);
+        self.flushes.restore(self.cluster.pid(home));
+        VMS.iter().for_each(|vm| _ = self.cluster.wait_vm_runs(vm, None));
+    }
+
+    fn restart_leader(&mut self) {
+        let leader = self.cluster.leader();
+        self.runs.iter_mut().rfind(|run| run.node == leader).expect("it runs").killed =
+            Some(SystemTime::now());
+        self.cluster.kill(leader);
+        sleep(DOWN_FOR);
+        self.cluster.start_node(leader);
+        until("the node is up", LIMIT, || {
+            self.cluster.json(leader, &["node", "ls"])[leader - 1]["state"] == "up"
+        });
+        self.record_run(leader);
+        self.cluster.wait_healthy();
+    }
+
+    fn collect_events(&mut self) {
+        for observer in 1..=self.cluster.size() {
+            let deaths = self.cluster.deaths_seen_by(observer).into_iter();
+            self.deaths.extend(deaths.map(|death| ((observer, death.node, death.declared), death)));
+        }
+        let pauses = self.cluster.events("daemon-paused");
+        self.pauses.extend(pauses.iter().map(|event| (event["node"].to_string(), time_of(event))));
+    }
+
+    /// Returns the run of `node` that was alive at `time`.
+    fn run_at(&self, node: usize, time: SystemTime) -> Option<&Run> {
+        let is_alive =
+            |run: &&Run| run.waits.began() <= time && run.killed.is_none_or(|killed| time < killed);
+        self.runs.iter().filter(|run| run.node == node).find(is_alive)
+    }
+
+    /// Returns the numbers of verdicts on running nodes: those that a lack of CPU time explains, and the others.
+    fn judge(&self) -> (usize, usize) {
+        let (mut starved, mut mistaken) = (0, 0);
+        for ((observer, node, declared), death) in &self.deaths {
+            let Some(run) = self.run_at(*node, *declared) else { continue };
+            let (from, to) = death.silence();
+            let both = [Some(run), self.run_at(*observer, *declared)];
+            let waited = both.iter().flatten().map(|run| run.waits.between(from, to)).sum();
+            println!("node {observer} declared a running node dead: {death:?}; CPU waits were {waited:?}");
+            *(if death.is_explained_by(waited) { &mut starved } else { &mut mistaken }) += 1;
+        }
+        (starved, mistaken)
+    }
+}
+
+#[test]
+#[ignore = "takes an hour: ./x soak"]
+fn no_running_node_is_declared_dead() {
+    let (nodes, minutes) = (setting("HOLDFAST_SOAK_NODES") as usize, setting("HOLDFAST_SOAK_MINUTES"));
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let (flushes, environment) = FlushFaults::new(folder.path());
+    let cluster = Cluster::with(Options { environment, ..Options::new(nodes) });
+    cluster.add_image();
+    VMS.iter().for_each(|vm| cluster.run_vm(vm, &[]));
+    let all: Vec<usize> = (1..=nodes).collect();
+    let writer = Writer::start(WritePlan {
+        pause: Duration::from_millis(50),
+        ..WritePlan::through_any(&cluster, &all)
+    });
+    let mut soak =
+        Soak { cluster, flushes, runs: Vec::new(), deaths: BTreeMap::new(), pauses: BTreeSet::new() };
+    all.iter().for_each(|node| soak.record_run(*node));
+    let (began, mut rounds) = (Instant::now(), 0);
+    while began.elapsed().as_secs() < minutes * 60 {
+        soak.work(rounds);
+        soak.hang_under_a_restarting_vm(VMS[rounds % VMS.len()]);
+        soak.restart_leader();
+        soak.collect_events();
+        rounds += 1;
+        println!("round {rounds} ended after {} of {minutes} min", began.elapsed().as_secs() / 60);
+    }
+    let (report, (starved, mistaken)) = (writer.stop(), soak.judge());
+    println!(
+        "{nodes} nodes, {rounds} leaders killed, {rounds} hung data directories, {} requests",
+        report.answered()
+    );
+    println!("daemons that sent no heartbeats for a second: {}", soak.pauses.len());
+    println!(
+        "verdicts of death: {} in all, {starved} for lack of CPU time, {mistaken} by mistake",
+        soak.deaths.len()
+    );
+    report.assert_intact(&soak.cluster, &[1]);
+    assert!(soak.deaths.len() >= rounds, "the real deaths must have been seen");
+    assert_eq!(mistaken, 0, "running nodes were declared dead");
+}
