@@ -60,6 +60,14 @@ impl Options {
             clocks: false,
         }
     }
+
+    /// Turns off transparent huge pages in the daemons, for tests that limit resident memory. A huge page
+    /// counts as 2 MiB even if one byte of it is used, and the kernel decides when it provides one.
+    #[must_use]
+    pub fn without_huge_pages(mut self) -> Self {
+        self.environment.push(("MIMALLOC_ALLOW_THP".to_owned(), "0".to_owned()));
+        self
+    }
 }
 
 struct Node {

@@ -1,7 +1,7 @@
 //! Tests initiators that send commands but never read the responses. Their buffered responses must be
 //! bounded, and other initiators must still be served.
 
-use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::libiscsi::Session;
 use holdfast_tests::nbd::{Client, Command};
 use holdfast_tests::wait::LIMIT;
@@ -29,7 +29,7 @@ fn settled_memory(cluster: &Cluster) -> u64 {
 /// this data then need buffer memory, unlike reads of unallocated or cached blocks. Also returns a connected
 /// client.
 fn start() -> (Cluster, Client) {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::with(Options::new(1).without_huge_pages());
     let mut writer = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     let data = vec![0x5a; 1 << 20];
     for i in 0..u64::from(READ_BYTES) >> 20 {

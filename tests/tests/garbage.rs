@@ -1,7 +1,7 @@
 //! Tests unauthenticated peers on every port: random bytes, idle connections, incomplete logins and invalid
 //! certificates.
 
-use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, assert_version, content, next};
 use holdfast_tests::wait::{LIMIT, assert_in_time};
@@ -72,7 +72,7 @@ fn open_connections(cluster: &Cluster) -> usize {
 
 #[test]
 fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::with(Options::new(1).without_huge_pages());
     assert_serves(&cluster, 1);
     let before = cluster.usage().1;
     let connect = |port: u16| TcpStream::connect((cluster.address(1), port)).expect("the port takes it");

@@ -40,7 +40,8 @@ fn own_all(cluster: &Cluster, node: usize) {
 
 #[test]
 fn memory_retained_for_a_down_node_is_bounded_across_segments() {
-    let mut cluster = Cluster::with(Options { volume: format!("{SEGMENTS}G"), ..Options::new(3) });
+    let options = Options { volume: format!("{SEGMENTS}G"), ..Options::new(3) };
+    let mut cluster = Cluster::with(options.without_huge_pages());
     own_all(&cluster, 1);
     write_to_each(&cluster, 1);
     write_to_each(&cluster, 2);
