@@ -35,6 +35,7 @@ mod store;
 pub mod testing;
 mod wire;
 
+pub use blocking::blocking;
 pub use control::{Control, ControlConfig, ControlMetrics, MAX_VOTERS, ProposeError, StartError, Timings};
 pub use director::{Director, DirectorConfig, DirectorEvent};
 pub use group::MembershipStatus;

@@ -6,7 +6,7 @@
 use crate::agent::AddressCache;
 use crate::console::{Console, Consoles};
 use crate::monitor::{CommandError, MonitorRequest};
-use crate::process_dir::{ProcessDir, SCREENSHOT, blocking, read_last_error};
+use crate::process_dir::{ProcessDir, SCREENSHOT, blocking};
 use crate::supervisor::Supervisor;
 use crate::system::SystemProcess;
 use crate::variables::VariableSaver;
@@ -217,11 +217,6 @@ impl Process {
         }
         let folder = Arc::clone(&self.folder);
         Ok(blocking(move || folder.read(SCREENSHOT)).await?)
-    }
-
-    /// Returns the last error in QEMU's log, such as the reason why it exited.
-    pub async fn last_error(&self) -> Option<String> {
-        read_last_error(&self.folder).await
     }
 
     /// Clears the process's directory, so that a restarted daemon does not find the process again. The logs

@@ -5,7 +5,7 @@
 //! processes are kept.
 
 use crate::process::Process;
-use crate::process_dir::{ProcessDir, blocking};
+use crate::process_dir::{ProcessDir, blocking, read_last_error};
 use crate::{Hypervisor, links, spawn, system::SystemProcess, taps, unit, variables};
 use holdfast_vm::{ExitReason, Launch, Lifecycle, uuid_text};
 use std::collections::BTreeMap;
@@ -93,10 +93,10 @@ impl Processes {
                 return Err(e);
             }
         };
-        let process = Process::supervised(launch, folder, system);
+        let process = Process::supervised(launch, Arc::clone(&folder), system);
         self.lock().insert(number, Arc::clone(&process));
         if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
-            let how = process.last_error().await.unwrap_or_else(|| ending.to_string());
+            let how = read_last_error(&folder).await.unwrap_or_else(|| ending.to_string());
             self.forget(number).await?;
             return Err(StartError::Ended(how));
         }

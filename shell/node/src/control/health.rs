@@ -107,7 +107,7 @@ fn isolation_reason(shared: &Shared, alone: &Connectivity) -> health::Isolation 
         return health::Isolation::RaftStateLost(group::RAFT_STATE_LOST.into());
     }
     let (heard, of) = alone.voters;
-    match heard * 2 > of {
+    match alone.hears_majority() {
         true => health::Isolation::Unanswered { heard, of },
         false => health::Isolation::NoQuorum { heard, of, seconds: alone.age.map(|age| age.as_secs()) },
     }

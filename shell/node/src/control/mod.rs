@@ -43,7 +43,7 @@ use holdfast_api::token::AcceptedTokens;
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, Disk, DiskState, Format, NewNode, TokenHash, UnixSeconds,
 };
-use holdfast_consensus::{Control, Director, DirectorConfig, ProposeError};
+use holdfast_consensus::{Control, Director, DirectorConfig, ProposeError, blocking};
 use holdfast_data::{DataHandle, Order, Peers, Report, boot_time};
 use holdfast_director::{ACTIVATION_TIMEOUT, LeaderTimeouts};
 use holdfast_engine::{EngineConfig, EngineEvent, Input};
@@ -136,10 +136,7 @@ impl Shared {
     /// Reads or writes the data directory on a blocking thread, because its disk may hang.
     pub async fn with_dir<T: Send + 'static>(&self, work: impl FnOnce(&DataDir) -> T + Send + 'static) -> T {
         let dir = self.dir.clone();
-        match tokio::task::spawn_blocking(move || work(&dir)).await {
-            Ok(result) => result,
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+        blocking(move || work(&dir)).await
     }
 
     /// Returns the latest cluster map, or the local copy if the control plane has no quorum.
