@@ -9,8 +9,9 @@ use holdfast_api::{disks, nodes as api_nodes, pools as api_pools, volumes};
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{ClusterMap, DiskState, NodeState, unmovable_copies};
 use holdfast_health::{Health, SegmentHealth, UnhealthySegments, health};
-use holdfast_types::{NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
+use holdfast_types::{DiskId, NodeId, ReplicaRef, SegmentInfo};
 use serde::Serialize;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -31,11 +32,17 @@ fn node_state(state: NodeState) -> api_nodes::NodeState {
 }
 
 pub fn nodes(map: &ClusterMap, leader: Option<NodeId>) -> Vec<api_nodes::Node> {
-    map.nodes.values().map(|n| node(map, n, leader)).collect()
+    let owned = map.owned_by_node();
+    map.nodes.values().map(|n| node(map, n, leader, &owned)).collect()
 }
 
-pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<NodeId>) -> api_nodes::Node {
-    let of_node = (node.id, ProcessIncarnation(0))..=(node.id, ProcessIncarnation(u64::MAX));
+/// `owned` is the result of [`ClusterMap::owned_by_node`].
+pub fn node(
+    map: &ClusterMap,
+    node: &holdfast_cluster::Node,
+    leader: Option<NodeId>,
+    owned: &BTreeMap<NodeId, u64>,
+) -> api_nodes::Node {
     api_nodes::Node {
         id: node.id.0,
         name: node.name.clone(),
@@ -44,17 +51,34 @@ pub fn node(map: &ClusterMap, node: &holdfast_cluster::Node, leader: Option<Node
         leader: leader == Some(node.id) && node.state.is_responsive(),
         incarnation: node.incarnation.0,
         disks: map.disks_of(node.id).count() as u32,
-        owned_segments: map.segments.count_by_owner().range(of_node).map(|(_, count)| count).sum(),
+        owned_segments: owned.get(&node.id).copied().unwrap_or(0),
         copies: map.disks_of(node.id).map(|disk| map.copies_on_disk(disk)).sum(),
         maintenance: map.maintenance.contains_key(&node.id),
         quarantine_reason: map.quarantine_reason(node.id).map(str::to_owned),
     }
 }
 
+/// Returns the API representation of several disks. Searches the map for unmovable copies at most once.
+pub fn disks<'a>(
+    map: &ClusterMap,
+    disks: impl Iterator<Item = &'a holdfast_cluster::Disk>,
+) -> impl Iterator<Item = disks::Disk> {
+    let unmovable = OnceCell::new();
+    disks.map(move |disk| disk_with(map, disk, &unmovable))
+}
+
 pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
+    disk_with(map, disk, &OnceCell::new())
+}
+
+fn disk_with(
+    map: &ClusterMap,
+    disk: &holdfast_cluster::Disk,
+    unmovable: &OnceCell<BTreeMap<DiskId, u64>>,
+) -> disks::Disk {
     let copies = map.copies_on_disk(disk);
     let evacuation = map.evacuating.contains(&disk.id).then(|| disks::Evacuation {
-        unmovable_copies: unmovable_copies(map).get(&disk.id).copied().unwrap_or(0),
+        unmovable_copies: unmovable.get_or_init(|| unmovable_copies(map)).get(&disk.id).copied().unwrap_or(0),
     });
     disks::Disk {
         id: disk.id.to_string(),

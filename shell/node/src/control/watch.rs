@@ -86,7 +86,7 @@ impl WatchedState<'_> {
         iter::once(Object::Cluster(summary.into()))
             .chain(view::nodes(map, leader).into_iter().map(Object::Node))
             .chain(view::pools(map).into_iter().map(Object::Pool))
-            .chain(map.disks.values().map(|disk| Object::Disk(view::disk(map, disk))))
+            .chain(view::disks(map, map.disks.values()).map(Object::Disk))
             .chain(view::volumes(map, segments).map(Object::Volume))
             .chain(map.images.values().map(|image| Object::Image(vm_view::image(map, image))))
             .chain(vm_view::networks(map).map(Object::Network))

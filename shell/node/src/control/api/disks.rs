@@ -131,7 +131,7 @@ impl Disks for NodeBackend {
         Box::pin(async move {
             let map = view::observed_map(&self.0);
             let to_come = self.preparing_disks(&map).await;
-            let all = map.disks.values().map(|d| view::disk(&map, d)).chain(to_come).collect();
+            let all = view::disks(&map, map.disks.values()).chain(to_come).collect();
             query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.node, disk.path, disk.id))
         })
     }

@@ -65,11 +65,11 @@ impl Nodes for NodeBackend {
             let sessions = report.map(|r| r.sessions).unwrap_or_default();
             let here = (id == self.0.node).then_some(&self.0.config);
             Ok(NodeDetail {
-                node: view::node(&map, entry, self.0.control.leader()),
+                node: view::node(&map, entry, self.0.control.leader(), &map.owned_by_node()),
                 api: here.map(|c| c.api_address()),
                 iscsi: here.map(|c| c.iscsi_address()),
                 nbd: here.map(|c| c.nbd_address()),
-                attached: map.disks_of(id).map(|d| view::disk(&map, d)).collect(),
+                attached: view::disks(&map, map.disks_of(id)).collect(),
                 sessions,
             })
         })
