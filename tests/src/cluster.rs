@@ -390,6 +390,14 @@ impl Cluster {
         });
     }
 
+    /// Waits until node `asked` lists `node` as down.
+    pub fn wait_down(&self, asked: usize, node: usize) {
+        until(&format!("node {node} is marked as down"), LIMIT, || {
+            let nodes = self.json(asked, &["node", "ls"]);
+            nodes.as_array().expect("a list").iter().any(|n| n["id"] == node && n["state"] == "down")
+        });
+    }
+
     /// Waits until the node's copy of the first segment has left the in-sync set.
     pub fn wait_behind(&self, node: usize) {
         until(&format!("the copy on node {node} has left its set"), LIMIT, || {

@@ -11,17 +11,12 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// Duration of each fault: several times the silence after which a node is dead.
+/// Duration of each fault: several times the silence after which a node is dead. The tests sleep for
+/// this long because they expect that nothing happens, so there is no condition to wait for.
 const FAULT_LASTS: Duration = Duration::from_secs(4);
 
 fn cpu_waits(cluster: &Cluster) -> CpuWaits {
     CpuWaits::record((1..=cluster.size()).map(|n| cluster.pid(n)).collect())
-}
-
-fn wait_down(cluster: &Cluster, asked: usize, node: usize) {
-    until(&format!("node {node} is marked as down"), LIMIT, || {
-        cluster.json(asked, &["node", "ls"])[node - 1]["state"] == "down"
-    });
 }
 
 /// After the third node has died, every change needs the blocked node's vote.
@@ -34,7 +29,7 @@ fn heartbeats_consensus_and_planning_go_on_while_the_control_thread_is_blocked()
     let blocked = StoppedThread::main_thread_of(cluster.pid(leader));
     sleep(FAULT_LASTS);
     cluster.kill(victim);
-    wait_down(&cluster, witness, victim);
+    cluster.wait_down(witness, victim);
     until("a change is committed", LIMIT, || cluster.try_cli(witness, &["token", "create"]).is_ok());
     cluster.assert_not_declared_dead(witness, leader, &waits);
     drop(blocked);
@@ -102,7 +97,7 @@ fn a_node_stays_alive_while_nobody_reads_its_log() {
     let waits = cpu_waits(&cluster);
     // The failure detector of node 1 logs this death on the thread that sends its heartbeats.
     cluster.kill(3);
-    wait_down(&cluster, 1, 3);
+    cluster.wait_down(1, 3);
     cluster.assert_not_declared_dead(2, 1, &waits);
 }
 

@@ -99,7 +99,7 @@ fn a_volume_is_not_deleted_while_a_node_that_may_have_clients_is_silent_or_down(
     cluster.signal(silent, Signal::Stop);
     let why = format!("node {silent} does not answer");
     assert_refused(&cluster, &why);
-    until("the node is down", LIMIT, || cluster.json(asked, &["node", "ls"])[silent - 1]["state"] == "down");
+    cluster.wait_down(asked, silent);
     assert_refused(&cluster, &why);
     cluster.signal(silent, Signal::Cont);
     client.write(0, &[2; 4096]).expect("the client continues");

@@ -295,9 +295,7 @@ fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_d
             2 * GOAL,
         );
         cluster.wait_event("leadership-transferred", "receives no heartbeats", "firewall");
-        until("the deaf node is down", LIMIT, || {
-            cluster.json(others[0], &["node", "ls"])[deaf - 1]["state"] == "down"
-        });
+        cluster.wait_down(others[0], deaf);
         cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M", "--copies", "2"]);
         wait_more(&writers, 200);
         assert_in_time(is_led_by_another(), "the new leader has kept the lead");

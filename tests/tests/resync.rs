@@ -221,9 +221,7 @@ fn a_check_right_after_a_node_came_back_waits_for_its_copy_and_one_that_is_away_
     let away = cluster.owner(0) % 3 + 1;
     let asked = away % 3 + 1;
     cluster.kill(away);
-    until("control knows that it is away", LIMIT, || {
-        cluster.json(asked, &["node", "show", &away.to_string()])["state"] == "down"
-    });
+    cluster.wait_down(asked, away);
     let skipped = cluster.check()["skipped"].clone();
     let named = format!("node {away} ");
     let said =

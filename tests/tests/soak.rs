@@ -16,7 +16,9 @@ use std::time::{Duration, Instant, SystemTime};
 const VMS: [&str; 2] = ["web", "mail"];
 /// Duration of the ordinary work in each round.
 const WORK_FOR: Duration = Duration::from_secs(90);
-const DOWN_FOR: Duration = Duration::from_secs(3);
+/// Pause between two batches of commands. It keeps the work at the level of a busy operator.
+const WORK_INTERVAL: Duration = Duration::from_secs(2);
+/// Duration of each hang. It exceeds the time after which the VMs of a dead host are restarted elsewhere.
 const HUNG_FOR: Duration = Duration::from_secs(15);
 
 /// A daemon process of a node.
@@ -62,7 +64,7 @@ impl Soak {
                 let _ = cluster.try_cli(node, list);
             }
             let _ = cluster.try_cli(node, &["volume", "rm", &name, "--yes"]);
-            sleep(Duration::from_secs(2));
+            sleep(WORK_INTERVAL);
         }
     }
 
@@ -80,7 +82,7 @@ impl Soak {
         self.runs.iter_mut().rfind(|run| run.node == leader).expect("it runs").killed =
             Some(SystemTime::now());
         self.cluster.kill(leader);
-        sleep(DOWN_FOR);
+        self.cluster.wait_down(leader % self.cluster.size() + 1, leader);
         self.cluster.start_node(leader);
         until("the node is up", LIMIT, || {
             self.cluster.json(leader, &["node", "ls"])[leader - 1]["state"] == "up"

@@ -233,7 +233,6 @@ fn the_core_is_deterministic_and_does_no_io() {
     assert_no_violations("the core is deterministic and does no I/O", broken);
 }
 
-/// Returns true if the line contains `word` other than as part of a longer identifier.
 #[test]
 fn nothing_slow_runs_on_the_liveness_thread() {
     let (sources, mut broken) = (files(&[".rs"]), Vec::new());
@@ -249,6 +248,7 @@ fn nothing_slow_runs_on_the_liveness_thread() {
     assert_no_violations("this would delay heartbeats (docs/decisions/0053)", broken);
 }
 
+/// Returns true if the line contains `word` other than as part of a longer identifier.
 fn has_word(line: &str, word: &str) -> bool {
     let name = |c: char| c.is_alphanumeric() || c == '_';
     line.match_indices(word).any(|(i, _)| {

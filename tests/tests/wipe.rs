@@ -65,7 +65,7 @@ fn the_disk_of_a_stopped_node_is_wiped_only_after_it_was_given_up_and_no_volume_
     cluster.cli(1, &["volume", "create", "single", "--size", "3G", "--copies", "1"]);
     cluster.wait_healthy();
     cluster.kill(3);
-    until("node 3 is down", LIMIT, || cluster.json(1, &["node", "show", "3"])["state"] == "down");
+    cluster.wait_down(1, 3);
     let disk = cluster.disk(3);
     assert_refused(add(&cluster, disk), disk, "holdfast disk lost");
     assert_refused(join(&cluster, disk), disk, "holdfast disk lost");
