@@ -114,3 +114,17 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
         (1..=3).all(|node| admin.request(node, "GET", "/v1/nodes", &[]).0 == 401)
     });
 }
+
+/// A large body is still on its way when the server has decided to refuse the request.
+#[test]
+fn curl_gets_the_refusal_of_a_request_with_a_large_body() {
+    let cluster = Cluster::start(1);
+    let stranger = Script { cluster: &cluster, token: "wrong".to_owned() };
+    until("the API listens", LIMIT, || stranger.request(1, "GET", "/v1/nodes", &[]).0 == 401);
+    let file = cluster.dir(1).join("body");
+    std::fs::write(&file, vec![b' '; 500_000]).expect("the file can be written");
+    let body = ["--data-binary", &format!("@{}", file.display())];
+    for (path, status) in [("/v1/volumes", 401), ("/v1/nothing", 404)].repeat(5) {
+        assert_eq!(stranger.request(1, "POST", path, &body).0, status, "{path}");
+    }
+}

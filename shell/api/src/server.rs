@@ -18,11 +18,13 @@ use crate::{
     openapi, pages, pools, session, stats, tasks, vm_devices, vms, volumes, watch, web, why,
 };
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, Version, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures::stream::{self, StreamExt};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustls::ServerConfig;
@@ -32,8 +34,8 @@ use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
@@ -45,7 +47,7 @@ use tokio_rustls::TlsAcceptor;
 pub const MAX_CONNECTIONS: usize = 128;
 /// Maximum number of concurrent requests per HTTP/2 connection.
 pub const MAX_STREAMS: u32 = 64;
-/// Timeout for the request headers and for the TLS handshake.
+/// Timeout for the request headers, for the TLS handshake, and for the body of a refused request.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub const MAX_BODY_BYTES: usize = 1 << 20;
 /// Delay before retrying a failed `accept`. If the process has run out of file descriptors or memory, an
@@ -105,6 +107,7 @@ pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
         .fallback(|| async { no_such_path() })
         .method_not_allowed_fallback(|| async { no_such_method() })
         .layer(middleware::from_fn_with_state(access, identify))
+        .layer(middleware::from_fn(discard_unread_body))
         .layer(axum::extract::DefaultBodyLimit::max(MAX_BODY_BYTES))
         .with_state(backend)
 }
@@ -156,6 +159,34 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
     let headers = response.headers_mut();
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    response
+}
+
+/// Delays an HTTP/2 response until the request's body has arrived, within the limits for size and time.
+///
+/// A handler that refuses a request does not read its body, and the server then resets the stream. RFC 9113,
+/// section 8.1 allows this, but curl 7.88 reports an error and drops the response.
+async fn discard_unread_body(request: Request, next: Next) -> Response {
+    if request.version() != Version::HTTP_2 {
+        return next.run(request).await;
+    }
+    let (head, body) = request.into_parts();
+    let body = Arc::new(Mutex::new(body.into_data_stream().fuse()));
+    let chunks = || {
+        let body = Arc::clone(&body);
+        stream::poll_fn(move |cx| body.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx))
+    };
+    let response = next.run(Request::from_parts(head, Body::from_stream(chunks()))).await;
+    let (mut unread, mut discarded) = (chunks(), 0);
+    let discard = async move {
+        while discarded <= MAX_BODY_BYTES
+            && let Some(Ok(chunk)) = unread.next().await
+        {
+            discarded += chunk.len();
+        }
+    };
+    // After the timeout, respond anyway.
+    let _ = timeout(HEAD_TIMEOUT, discard).await;
     response
 }
 
