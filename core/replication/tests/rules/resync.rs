@@ -294,3 +294,36 @@ fn an_owner_that_lost_a_page_completes_no_resync_and_drops_no_copy() {
     assert!(!script.fakes[&3].received.iter().any(|body| matches!(body, Body::Finish { .. })));
     assert_eq!(script.proposals, []);
 }
+
+/// Returns a script with a learner on node 3 that has caught up from the log, and has not sent any digest.
+fn comparing_after_catch_up() -> Script {
+    let mut setting = Setting::new(&[1, 2], &[1, 2]);
+    setting.members.push(3);
+    setting.fake(3);
+    let mut script = setting.active();
+    script.advance(milliseconds(1500));
+    list(&mut script);
+    script
+}
+
+fn was_told_to_learn(script: &Script) -> bool {
+    script.fakes[&3].received.iter().any(|body| matches!(body, Body::Learn { .. }))
+}
+
+#[test]
+fn a_lost_digest_after_a_catch_up_from_the_log_is_requested_again() {
+    let mut script = comparing_after_catch_up();
+    script.fakes.get_mut(&3).expect("the learner").received.clear();
+    script.advance(milliseconds(11_000));
+    assert!(!was_told_to_learn(&script), "it would discard its log and need images");
+    assert_eq!(compare(&mut script, &[]), EXTENTS);
+    let is_done = |e: &ReplicationEvent| matches!(e, ReplicationEvent::ResyncFinished { images: 0, .. });
+    assert!(script.events.iter().any(is_done), "{:?}", script.events);
+}
+
+#[test]
+fn a_resync_restarts_if_the_learner_never_sends_its_digests() {
+    let mut script = comparing_after_catch_up();
+    script.advance(milliseconds(120_000));
+    assert!(was_told_to_learn(&script));
+}

@@ -3,6 +3,7 @@
 use super::Comparison;
 use super::digests::{Differences, differences};
 use crate::event::ReplicationEvent;
+use crate::message::Body;
 use crate::owner::repair::FoundBy;
 use crate::owner::{Owner, OwnerOutput};
 use alloc::vec::Vec;
@@ -47,6 +48,19 @@ impl Owner {
         comparison.theirs = Some((at, blocks));
         let extent = *extent;
         self.compare_extent(now, copy, extent, out);
+    }
+
+    /// Repeats the requests for digests that the learner has not answered. This counts as a comparison round.
+    pub(super) fn request_digests_again(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
+        let Some(resync) = self.resyncs.get_mut(&copy) else { return };
+        resync.rounds += 1;
+        resync.note_progress(now);
+        let unanswered = resync.comparing.iter().filter(|(_, c)| c.theirs.is_none());
+        let requests: Vec<Body> =
+            unanswered.map(|(&extent, c)| Body::Digest { number: c.number, extent }).collect();
+        for request in requests {
+            self.send(copy, request, out);
+        }
     }
 
     fn compare_extent(

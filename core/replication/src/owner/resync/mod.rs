@@ -49,7 +49,7 @@ const MAX_RESYNC_OPS_WITH_CLIENTS: usize = 4;
 const PAUSE_LATENCIES: u64 = 2;
 /// Maximum pause between resync operations, so that a resync finishes even under load.
 const MAX_PAUSE: Duration = Duration::from_millis(20);
-/// Number of comparison rounds with differences after which the resync restarts.
+/// Number of comparison rounds with differences or missing replies after which the resync restarts.
 const COMPARE_ROUNDS: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -587,6 +587,10 @@ impl Owner {
                 Stage::Proposing if late => {
                     resync.note_progress(now);
                     self.propose_add(now, copy, out);
+                }
+                // A learner that caught up from the log needs no images. A restart would discard its log.
+                Stage::Comparing if late && !resync.learned && resync.rounds < COMPARE_ROUNDS => {
+                    self.request_digests_again(now, copy, out)
                 }
                 // The step timed out, so a reply may have been lost. Restart the resync, but keep the extents
                 // that were already copied.
