@@ -101,6 +101,21 @@ fn a_node_stays_alive_while_nobody_reads_its_log() {
     cluster.assert_not_declared_dead(2, 1, &waits);
 }
 
+/// Relays cost handshakes. On a busy cluster they would delay more heartbeats, and cause more relays.
+#[test]
+fn no_traffic_is_relayed_to_a_daemon_that_is_only_late() {
+    let mut cluster = Cluster::start(3);
+    let relays = |cluster: &Cluster| cluster.metric(2, "holdfast_relays");
+    until("the relays of the first start are closed", LIMIT, || relays(&cluster) == 0.0);
+    for _ in 0..5 {
+        cluster.signal(3, Signal::Stop);
+        sleep(Duration::from_millis(600));
+        cluster.signal(3, Signal::Cont);
+        sleep(Duration::from_millis(300));
+        assert_eq!(relays(&cluster), 0.0);
+    }
+}
+
 #[test]
 fn a_daemon_records_that_it_got_no_processor_time() {
     let mut cluster = Cluster::start(1);

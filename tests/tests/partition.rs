@@ -305,3 +305,53 @@ fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_d
         assert_intact(&cluster, &stop(writers));
     });
 }
+
+fn start_five() -> Cluster {
+    Cluster::with(Options { hosts: true, ..Options::new(5) })
+}
+
+/// A firewall on one host drops the connections that one other host opens. The opposite direction works.
+#[test]
+fn a_one_way_partition_between_two_of_five_hosts_is_relayed_whichever_of_them_leads() {
+    isolated("a_one_way_partition_between_two_of_five_hosts_is_relayed_whichever_of_them_leads", || {
+        let cluster = start_five();
+        let leader = cluster.leader();
+        let [follower, other] = [leader % 5 + 1, (leader + 1) % 5 + 1];
+        let writers = writers_through(&cluster, follower);
+        for (deaf, unheard) in [(leader, follower), (follower, leader), (follower, other)] {
+            let waits = CpuWaits::record((1..=5).map(|n| cluster.pid(n)).collect());
+            cluster.hosts().cut(deaf, &[unheard], Cut::IncomingControl);
+            until("both ends use a relay", LIMIT, || {
+                [deaf, unheard].iter().all(|n| cluster.metric(*n, "holdfast_relayed_nodes") > 0.0)
+            });
+            for node in [deaf, unheard] {
+                until("a change is made", LIMIT, || cluster.try_cli(node, &["token", "create"]).is_ok());
+            }
+            wait_more(&writers, 200);
+            assert_neither_was_declared_dead(&cluster, [deaf, unheard], waits);
+            cluster.hosts().heal(deaf);
+            cluster.wait_healthy();
+        }
+        assert_intact(&cluster, &stop(writers));
+    });
+}
+
+#[test]
+fn a_follower_that_receives_no_heartbeats_is_failed_over_and_disturbs_nobody() {
+    isolated("a_follower_that_receives_no_heartbeats_is_failed_over_and_disturbs_nobody", || {
+        let cluster = start_five();
+        let leader = cluster.leader();
+        let deaf = leader % 5 + 1;
+        let others: Vec<usize> = (1..=5).filter(|n| *n != deaf).collect();
+        let writers = writers_through(&cluster, leader);
+        cluster.hosts().cut(deaf, &others, Cut::IncomingControl);
+        cluster.wait_down(leader, deaf);
+        cluster.cli(leader, &["volume", "create", "meanwhile", "--size", "64M"]);
+        wait_more(&writers, 500);
+        assert!(cluster.events("directed").iter().all(|event| event["node"] != deaf), "the deaf node led");
+        cluster.hosts().heal(deaf);
+        cluster.wait_healthy();
+        assert_in_time(cluster.leader() == leader, "there was no election");
+        assert_intact(&cluster, &stop(writers));
+    });
+}

@@ -9,6 +9,9 @@
 //! alive and the direct path is broken. All traffic to the peer is then relayed until direct heartbeats have
 //! been stable for a while.
 //!
+//! A peer that is only short of CPU time is silent too. A relay cannot help then, and its handshakes would slow
+//! both nodes further. So no relay is tried while the peer's kernel acknowledges this node's heartbeats.
+//!
 //! A lossy path is bypassed too, if a third node has loss-free paths to both ends. If a host's own cable
 //! loses packets, all its paths do, so the direct path is kept.
 //!
@@ -106,6 +109,8 @@ struct Peer {
     relayed: Option<Time>,
     /// Times of the peer's first and latest report that it receives no direct heartbeats from this node.
     deaf: Option<(Time, Time)>,
+    /// True if the peer's kernel acknowledges this node's direct heartbeats.
+    is_acknowledged: bool,
     path: Option<PeerPath>,
     packets: PacketLoss,
     /// True if the direct path is lossy and a loss-free relay exists.
@@ -115,6 +120,14 @@ struct Peer {
     /// Time of the next attempt to reach the peer through a relay.
     retry_at: Time,
     pause: Duration,
+}
+
+impl Peer {
+    /// Returns true if the peer's report that it is deaf to `me` may be the network's fault. Otherwise the
+    /// heartbeats have reached its host, and one of the two daemons is late.
+    fn blames_network(&self, me: NodeId) -> bool {
+        !self.is_acknowledged || self.poor.contains(&me)
+    }
 }
 
 /// The path selector, which tracks the path to each peer.
@@ -141,6 +154,7 @@ impl Paths {
             direct_since: None,
             relayed: None,
             deaf: None,
+            is_acknowledged: false,
             path: None,
             packets: PacketLoss::default(),
             bypassed: false,
@@ -190,6 +204,13 @@ impl Paths {
         }
     }
 
+    /// Records whether the peer's kernel acknowledges this node's direct heartbeats.
+    pub fn set_acknowledged(&mut self, to: NodeId, is_acknowledged: bool) {
+        if let Some(peer) = self.peers.get_mut(&to) {
+            peer.is_acknowledged = is_acknowledged;
+        }
+    }
+
     /// Returns the peers whose direct path is lossy, with their recent packet counts.
     pub fn lossy(&self) -> Vec<(NodeId, Packets)> {
         self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.packets.lossy()?))).collect()
@@ -206,8 +227,9 @@ impl Paths {
     pub fn should_relay_heartbeat(&mut self, now: Time, node: NodeId) -> bool {
         let fresh = |at: Option<Time>| at.is_some_and(|at| now.since(at) < self.config.broken_after);
         let Some(peer) = self.peers.get(&node) else { return false };
-        let in_doubt = self.in_doubt(now, peer);
-        if peer.bypassed || fresh(peer.deaf.map(|(_, last)| last)) || in_doubt && fresh(peer.relayed) {
+        let in_doubt = self.in_doubt(now, peer) && !peer.is_acknowledged;
+        let is_asked = fresh(peer.deaf.map(|(_, last)| last)) && peer.blames_network(self.me);
+        if peer.bypassed || is_asked || in_doubt && fresh(peer.relayed) {
             return true;
         }
         if !in_doubt || now < peer.retry_at {
@@ -233,16 +255,16 @@ impl Paths {
                 news.push(lossy.unwrap_or(PathEvent::Clean(*node)));
             }
         }
-        let clean: Vec<NodeId> =
-            self.peers.keys().copied().filter(|node| self.has_clean_relay(now, *node)).collect();
+        let lossy = self.lossy().into_iter().map(|(node, _)| node);
+        let bypassed: Vec<NodeId> = lossy.filter(|node| self.has_clean_relay(now, *node)).collect();
         for (node, peer) in &mut self.peers {
-            peer.bypassed = peer.packets.lossy().is_some() && clean.contains(node);
+            peer.bypassed = bypassed.contains(node);
             if slept {
                 peer.direct = peer.direct.max(now);
                 peer.direct_since = None;
                 continue;
             }
-            let fault = fault_of(&config, peer, now);
+            let fault = fault_of(&config, self.me, peer, now);
             let path = path_of(&config, peer, fault, now);
             let was = core::mem::replace(&mut peer.path, path);
             if path != was {
@@ -268,7 +290,7 @@ impl Paths {
 }
 
 /// Returns the reason to avoid the direct path, if any.
-fn fault_of(config: &PathConfig, peer: &Peer, now: Time) -> Option<PathFault> {
+fn fault_of(config: &PathConfig, me: NodeId, peer: &Peer, now: Time) -> Option<PathFault> {
     let silent = now.since(peer.direct);
     let is_fresh = |at: Time| now.since(at) < config.broken_after;
     if silent >= config.broken_after && peer.relayed.is_some_and(is_fresh) {
@@ -281,7 +303,7 @@ fn fault_of(config: &PathConfig, peer: &Peer, now: Time) -> Option<PathFault> {
     // age of the first report, because the peer waited that long before sending it.
     let not_hearing =
         |(since, last)| is_fresh(last) && now.since(since) + config.doubt_after >= config.broken_after;
-    peer.deaf.is_some_and(not_hearing).then_some(PathFault::ReportedByPeer)
+    (peer.deaf.is_some_and(not_hearing) && peer.blames_network(me)).then_some(PathFault::ReportedByPeer)
 }
 
 fn path_of(config: &PathConfig, peer: &Peer, fault: Option<PathFault>, now: Time) -> Option<PeerPath> {
@@ -405,6 +427,19 @@ mod tests {
         let expected =
             [(0, Some(PeerPath::Direct)), (1200, Some(PeerPath::Relayed)), (5000, Some(PeerPath::Direct))];
         assert_eq!(changes, expected);
+    }
+
+    #[test]
+    fn a_late_daemon_is_not_relayed_while_its_host_acknowledges_heartbeats() {
+        let mut p = watching();
+        run(&mut p, 0..=1000, direct);
+        p.set_acknowledged(B, true);
+        assert_eq!(run(&mut p, 1100..=1900, |_| vec![]), (vec![], vec![]));
+        assert_eq!(run(&mut p, 2000..=3000, |_| vec![(PeerPath::Direct, true)]), (vec![], vec![]));
+        // The peer may still know better: it sees the loss of its own packets.
+        p.record_heartbeat(ms(3100), B, PeerPath::Direct, true, vec![A]);
+        assert!(p.should_relay_heartbeat(ms(3100), B));
+        assert_eq!(changed(p.tick(ms(3100))).next().and_then(|change| change.path), Some(PeerPath::Relayed));
     }
 
     #[test]

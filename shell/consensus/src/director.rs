@@ -278,7 +278,10 @@ impl Director {
                     self.last_heartbeats.insert(from, (beat.incarnation, beat.max_format));
                 }
             }
-            HeartbeatEvent::Sent { to, packets } => self.paths.sent(now, to, packets),
+            HeartbeatEvent::Sent { to, packets, is_acknowledged } => {
+                self.paths.sent(now, to, packets);
+                self.paths.set_acknowledged(to, is_acknowledged);
+            }
             HeartbeatEvent::Refused { node } => self.detector.refused(now, node),
         }
     }
@@ -396,16 +399,18 @@ impl Director {
         let said =
             HeartbeatStatus { broken, lossy, write_stalled: unwritten, slow: self.control.writes_slowly() };
         self.network.record_status(me, said.clone());
-        let map = self.map.borrow().clone();
-        for node in map.nodes.values().filter(|n| n.id != me && n.incarnation.0 > 0) {
-            let deaf = self.paths.deaf_to(now, node.id);
+        let [hearing, deaf] = [false, true].map(|deaf| {
             let beat =
                 Beat { incarnation, deaf, status: said.clone(), filler: filler.clone(), max_format: knows };
             // Encoding plain numbers and bytes cannot fail.
-            let beat: Bytes = codec::encode(&beat).unwrap_or_default().into();
+            Bytes::from(codec::encode(&beat).unwrap_or_default())
+        });
+        let map = self.map.borrow().clone();
+        for node in map.nodes.values().filter(|n| n.id != me && n.incarnation.0 > 0) {
+            let beat = if self.paths.deaf_to(now, node.id) { &deaf } else { &hearing };
             self.network.send(node.id, &node.address, PeerPath::Direct, beat.clone());
             if self.paths.should_relay_heartbeat(now, node.id) {
-                self.network.send(node.id, &node.address, PeerPath::Relayed, beat);
+                self.network.send(node.id, &node.address, PeerPath::Relayed, beat.clone());
             }
         }
     }

@@ -48,8 +48,15 @@ pub enum HeartbeatEvent {
         /// The encoded heartbeat.
         beat: Bytes,
     },
-    /// Counts of the packets sent directly to a node since the previous report.
-    Sent { to: NodeId, packets: Packets },
+    /// The state of the direct connection to a node. Reported with each heartbeat, and when the connection
+    /// fails.
+    Sent {
+        to: NodeId,
+        /// The packets since the previous report.
+        packets: Packets,
+        /// True if the node's kernel acknowledges the heartbeats.
+        is_acknowledged: bool,
+    },
     /// A connection was refused: the node's host is up, but no process is listening.
     Refused { node: NodeId },
 }

@@ -40,4 +40,4 @@ pub use refusals::{RefusalReason, RefusalStats, Refusals};
 pub use relay::{Dialled, dial, dial_relayed, outdated};
 pub use roster::{Member, Members, Membership, Roster};
 pub use stream::NodeStream;
-pub use tcp_info::acknowledged;
+pub use tcp_info::{Delivery, acknowledged};

@@ -8,7 +8,7 @@
 //! no problem, for example just after a daemon starts or if a port is blocked. The connection then uses a
 //! relay on its own initiative, which is called a detour.
 
-use crate::connect::{CONNECT_TIMEOUT, ConnectError, connect, connect_over};
+use crate::connect::{CONNECT_TIMEOUT, ConnectError, ConnectStage, connect, connect_over};
 use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
 use crate::paths::Route;
 use crate::stream::{configure, relayed};
@@ -21,8 +21,10 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Number of relays that are tried concurrently. The first to succeed is used.
+/// Number of relays that are tried. The first to succeed is used.
 const RELAY_CANDIDATES: usize = 3;
+/// Time for which a relay may try alone, because each attempt costs two handshakes (as in RFC 8305, section 5).
+const RELAY_HEAD_START: Duration = Duration::from_millis(100);
 /// Timeout for a relay to connect to the destination. It is shorter than `CONNECT_TIMEOUT`, for which the
 /// requesting node waits.
 const REACH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -61,6 +63,9 @@ pub async fn dial(
         Err(error) => error,
     };
     let is_of_the_way = match &error {
+        // If heartbeats pass, so do large packets. The handshake is then late because a host is busy, and
+        // more handshakes would make that worse.
+        ConnectError::TimedOut { stage: ConnectStage::Handshake, .. } => known.is_none(),
         ConnectError::TimedOut { .. } | ConnectError::Network { .. } => true,
         // After a refusal, try a relay only if heartbeats reach the node. Its daemon is then running, so
         // something on the path must have refused the connection.
@@ -110,14 +115,20 @@ pub async fn dial_relayed(
     purpose: Purpose,
 ) -> Result<Dialled, ConnectError> {
     let mut attempts = JoinSet::new();
-    for (relay, at) in relays(identity, to, purpose) {
-        let identity = identity.clone();
-        attempts.spawn(async move {
-            let stream = connect_via_relay(&identity, (relay, at), to, address, purpose).await?;
-            Ok(Dialled { stream, route: Route { relay: Some(relay), is_detour: false } })
-        });
-    }
-    while let Some(ended) = attempts.join_next().await {
+    let mut candidates = relays(identity, to, purpose).into_iter();
+    loop {
+        if let Some((relay, at)) = candidates.next() {
+            let identity = identity.clone();
+            attempts.spawn(async move {
+                let stream = connect_via_relay(&identity, (relay, at), to, address, purpose).await?;
+                Ok(Dialled { stream, route: Route { relay: Some(relay), is_detour: false } })
+            });
+        }
+        let ended = tokio::select! {
+            ended = attempts.join_next() => ended,
+            () = sleep(RELAY_HEAD_START), if candidates.len() > 0 => continue,
+        };
+        let Some(ended) = ended else { break };
         match ended {
             Ok(Ok(dialled)) => return Ok(dialled),
             // Give up if the peer is the wrong node or rejects this node. Trying another relay would lead to

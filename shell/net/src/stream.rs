@@ -4,8 +4,7 @@
 //! The TLS library reads only 4 KiB at a time, so the socket is buffered. A single system call then fetches
 //! all available data.
 
-use crate::tcp_info;
-use holdfast_types::Packets;
+use crate::tcp_info::{self, Delivery};
 use rustix::net::sockopt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -55,10 +54,10 @@ impl NodeStream {
         Self(stream.into())
     }
 
-    /// Returns the packet counters, or `None` for a relayed connection.
-    pub fn packets(&self) -> Option<Packets> {
+    /// Returns what the kernel has sent and the peer has acknowledged, or `None` for a relayed connection.
+    pub fn delivery(&self) -> Option<Delivery> {
         match self.0.get_ref().0.get_ref() {
-            Wire::Tcp(socket) => tcp_info::packets(socket).ok(),
+            Wire::Tcp(socket) => tcp_info::delivery(socket).ok(),
             Wire::Relayed(_) => None,
         }
     }

@@ -7,12 +7,32 @@ use std::mem::{MaybeUninit, size_of};
 use std::os::fd::AsRawFd;
 use tokio::net::TcpStream;
 
-/// Returns the number of data packets sent and lost on a connection. A retransmission counts as a loss,
-/// unless the peer reported it as a duplicate (D-SACK).
-pub(crate) fn packets(socket: &TcpStream) -> io::Result<Packets> {
+/// The kernel's record of the data sent on a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Delivery {
+    /// Data packets sent and lost. A retransmission counts as a loss, unless the peer reported it as a
+    /// duplicate (D-SACK).
+    pub packets: Packets,
+    acknowledged_bytes: u64,
+    is_waiting: bool,
+}
+
+impl Delivery {
+    /// Returns true if the peer's kernel has acknowledged everything, or at least more than at `before`.
+    pub fn progressed_since(&self, before: &Delivery) -> bool {
+        !self.is_waiting || self.acknowledged_bytes > before.acknowledged_bytes
+    }
+}
+
+pub(crate) fn delivery(socket: &TcpStream) -> io::Result<Delivery> {
     let info = info(socket)?;
     let lost = info.tcpi_total_retrans.saturating_sub(info.tcpi_dsack_dups);
-    Ok(Packets { sent: info.tcpi_data_segs_out, lost })
+    Ok(Delivery {
+        packets: Packets { sent: info.tcpi_data_segs_out, lost },
+        acknowledged_bytes: info.tcpi_bytes_acked,
+        // Data stays unsent if this host's own firewall drops it, or the route is gone.
+        is_waiting: info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0,
+    })
 }
 
 /// Returns the number of bytes that the peer has acknowledged. A peer acknowledges no data that arrives after

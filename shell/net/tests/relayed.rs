@@ -194,13 +194,17 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         assert!(still_waits(&mut relayed).await);
         paths.set(NodeId(3), None);
         relayed.await;
-        // Simulate a blocked direct path with a socket that accepts connections but never responds.
+        // This socket accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let nowhere = silent.local_addr().unwrap();
         paths.set(NodeId(2), Some(PeerPath::Direct));
-        // The direct attempt times out, so `dial` falls back to a relay (a detour). Node 2 is listed in
-        // `relayed()` only while `outdated` is polled for that connection.
-        let dialled = dial(&one.identity, NodeId(2), nowhere, Purpose::Control).await.unwrap();
+        // A late handshake with a node that heartbeats reach means a busy host, which a relay would not help.
+        let late = dial(&one.identity, NodeId(2), nowhere, Purpose::Control).await.err().unwrap();
+        assert!(matches!(late, ConnectError::TimedOut { .. }), "{late:?}");
+        // A blocked port makes `dial` fall back to a relay (a detour). Node 2 is listed in `relayed()` only
+        // while `outdated` is polled for that connection.
+        let blocked = "127.0.0.1:1".parse().unwrap();
+        let dialled = dial(&one.identity, NodeId(2), blocked, Purpose::Control).await.unwrap();
         assert!(dialled.route.is_detour && dialled.route.path() == PeerPath::Relayed);
         assert!(paths.relayed().is_empty());
         {

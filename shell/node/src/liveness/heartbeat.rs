@@ -9,7 +9,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_consensus::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};
 use holdfast_net::{
-    ConnectError, Dialled, FrameReader, FrameWriter, Identity, NodeStream, Purpose, connect, dial_relayed,
+    ConnectError, Delivery, Dialled, FrameReader, FrameWriter, Identity, NodeStream, Purpose, connect,
+    dial_relayed,
 };
 use holdfast_types::{NodeId, Packets, PeerPath, ProcessIncarnation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -177,13 +178,13 @@ struct ConnectionReporter {
 }
 
 impl ConnectionReporter {
-    fn sent(&self, packets: Packets) {
+    fn sent(&self, packets: Packets, is_acknowledged: bool) {
         let mut totals = self.packets.lock().unwrap_or_else(|e| e.into_inner());
         let (sent, lost) = totals.entry(self.to).or_default();
         *sent += u64::from(packets.sent);
         *lost += u64::from(packets.lost);
         // If the queue is full, the director is so far behind that a dropped count does not matter.
-        let _ = self.facts.try_send(HeartbeatEvent::Sent { to: self.to, packets });
+        let _ = self.facts.try_send(HeartbeatEvent::Sent { to: self.to, packets, is_acknowledged });
     }
 }
 
@@ -195,18 +196,17 @@ async fn send_direct(
     mut beats: mpsc::Receiver<Bytes>,
     tell: ConnectionReporter,
 ) {
-    let stream = match connect(&identity, tell.to, address, Purpose::Heartbeat, ProcessIncarnation(0)).await {
-        Ok(stream) => stream,
+    match connect(&identity, tell.to, address, Purpose::Heartbeat, ProcessIncarnation(0)).await {
+        Ok(stream) => send_beats(stream, &mut beats, Some(&tell)).await,
         Err(ConnectError::Refused { node, .. }) => {
-            let _ = tell.facts.try_send(HeartbeatEvent::Refused { node });
-            return;
+            drop(tell.facts.try_send(HeartbeatEvent::Refused { node }))
         }
         Err(error) => {
             tell.unreachable.report(tell.to, &error);
-            return tracing::debug!(node = tell.to.0, %error, "no heartbeat connection");
+            tracing::debug!(node = tell.to.0, %error, "no heartbeat connection");
         }
-    };
-    send_beats(stream, &mut beats, |packets| tell.sent(packets)).await;
+    }
+    tell.sent(Packets::default(), false);
 }
 
 /// Sends heartbeats through a relay node. Returns when the relayed connection is idle or lost.
@@ -215,7 +215,7 @@ async fn send_relayed(identity: Identity, to: NodeId, address: SocketAddr, mut b
         Ok(Dialled { stream, route }) => {
             let paths = identity.paths();
             tokio::select! {
-                () = send_beats(stream, &mut beats, |_| {}) => {}
+                () = send_beats(stream, &mut beats, None) => {}
                 () = paths.relay_lost(route) => {}
             }
         }
@@ -223,16 +223,21 @@ async fn send_relayed(identity: Identity, to: NodeId, address: SocketAddr, mut b
     }
 }
 
-async fn send_beats(stream: NodeStream, beats: &mut mpsc::Receiver<Bytes>, sent: impl Fn(Packets)) {
+async fn send_beats(
+    stream: NodeStream,
+    beats: &mut mpsc::Receiver<Bytes>,
+    tell: Option<&ConnectionReporter>,
+) {
     let mut writer = FrameWriter::new(stream);
-    let mut before = Packets::default();
+    let mut before = Delivery::default();
     while let Ok(Some(beat)) = timeout(IDLE_TIMEOUT, beats.recv()).await {
+        // Look before sending, when the previous heartbeat has had time to be acknowledged.
+        if let Some((tell, now)) = tell.zip(writer.get_ref().delivery()) {
+            tell.sent(now.packets.since(before.packets), now.progressed_since(&before));
+            before = now;
+        }
         if writer.queue(Bytes::new(), vec![beat]).is_err() || writer.flush().await.is_err() {
             return;
-        }
-        if let Some(packets) = writer.get_ref().packets() {
-            sent(packets.since(before));
-            before = packets;
         }
     }
 }
