@@ -239,15 +239,17 @@ pub(crate) fn restart_delay(vm: &Vm, clock: UnixSeconds) -> Option<PendingReason
     let ended = vm.ended.as_ref().filter(|ended| ended.crashes > 1)?;
     let doubled = BACKOFF_SECONDS << (ended.crashes - 2).min(16);
     let until = UnixSeconds(ended.at.0 + doubled.min(MAX_BACKOFF_SECONDS));
-    (clock < until).then_some(PendingReason::Backoff { crashes: ended.crashes, until })
+    // An exit in the future was dated by a wrong clock, and must not delay the VM until then.
+    (clock < until && until.0 - clock.0 <= MAX_BACKOFF_SECONDS)
+        .then_some(PendingReason::Backoff { crashes: ended.crashes, until })
 }
 
 /// Counts the VMs started on each node in the last `START_WINDOW_SECONDS`. The scheduler limits this number,
-/// because booting guests slow each other down.
+/// because booting guests slow each other down. Starts that a wrong clock dated in the future do not count.
 fn just_started(map: &ClusterMap, clock: UnixSeconds) -> BTreeMap<NodeId, usize> {
     let mut counts = BTreeMap::new();
     let runs = map.vms.values().filter_map(|vm| vm.run);
-    for run in runs.filter(|run| clock.0 < run.since.0 + START_WINDOW_SECONDS) {
+    for run in runs.filter(|run| clock.0.abs_diff(run.since.0) < START_WINDOW_SECONDS) {
         *counts.entry(run.node).or_default() += 1;
     }
     counts

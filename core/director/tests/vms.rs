@@ -105,6 +105,25 @@ fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
 }
 
 #[test]
+fn starts_and_crashes_that_a_wrong_clock_dated_next_year_delay_no_vm() {
+    let mut map = cluster(1, 1, 1);
+    vms(&mut map, &["a", "b", "c", "d", "e"], 100);
+    let now = UnixSeconds(CLOCK.0 + 365 * 86_400);
+    let start = |vm| Command::StartVm { vm: VmId(vm), expect: None, node: NodeId(1), now };
+    (1..=4).for_each(|vm| must_apply(&mut map, start(vm)));
+    for _ in 0..3 {
+        must_apply(&mut map, start(5));
+        let process = map.vms[&VmId(5)].run.expect("it was started").process;
+        let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
+        must_apply(&mut map, Command::VmEnded { vm: VmId(5), process, ended: ended.into() });
+    }
+    let mut leader = Leader::new(TERMS);
+    leader.observe_map(at(0), &map);
+    let decision = leader.decide(at(1), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    assert_eq!(starts(&apply_decision(&mut map, &decision)), [("e", 1, None)]);
+}
+
+#[test]
 fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 950);

@@ -23,8 +23,9 @@ use time::{Duration, OffsetDateTime};
 const AUTHORITY_DAYS: i64 = 3650;
 /// Lifetime of a node certificate. `Identity::renew_if_due` renews the certificate when a third remains.
 pub const NODE_DAYS: i64 = 365;
-/// Amount by which certificates are backdated, because host clocks differ.
-const CLOCK_SKEW: Duration = Duration::DAY;
+/// Start of every certificate's validity. It does not depend on the issuer's clock, because a clock that is
+/// ahead would otherwise produce a certificate that no other host accepts.
+const VALID_FROM: OffsetDateTime = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::DAY);
 
 /// An error in creating, reading or writing a certificate or key.
 #[derive(Debug, Error)]
@@ -60,10 +61,9 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Returns a period that ends in `days` days. It starts one day in the past, to allow for clock skew.
+    /// Returns a period that has begun on every clock, and ends in `days` days.
     pub fn days_from_now(days: i64) -> Self {
-        let now = OffsetDateTime::now_utc();
-        Self { from: now - CLOCK_SKEW, until: now + Duration::days(days) }
+        Self { from: VALID_FROM, until: OffsetDateTime::now_utc() + Duration::days(days) }
     }
 }
 

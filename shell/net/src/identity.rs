@@ -125,8 +125,9 @@ impl Identity {
         })))
     }
 
-    /// Issues a new certificate for the same key if the current one expires soon, and returns true if it did.
-    /// New connections use the new certificate. Call this at startup and once a day.
+    /// Issues a new certificate for the same key if the current one expires soon or is not valid yet.
+    /// Returns true if it did. New connections use the new certificate. Call this often, because the clock may
+    /// be corrected at any time. It reads no file unless a renewal is due.
     pub fn renew_if_due(&self, now: SystemTime) -> Result<bool, IdentityError> {
         if !self.0.current.due(now) {
             return Ok(false);
@@ -146,7 +147,7 @@ impl Identity {
 
     /// Returns the expiry time of the current certificate.
     pub fn expires_at(&self) -> Option<SystemTime> {
-        self.0.current.get().cert.first().and_then(not_after)
+        self.0.current.get().cert.first().and_then(validity).map(|(_, end)| end)
     }
 
     pub fn cluster(&self) -> ClusterId {
@@ -206,10 +207,11 @@ impl CurrentKey {
         *self.0.write().unwrap_or_else(|e| e.into_inner()) = Arc::new(key);
     }
     fn due(&self, now: SystemTime) -> bool {
-        match self.get().cert.first().and_then(not_after) {
-            Some(end) => end < now + RENEW_BEFORE,
-            None => true,
-        }
+        self.get()
+            .cert
+            .first()
+            .and_then(validity)
+            .is_none_or(|(start, end)| now < start || end < now + RENEW_BEFORE)
     }
 }
 
@@ -228,15 +230,21 @@ impl ResolvesClientCert for CurrentKey {
     }
 }
 
-/// Returns the expiry time of a certificate.
+/// Returns the start and the end of a certificate's validity.
 ///
 /// The DER is scanned by hand: `webpki` does not expose the validity, and a full parser is a large dependency
 /// for one field. The validity is the first SEQUENCE of exactly two times (RFC 5280 4.1). The names before it
 /// contain no times.
-fn not_after(certificate: &CertificateDer<'static>) -> Option<SystemTime> {
+fn validity(certificate: &CertificateDer<'static>) -> Option<(SystemTime, SystemTime)> {
     let der = certificate.as_ref();
     let at = der.windows(2).enumerate().position(|(i, w)| w == [0x30, 0x1e] && is_utc_pair(&der[i + 2..]))?;
-    let text = std::str::from_utf8(der.get(at + 2 + 15 + 2..at + 2 + 30)?).ok()?;
+    let (start, end) = der.get(at + 2..at + 2 + 30)?.split_at(15);
+    Some((utc_time(start)?, utc_time(end)?))
+}
+
+/// Decodes a UTCTime value with its tag and length.
+fn utc_time(der: &[u8]) -> Option<SystemTime> {
+    let text = std::str::from_utf8(der.get(2..)?).ok()?;
     let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<u16>().ok();
     let year = number(0..2)?;
     // RFC 5280 4.1.2.5.1: two-digit years of 50 or more mean 19xx.

@@ -66,11 +66,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const DIRECTOR_EVENTS: usize = 256;
 /// Maximum number of requests and connections from other nodes that wait for the control thread.
 const PEER_WORK_QUEUE: usize = 256;
-/// Interval between checks whether the certificate needs renewal.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-/// Retry delay after a failed certificate renewal. The delay is short so that an operator's fix takes effect
-/// soon.
-const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Interval between checks whether the certificate needs renewal. It is short, because a corrected clock can make
+/// the certificate expire at any moment.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// State shared by all tasks of the control thread.
 pub struct Shared {
@@ -469,14 +467,15 @@ fn data_addresses(map: &ClusterMap) -> BTreeMap<NodeId, SocketAddr> {
 async fn renew_certificate(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut said = String::new();
     loop {
-        let renewed = shared.identity.renew_if_due(std::time::SystemTime::now());
+        let identity = shared.identity.clone();
+        let renewed = blocking(move || identity.renew_if_due(std::time::SystemTime::now())).await;
         let error = renewed.as_ref().err().map(ToString::to_string).unwrap_or_default();
         match renewed {
             Ok(true) => tracing::info!("this node's certificate was renewed"),
             Err(_) if error != said => tracing::error!(error, "this node's certificate cannot be renewed"),
             _ => {}
         }
-        tokio::time::sleep(if error.is_empty() { RENEWAL_INTERVAL } else { RENEWAL_RETRY_DELAY }).await;
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
         said = error;
     }
 }
