@@ -1,9 +1,11 @@
 //! Tests nodes whose Raft state is damaged or lost. The other nodes readmit such a node, and its disks remain
 //! in use.
 
-use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern;
+use holdfast_tests::preload::build_library;
+use holdfast_tests::process::clusters_dir;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{fail_run, until};
@@ -232,4 +234,33 @@ fn a_node_whose_control_database_is_damaged_in_one_file_goes_on_with_the_other()
     assert_eq!(cluster.events("control-state-repaired").len(), 2);
     cluster.wait_event("control-state-repaired", "from its second file", "control.copy.redb.damaged-1");
     assert!(cluster.events("disk-regressed").is_empty() && cluster.events("control-state-lost").is_empty());
+}
+
+/// A cluster of one node has no peer that could hide the loss of its database.
+#[test]
+fn a_bad_sector_in_one_database_file_stops_the_node_neither_at_its_start_nor_later() {
+    let folder = tempfile::tempdir_in(clusters_dir()).expect("a temporary directory");
+    let link = folder.path().join("bad");
+    let named = ("HOLDFAST_BAD_FILE".to_owned(), link.to_string_lossy().into_owned());
+    let environment = vec![build_library("bad_sector", folder.path()), named];
+    let mut cluster = Cluster::with(Options { environment, ..Options::new(1) });
+    for (turn, (file, restarts)) in [(0, true), (1, true), (0, false), (1, false)].into_iter().enumerate() {
+        if restarts {
+            cluster.kill(1);
+        }
+        std::fs::hard_link(&files(&cluster, 1)[file], &link).expect("both are on one file system");
+        if restarts {
+            cluster.start_node(1);
+        }
+        until("a change is stored", LIMIT, || {
+            let created = cluster.try_cli(1, &["volume", "create", &format!("v{turn}"), "--size", "64M"]);
+            created.err().is_none_or(|said| said.contains("there is a volume named"))
+        });
+        std::fs::remove_file(&link).expect("the link exists");
+    }
+    cluster.kill(1);
+    cluster.start_node(1);
+    cluster.wait_healthy();
+    assert_eq!(cluster.json(1, &["volume", "ls"]).as_array().map(Vec::len), Some(5));
+    cluster.wait_event("control-state-repaired", "from its second file", "Input/output error");
 }

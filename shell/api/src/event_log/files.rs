@@ -39,9 +39,16 @@ impl Files {
         let written = LogReader { folder: folder.into(), starts: Arc::new(Mutex::new(starts.clone())) };
         let mut files = Self { written, current: None, next_seq: 1, damaged: 0 };
         let mut newest = VecDeque::new();
+        let mut is_last_readable = true;
         for start in starts {
-            let content = files.written.read_file(start)?;
-            files.next_seq = files.next_seq.max(start);
+            let content = files.written.read_file(start);
+            is_last_readable = content.is_ok();
+            // A bad sector here must not stop the daemon. Skip all numbers that the file can hold.
+            let Ok(content) = content else {
+                (files.next_seq, files.damaged) = (start + MAX_FILE_BYTES, files.damaged + 1);
+                continue;
+            };
+            files.next_seq = start;
             let (events, damaged) = parse(&content);
             files.damaged += damaged;
             newest.extend(events);
@@ -51,7 +58,9 @@ impl Files {
         if let Some(last) = newest.back() {
             files.next_seq = files.next_seq.max(last.seq + 1);
         }
-        files.reopen_last()?;
+        if is_last_readable {
+            files.reopen_last()?;
+        }
         Ok((files, newest))
     }
 
@@ -145,6 +154,11 @@ impl LogReader {
             let content = match self.read_file(*start) {
                 // Skip a file that log rotation has deleted since `starts` was copied.
                 Err(e) if e.source.kind() == io::ErrorKind::NotFound => continue,
+                // Skip an older file with a bad sector, so that the newer events stay available.
+                Err(error) if i + 1 < starts.len() => {
+                    tracing::warn!(%error, "cannot read a part of the event log");
+                    continue;
+                }
                 content => content?,
             };
             out.extend(parse(&content).0.into_iter().filter(|e| e.seq > since));

@@ -131,3 +131,21 @@ fn a_line_of_an_earlier_version_is_written_and_read_unchanged() {
     let log = EventLog::open(folder.path(), 3).unwrap();
     assert_eq!(log.tail(LogQuery::default()).unwrap(), appended);
 }
+
+#[test]
+fn an_unreadable_file_is_skipped_and_its_numbers_are_not_reused() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = EventLog::open(folder.path(), 1).unwrap();
+    let lost = ["one", "two"].map(|what| log.append(event(what)));
+    drop(log);
+    // Reading a directory fails, as reading a bad sector does.
+    let path = only_file(folder.path());
+    fs::remove_file(&path).and_then(|()| fs::create_dir(&path)).unwrap();
+    let log = EventLog::open(folder.path(), 1).unwrap();
+    let next = log.append(event("three"));
+    assert!(next > lost[1]);
+    drop(log);
+    let log = EventLog::open(folder.path(), 1).unwrap();
+    assert_eq!((log.append(event("four")), log.damaged_lines()), (next + 1, 1));
+    assert_eq!(messages(&log, LogQuery::default()), ["three", "four"]);
+}

@@ -3,6 +3,7 @@
 use super::writer::{Loaded, Writer};
 use crate::codec;
 use crate::raft_types::{Entry, LogId, StorageError, TypeConfig, Vote};
+use crate::wire::MAX_COMMAND_BYTES;
 use holdfast_cluster::Format;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
@@ -46,6 +47,20 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: RB,
     ) -> Result<Vec<Entry>, StorageError> {
         Ok(self.memory().log.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    /// Returns the entries for one append, which must arrive within one heartbeat interval. They have at most
+    /// the size of the largest command.
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for (_, entry) in self.memory().log.range(start..end) {
+            bytes += postcard::experimental::serialized_size(entry).unwrap_or_default();
+            if bytes > MAX_COMMAND_BYTES && !entries.is_empty() {
+                break;
+            }
+            entries.push(entry.clone());
+        }
+        Ok(entries)
     }
 }
 

@@ -6,7 +6,7 @@
 //! Transactions are numbered, and if both files are readable, the higher number wins. The numbers differ
 //! after a crash between the two flushes, or after an older file was restored.
 
-use super::rewrite::{put_aside, replace};
+use super::rewrite::{is_bad_sector, put_aside, replace};
 use super::writer::{Loaded, LoadedFile, read_file};
 use super::{DatabaseDamage, StoreError};
 use holdfast_types::NodeId;
@@ -42,6 +42,8 @@ enum FileState {
     /// The file was read successfully and is open.
     Good(Box<LoadedFile>),
     Damaged(String),
+    /// The disk reported an I/O error, as it does for a bad sector. The content may still be intact.
+    Unreadable(StoreError),
 }
 
 /// Opens or creates the node's database in `dir`, and reads all of it.
@@ -61,6 +63,17 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
             mended = Some(what);
             (&copy, &main)
         }
+        // The good file may lack the last transaction, but that one was then never acknowledged.
+        (FileState::Good(_), FileState::Unreadable(error)) => {
+            mended = Some(error.to_string());
+            (&main, &copy)
+        }
+        (FileState::Unreadable(error), FileState::Good(_)) => {
+            mended = Some(error.to_string());
+            (&copy, &main)
+        }
+        // Without a good file, give up nothing: the disk may recover.
+        (FileState::Unreadable(error), _) | (_, FileState::Unreadable(error)) => return Err(error),
         (FileState::Good(_), _) => (&main, &copy),
         (FileState::Nothing, FileState::Good(_)) => (&copy, &main),
         (FileState::Nothing, FileState::Nothing) => {
@@ -85,7 +98,9 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
 /// Cached pages may never have reached the disk, even if later flushes succeed. Both files are therefore
 /// rewritten from their readable content and replaced atomically.
 pub(crate) fn reopen_after_failure(dir: &Path, node: NodeId) -> Result<Pair, StoreError> {
-    drop(open(dir, node)?);
+    if let Some(DatabaseDamage { what, kept }) = open(dir, node)?.repaired {
+        tracing::warn!(what, kept = %kept.display(), "restored a control plane database file from its mirror");
+    }
     let (main, copy) = (dir.join(FILE), dir.join(COPY));
     replace(&main, &main)?;
     replace(&copy, &copy)?;
@@ -112,6 +127,9 @@ fn inspect_file(path: &Path, node: NodeId) -> Result<FileState, StoreError> {
     match catch_unwind(AssertUnwindSafe(|| read_file(path, node))) {
         Ok(Ok(read)) => Ok(FileState::Good(Box::new(read))),
         Ok(Err(StoreError::Corrupt { what, .. })) => Ok(FileState::Damaged(what)),
+        Ok(Err(StoreError::Io { path, source })) if is_bad_sector(&source) => {
+            Ok(FileState::Unreadable(StoreError::Io { path, source }))
+        }
         // Do not repair a file that belongs to another node, has an unknown version, or is in use.
         Ok(Err(error)) => Err(error),
         Err(_) => Ok(FileState::Damaged("the database library panicked".into())),

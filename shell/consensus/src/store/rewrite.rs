@@ -17,6 +17,10 @@ use std::path::{Path, PathBuf};
 
 /// Chunk size for copying a file. All-zero chunks become holes.
 const PIECE_BYTES: usize = 4096;
+/// Maximum number of unreadable pieces that a copy skips. More than a few mean that the whole disk is failing.
+const MAX_BAD_PIECES: usize = 16;
+/// Linux's error number for "Input/output error". `std::io::ErrorKind` has no name for it.
+const EIO: i32 = 5;
 
 /// The new content of a rewritten database.
 pub(crate) enum Rewritten {
@@ -62,19 +66,40 @@ pub(super) fn replace(path: &Path, by: &Path) -> Result<(), StoreError> {
     copy(by, path).map_err(|source| StoreError::Io { path: path.into(), source })
 }
 
-/// Copies a file atomically.
+/// Copies a file atomically. The caller must have read all its entries just before.
 ///
 /// The data is written explicitly, because a reflink would share blocks, and damage would then affect both
 /// files. The copy is sparse, because redb makes its files much larger than their content.
 fn copy(path: &Path, to: &Path) -> io::Result<()> {
     let unfinished = to.with_extension("unfinished");
-    let done = write_copy(&fs::read(path)?, &unfinished).and_then(|()| fs::rename(&unfinished, to));
+    let file = File::open(path)?;
+    let content = read_pieces(file.metadata()?.len(), |piece, offset| file.read_exact_at(piece, offset))?;
+    let done = write_copy(&content, &unfinished).and_then(|()| fs::rename(&unfinished, to));
     if done.is_err() {
         // Remove the partial copy, because it may occupy the file system's last free space.
         let _ = fs::remove_file(&unfinished);
     }
     done?;
     File::open(parent_dir(to))?.sync_all()
+}
+
+/// Reads a database file whose entries are all readable. A bad sector is then in an unused page, and reads as zeros.
+pub(super) fn read_pieces(
+    len: u64,
+    read_at: impl Fn(&mut [u8], u64) -> io::Result<()>,
+) -> io::Result<Vec<u8>> {
+    let (mut content, mut bad) = (vec![0; len as usize], 0);
+    for (n, piece) in content.chunks_mut(PIECE_BYTES).enumerate() {
+        match read_at(piece, (n * PIECE_BYTES) as u64) {
+            Err(error) if is_bad_sector(&error) && bad < MAX_BAD_PIECES => bad += 1,
+            result => result?,
+        }
+    }
+    Ok(content)
+}
+
+pub(super) fn is_bad_sector(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(EIO)
 }
 
 fn write_copy(content: &[u8], to: &Path) -> io::Result<()> {

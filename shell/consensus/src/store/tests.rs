@@ -3,8 +3,10 @@
 use super::*;
 use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
 use crate::state_machine::StateMachine;
+use holdfast_cluster::Command;
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
+use openraft::{EntryPayload, RaftLogReader};
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -24,6 +26,20 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 #[test]
 fn the_store_passes_the_librarys_own_suite() {
     Suite::test_all(Builder).expect("every test of the suite passes");
+}
+
+#[tokio::test]
+async fn an_append_holds_many_small_entries_but_only_one_large_one() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (writer, mut loaded, _) = Writer::open(dir.path(), NodeId(1)).expect("a new database opens");
+    for (index, bytes) in (1..).zip([10, 10, 200_000, 200_000, 300_000]) {
+        let payload = EntryPayload::Normal(Command::CreatePool { name: "p".repeat(bytes) });
+        loaded.log.insert(index, Entry { log_id: log_id(index), payload });
+    }
+    let mut log = LogStore::new(writer, loaded);
+    for (start, count) in [(1, 3), (4, 1), (5, 1)] {
+        assert_eq!(log.limited_get_log_entries(start, 6).await.expect("it is in memory").len(), count);
+    }
 }
 
 fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
@@ -264,4 +280,20 @@ fn two_damaged_files_are_damage() {
     assert!(matches!(error, StoreError::Corrupt { .. }), "{error:?}");
     put_both_aside(dir.path()).expect("they can be renamed");
     assert_eq!(open(&dir, 1).expect("a new one"), (None, None));
+}
+
+#[test]
+fn a_copy_skips_a_bad_sector_but_not_a_failed_disk() {
+    let read = |bad: std::ops::Range<u64>| {
+        rewrite::read_pieces(1 << 20, |piece, offset| match bad.contains(&offset) {
+            true => Err(std::io::Error::from_raw_os_error(5)),
+            false => {
+                piece.fill(1);
+                Ok(())
+            }
+        })
+    };
+    let content = read(8192..12_288).expect("one bad sector");
+    assert_eq!(content.iter().filter(|byte| **byte == 0).count(), 4096);
+    assert!(read(0..1 << 20).is_err());
 }
