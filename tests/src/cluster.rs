@@ -352,10 +352,15 @@ impl Cluster {
     /// API directly.
     pub fn try_json(&self, n: usize, arguments: &[&str]) -> Option<Value> {
         if let Some(path) = socket::path_of(arguments) {
-            return socket::get(self.dir(n), &path);
+            return socket::request(self.dir(n), "GET", &path, "");
         }
         let said = self.try_cli(n, &[arguments, &["--json"]].concat()).ok()?;
         Some(command::parse_json(arguments, &said))
+    }
+
+    /// Sends a POST request to a node's API, and returns the answer if it succeeds.
+    pub fn post(&self, n: usize, path: &str, body: &Value) -> Option<Value> {
+        socket::request(self.dir(n), "POST", path, &body.to_string())
     }
 
     /// Runs `holdfast --json` against a node. Panics on failure.

@@ -1,4 +1,4 @@
-//! Reads a daemon's state from its API socket. Tests poll constantly, and starting `holdfast` each time is
+//! Sends requests to a daemon's API socket. Tests poll constantly, and starting `holdfast` each time is
 //! much slower.
 
 use serde_json::Value;
@@ -19,13 +19,14 @@ pub(crate) fn path_of(arguments: &[&str]) -> Option<String> {
     }
 }
 
-/// Sends a GET request to the daemon with the data directory `dir`. Returns `None` on any failure.
-pub(crate) fn get(dir: &Path, path: &str) -> Option<Value> {
+/// Sends a request to the daemon with the data directory `dir`. Returns `None` on any failure.
+pub(crate) fn request(dir: &Path, method: &str, path: &str, body: &str) -> Option<Value> {
     let mut socket = UnixStream::connect(dir.join("run/api.sock")).ok()?;
     socket.set_read_timeout(Some(TIMEOUT)).ok()?;
     // Use HTTP/1.0 to keep parsing simple: the response body is never chunked, and it ends when the
     // connection closes.
-    socket.write_all(format!("GET {path} HTTP/1.0\r\nHost: holdfast\r\n\r\n").as_bytes()).ok()?;
+    let head = format!("{method} {path} HTTP/1.0\r\nHost: holdfast\r\nContent-Length: {}", body.len());
+    socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).ok()?;
     let mut answer = String::new();
     socket.read_to_string(&mut answer).ok()?;
     let (_, body) = answer.strip_prefix("HTTP/1.0 200 ")?.split_once("\r\n\r\n")?;

@@ -9,6 +9,7 @@ use holdfast_tests::small_fs::SmallFs;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{Report, WritePlan, Writer};
 use holdfast_tests::{record_measurement, succeed, until};
+use serde_json::json;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -85,16 +86,11 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         let (pid, moment) = (cluster.pid(victim), Instant::now());
         folder.fill();
         let asked = victim % 3 + 1;
-        let mut changes = 0;
         until("what control decides finds no room", LIMIT, || {
-            changes += 1;
-            let name = format!("v{changes}");
-            // Create and delete volumes to force writes to the control database. If the full node is the
-            // leader, these commands can fail until another node leads.
-            let made = cluster.try_cli(asked, &["volume", "create", &name, "--size", "64M"]);
-            if made.is_ok() {
-                let _ = cluster.try_cli(asked, &["volume", "rm", &name, "--yes"]);
-            }
+            // The database has free pages of its own. Use them up with large log entries: a command is logged
+            // before it is checked.
+            let request = json!({ "name": "v".repeat(100_000), "size": 1 << 20 });
+            assert!(cluster.post(asked, "/v1/volumes", &request).is_none(), "the name is too long");
             reports_problem(&cluster, asked)
         });
         until("it says so itself", LIMIT, || reports_problem(&cluster, victim));
@@ -162,4 +158,26 @@ fn the_machines_of_a_host_whose_only_disk_hangs_go_on_with_the_others_copies() {
         GOAL,
     );
     cluster.assert_copies_equal();
+}
+
+/// The leader repeats an unanswered append several times a second, for as long as the fault lasts.
+#[test]
+fn a_node_that_cannot_write_queues_only_a_few_of_the_leaders_requests() {
+    const MOST: f64 = 16.0;
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let (flushes, environment) = FlushFaults::new(folder.path());
+    let cluster = Cluster::with(Options { environment, ..Options::new(3) });
+    let leader = cluster.leader();
+    let victim = leader % 3 + 1;
+    let queued = || cluster.metric(victim, "holdfast_control_requests_queued");
+    flushes.hang(cluster.pid(victim));
+    cluster.cli(leader, &["volume", "create", "meanwhile", "--size", "64M"]);
+    until("the queue is full", LIMIT, || reports_problem(&cluster, victim) && queued() >= MOST);
+    let full = queued();
+    // Nothing must happen in this time, so there is no condition to wait for.
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(queued(), full);
+    flushes.restore(cluster.pid(victim));
+    until("the queue has drained", LIMIT, || queued() < 2.0);
+    cluster.wait_healthy();
 }

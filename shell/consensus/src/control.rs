@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// Configuration of the control plane on one node.
@@ -72,10 +72,16 @@ impl Default for Timings {
 pub const MAX_VOTERS: usize = 7;
 /// Time after which a pending database write is reported as stalled.
 const REPORT_STALL_AFTER: Duration = Duration::from_secs(2);
+/// Timeout for one chunk of a snapshot. A late chunk restarts the transfer, and the answer to the last one
+/// comes only when the whole snapshot is stored.
+const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between attempts to reach the leader.
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Number of failed attempts to reach the leader after which this node asks all voters whether they lead.
 const SEARCH_AFTER_ATTEMPTS: usize = 10;
+/// Maximum number of requests from other nodes that wait for Raft while its database cannot be written. Raft
+/// handles none in that time, and the leader repeats its request several times a second.
+const MAX_QUEUED_REQUESTS: usize = 16;
 
 /// The reason why the control plane could not start.
 #[derive(Debug, Error)]
@@ -146,6 +152,8 @@ pub struct Control {
     timings: Timings,
     damage: Option<DatabaseDamage>,
     pub(crate) writing: WriteMonitor,
+    /// A counter of other nodes' requests that wait for Raft. Each holds a permit.
+    queue: Arc<Semaphore>,
     /// The sender that publishes new cluster maps to the watch channel `peers.map`.
     pub(crate) map_sender: watch::Sender<Arc<ClusterMap>>,
 }
@@ -176,7 +184,8 @@ impl Control {
             let log = LogStore::new(writer, loaded);
             let raft_config = Arc::new(raft_config(&timings).validate()?);
             let raft = Raft::new(raft_id(node), raft_config, peers.clone(), log, machine).await?;
-            Ok(Self { node, raft, peers, timings, damage, writing, map_sender: shown })
+            let queue = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
+            Ok(Self { node, raft, peers, timings, damage, writing, queue, map_sender: shown })
         }
         .boxed()
     }
@@ -196,6 +205,11 @@ impl Control {
     /// Returns true if this node's database writes are slow, so another node should lead.
     pub fn writes_slowly(&self) -> bool {
         self.writing.is_slow()
+    }
+
+    /// Returns the number of requests from other nodes that wait for Raft.
+    pub fn queued_requests(&self) -> usize {
+        Semaphore::MAX_PERMITS - self.queue.available_permits()
     }
 
     /// Returns true if this node lost its Raft state and is waiting to be readmitted.
@@ -444,6 +458,12 @@ impl Control {
         if request.vote().is_some_and(|vote| vote.leader_id.node_id != raft_id(from)) {
             return Response::Fault(Fault::Impostor);
         }
+        let is_for_raft = request.vote().is_some();
+        if is_for_raft && self.queued_requests() >= MAX_QUEUED_REQUESTS && self.write_stall_reason().is_some()
+        {
+            return Response::Fault(Fault::Busy);
+        }
+        let _queued = is_for_raft.then(|| self.queue.try_acquire());
         match request {
             Request::Append(rpc) => {
                 self.raft.append_entries(rpc).await.map_or_else(|_| stopped(), Response::Append)
@@ -552,6 +572,7 @@ fn raft_config(timings: &Timings) -> Config {
         election_timeout_min: ms(timings.election_min),
         election_timeout_max: ms(timings.election_max),
         max_payload_entries: MAX_APPEND_ENTRIES,
+        install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timings.snapshot_every),
         max_in_snapshot_log_to_keep: timings.snapshot_every / 2,

@@ -100,7 +100,7 @@ pub(crate) enum Fault {
     Impostor,
     /// The responder's control plane has stopped.
     Stopped,
-    /// Another membership change is in progress.
+    /// Another membership change is in progress, or too many requests wait for the responder's database.
     Busy,
     /// The sender was removed from the cluster.
     Removed,

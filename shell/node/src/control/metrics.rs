@@ -178,6 +178,14 @@ impl Collector for NodeMetrics {
         encode_paths(&mut encoder, self.shared.identity.paths())?;
         encode_packets(&mut encoder, &self.shared.heartbeats.packets())?;
         encode_alarms(&mut encoder, &self.shared.map())?;
+        let help = "Consensus requests from other nodes that wait for this node's control plane database";
+        gauge(
+            &mut encoder,
+            "control_requests_queued",
+            help,
+            None,
+            self.shared.control.queued_requests() as u64,
+        )?;
         let last = self.last.lock().unwrap_or_else(|e| e.into_inner());
         let Some(status) = last.as_ref() else { return Ok(()) };
         let e = &mut encoder;
