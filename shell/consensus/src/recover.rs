@@ -154,6 +154,12 @@ impl StoppedControl {
         self.state.membership.voter_ids().map(node_id).collect()
     }
 
+    /// Returns the sets of voters that each need a majority. There are two while the voters are being changed.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        let sets = self.state.membership.membership().get_joint_config().iter();
+        sets.map(|set| set.iter().copied().map(node_id).collect()).collect()
+    }
+
     pub fn generation(&self) -> GroupGeneration {
         self.generation
     }

@@ -124,6 +124,17 @@ impl RecoverError {
     }
 }
 
+/// Fails if the voters that are not `gone` can still elect a leader, which needs a majority of every set.
+fn check_majority_is_lost(sets: &[BTreeSet<NodeId>], gone: &BTreeSet<NodeId>) -> Result<(), RecoverError> {
+    let mut counts = sets.iter().map(|voters| (voters.difference(gone).count(), voters.len()));
+    match counts.clone().next_back() {
+        Some((left, of)) if counts.all(|(left, of)| 2 * left > of) => {
+            Err(RecoverError::MajorityLives { left, of })
+        }
+        _ => Ok(()),
+    }
+}
+
 fn describe_losses(losses: &[Loss]) -> String {
     let one = |l: &Loss| match (l.in_doubt, l.gone) {
         (doubt, 0) => format!("volume {} ({doubt} of {} segments in doubt)", l.volume, l.segments),
@@ -207,7 +218,6 @@ impl StoppedNode {
                 return Err(RecoverError::NamedTwice(*node));
             }
         }
-        let voters = self.voters();
         let unnamed: Vec<String> =
             self.others().filter(|n| !named.contains(n)).map(|n| n.to_string()).collect();
         if !unnamed.is_empty() {
@@ -221,10 +231,7 @@ impl StoppedNode {
             .filter(|(_, position)| *position == RaftPosition::NONE)
             .map(|(node, _)| *node)
             .collect();
-        let left = voters.difference(&lost).filter(|n| !forgot.contains(n)).count();
-        if left * 2 > voters.len() {
-            return Err(RecoverError::MajorityLives { left, of: voters.len() });
-        }
+        check_majority_is_lost(&self.control.voter_sets(), &(&lost | &forgot))?;
         if let Some((node, theirs)) = survivors.into_iter().find(|(_, position)| *position > ours) {
             return Err(RecoverError::KnowsMore { node, theirs, ours });
         }
@@ -291,5 +298,19 @@ impl StoppedNode {
             ticket.node
         ));
         Ok(self.control.follow(ticket)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn during_a_change_of_voters_the_old_set_needs_its_majority_too() {
+        let set = |ids: &[u16]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
+        let (old, new) = (set(&[1, 2]), set(&[1, 2, 3]));
+        assert!(check_majority_is_lost(&[old.clone(), new.clone()], &set(&[2])).is_ok());
+        assert!(check_majority_is_lost(&[old, new.clone()], &set(&[3])).is_err());
+        assert!(check_majority_is_lost(&[new], &set(&[2])).is_err());
     }
 }
