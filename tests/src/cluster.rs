@@ -259,6 +259,15 @@ impl Cluster {
         self.nodes[n - 1].daemon = Some(daemon);
     }
 
+    /// Gives a stopped node another loopback address, and appends `more` to its configuration.
+    pub fn readdress(&mut self, n: usize, address: String, more: &str) {
+        let file = self.dir(n).join("holdfast.toml");
+        let old = std::mem::replace(&mut self.nodes[n - 1].address, address);
+        let text = std::fs::read_to_string(&file).expect("the node is set up");
+        let text = text.replace(&format!("\"{old}\""), &format!("\"{}\"", self.address(n)));
+        std::fs::write(&file, text + more).expect("the file can be written");
+    }
+
     /// Replaces a node's executable. Takes effect at the next daemon start.
     pub fn install(&mut self, n: usize, program: &Path) {
         self.nodes[n - 1].program = program.to_owned();

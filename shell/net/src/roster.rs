@@ -24,7 +24,6 @@ pub(crate) const PUBLIC_KEY_BYTES: usize = 65;
 
 /// A snapshot of the cluster membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Roster {
     /// The version of the cluster map that this roster was taken from.
     pub version: u64,
@@ -37,7 +36,6 @@ pub struct Roster {
 
 /// A member's entry in the roster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Member {
     /// The address and port at which peers reach the member.
     pub address: String,
@@ -144,6 +142,15 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_roster_from_a_later_build_may_have_more_fields() {
+        let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([1; 32]) };
+        let roster = Roster { version: 9, next_node: 2, members: [(NodeId(1), member)].into() };
+        let mut later = serde_json::to_value(&roster).unwrap();
+        (later["new"], later["members"]["1"]["new"]) = (1.into(), 1.into());
+        assert_eq!(serde_json::from_value::<Roster>(later).unwrap(), roster);
+    }
 
     #[test]
     fn a_roster_tells_members_from_those_that_left_changed_or_are_not_there_yet() {

@@ -14,8 +14,8 @@ use holdfast_net::Roster;
 use holdfast_net::atomic::{self, CheckedError};
 use holdfast_replication::ReadCheck;
 use holdfast_types::{ClusterId, DiskId, Duration, NodeId};
-use holdfast_vm::{DISKS, DISKS_DIR};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -292,6 +292,8 @@ pub struct Config {
     pub nbd: IpAddr,
     /// Maximum time for which the data thread polls before it sleeps. Zero disables polling.
     pub busy_poll: Duration,
+    /// New addresses of nodes that could not announce them yet.
+    pub moved: BTreeMap<NodeId, IpAddr>,
 }
 
 impl Config {
@@ -306,6 +308,7 @@ impl Config {
             iscsi: local,
             nbd: local,
             busy_poll: BUSY_POLL,
+            moved: BTreeMap::new(),
         }
     }
     /// Returns the address at which other nodes reach this node.

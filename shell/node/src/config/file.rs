@@ -4,8 +4,9 @@ use super::{BUSY_POLL, Config, MAX_NAME, Ports, is_valid_name, local_address};
 use holdfast_data::MAX_BUSY_POLL;
 use holdfast_net::hello::DATA_PORT_OFFSET;
 use holdfast_replication::ReadCheck;
-use holdfast_types::Duration;
+use holdfast_types::{Duration, NodeId};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use toml::Spanned;
 
@@ -43,6 +44,10 @@ nbd = 10809       # NBD
 [listen]
 iscsi = \"127.0.0.1\"   # On a non-loopback address, logins are refused until you run `holdfast chap set`.
 nbd = \"127.0.0.1\"     # NBD has no authentication: anyone who reaches this address can read and write.
+
+# New addresses of other nodes, by node ID. Needed only if most nodes change their addresses at once.
+[moved]
+# 2 = \"198.51.100.2\"
 ";
 
 #[derive(Deserialize)]
@@ -56,6 +61,8 @@ struct FileConfig {
     ports: FilePorts,
     #[serde(default)]
     listen: FileListen,
+    #[serde(default)]
+    moved: BTreeMap<String, Spanned<String>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -121,6 +128,10 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         Some(value) => ip(key, value),
         None => Ok(local_address(address)),
     };
+    let moved = |(node, address): (&String, &Spanned<String>)| {
+        let wrong = |_| at(address.span(), format!("moved: {node:?} is not a node ID, like 2"));
+        Ok((NodeId(node.parse().map_err(wrong)?), ip(&format!("moved.{node}"), address)?))
+    };
     Ok(Config {
         name: name.clone(),
         address,
@@ -129,6 +140,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         iscsi: listen("listen.iscsi", &file.listen.iscsi)?,
         nbd: listen("listen.nbd", &file.listen.nbd)?,
         busy_poll,
+        moved: file.moved.iter().map(moved).collect::<Result<_, LineError>>()?,
     })
 }
 

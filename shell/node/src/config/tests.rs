@@ -58,6 +58,8 @@ fn every_mistake_is_named_with_its_line_and_what_is_allowed() {
         "name = \"a\"\naddress = \"localhost\"\n".to_owned(),
         "name = \"a\"\naddress = \"0.0.0.0\"\n".to_owned(),
         format!("{head}reads = \"any\"\n"),
+        format!("{head}[moved]\nbeta = \"192.0.2.2\"\n"),
+        format!("{head}[moved]\n2 = \"beta\"\n"),
         format!("{head}busy_poll_us = 1001\n"),
         format!("{head}busy_poll_us = -1\n"),
         format!("{head}colour = \"red\"\n"),

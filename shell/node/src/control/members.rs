@@ -11,17 +11,35 @@ use super::node_requests::{NodeAnswer, NodeRequest};
 use crate::liveness::rpc::RpcKind;
 use anyhow::Context;
 use futures::future::join_all;
-use holdfast_cluster::ClusterMap;
-use holdfast_net::{Member, Roster};
+use holdfast_cluster::{ClusterMap, Command};
+use holdfast_net::{Member, MovedNodes, Roster};
 use holdfast_types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Timeout for a roster request to another member.
+/// Timeout for a request to another member.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Minimum delay between rounds of roster requests.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
+/// Time for which a node with a new address looks for the leader itself, before it asks the next member for help.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The registration of a daemon that has just started.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Announcement {
+    pub(super) node: NodeId,
+    pub(super) boot_nonce: u64,
+    pub(super) address: String,
+}
+
+impl Announcement {
+    pub(super) fn command(&self) -> Command {
+        Command::NodeStarted { node: self.node, boot_nonce: self.boot_nonce, address: self.address.clone() }
+    }
+}
 
 /// Builds the roster from a cluster map.
 pub fn roster(map: &ClusterMap) -> Roster {
@@ -34,7 +52,9 @@ pub fn roster(map: &ClusterMap) -> Roster {
 pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     let map = shared.map();
     let known = if map.nodes.is_empty() { shared.dir.load_members()? } else { Some(roster(&map)) };
-    shared.identity.members().set(known.unwrap_or_default());
+    let known = known.unwrap_or_default();
+    shared.rpc.look_for(MovedNodes::new(&known, (shared.node, shared.config.address), &shared.config.moved));
+    shared.identity.members().set(known);
     Ok(())
 }
 
@@ -74,18 +94,76 @@ pub async fn refresh_on_unknown_peer(shared: Arc<Shared>) -> anyhow::Result<()> 
         // during the requests.
         let version = members.roster().map_or(0, |r| r.version);
         if let Some(newer) = newest.filter(|r| r.version > version) {
-            members.set(newer);
+            members.set(keeping_known_members(newer, &shared.map()));
         }
         sleep(QUERY_INTERVAL).await;
     }
 }
 
+/// Asks one member after the other to announce this node, if its address has changed. Never returns.
+///
+/// The leader cannot reach such a node. The node in turn may not know the leader, which may have joined since,
+/// or any voter, if it has lost its Raft state.
+pub(super) async fn announce_through_members(shared: &Shared, announcement: &Announcement) -> Infallible {
+    let known = shared.identity.members().roster().unwrap_or_default();
+    let has_moved = known.members.get(&shared.node).is_some_and(|me| me.address != announcement.address);
+    for (node, member) in known.members.iter().filter(|(node, _)| has_moved && **node != shared.node).cycle()
+    {
+        sleep(ANNOUNCE_INTERVAL).await;
+        ask(shared, *node, &member.address, &NodeRequest::Announce(announcement.clone())).await;
+    }
+    std::future::pending().await
+}
+
+/// Returns a roster from another node, in which every node that has run keeps its entry from `map`.
+///
+/// The sender may have been removed while this node was away. It must not lock out the remaining members.
+fn keeping_known_members(mut newer: Roster, map: &ClusterMap) -> Roster {
+    for (node, known) in roster(map).members {
+        let has_run = map.nodes.get(&node).is_some_and(|node| node.incarnation.0 > 0);
+        if has_run && newer.members.get(&node).is_none_or(|member| member.key != known.key) {
+            newer.members.insert(node, known);
+        }
+    }
+    newer
+}
+
 async fn fetch_roster(shared: &Shared, node: NodeId, address: &str) -> Option<Roster> {
-    let request = serde_json::to_vec(&NodeRequest::Members).ok()?;
+    match ask(shared, node, address, &NodeRequest::Members).await? {
+        NodeAnswer::Members(roster) => Some(roster),
+        _ => None,
+    }
+}
+
+/// Sends a request to a member of the roster, which the map may not list.
+async fn ask(shared: &Shared, node: NodeId, address: &str, request: &NodeRequest) -> Option<NodeAnswer> {
+    let request = serde_json::to_vec(request).ok()?;
     let answer =
         timeout(QUERY_TIMEOUT, shared.rpc.request(node, address, RpcKind::Node, request.into())).await;
-    match serde_json::from_slice(&answer.ok()?.ok()?) {
-        Ok(NodeAnswer::Members(roster)) => Some(roster),
-        _ => None,
+    serde_json::from_slice(&answer.ok()?.ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_cluster::{NewNode, apply};
+    use holdfast_types::{ClusterId, KeyHash};
+
+    #[test]
+    fn another_nodes_roster_adds_members_but_cannot_lock_out_those_that_have_run() {
+        let new =
+            |n| NewNode { name: format!("n{n}"), address: format!("10.0.0.{n}:7400"), key: KeyHash([n; 32]) };
+        let started =
+            |n| Command::NodeStarted { node: NodeId(n), boot_nonce: 1, address: format!("10.0.0.{n}:7400") };
+        let first = Command::Bootstrap { cluster: ClusterId(1), name: "test".into(), first: new(1) };
+        let mut map = ClusterMap::default();
+        for command in [first, Command::AddNode(new(2)), Command::AddNode(new(3)), started(1), started(2)] {
+            apply(&mut map, command).unwrap();
+        }
+        let forged = |n| (NodeId(n), Member { address: String::new(), key: KeyHash([9; 32]) });
+        let newer = Roster { version: 99, next_node: 5, members: [2, 3, 4].map(forged).into() };
+        let keys: Vec<u8> = keeping_known_members(newer, &map).members.values().map(|m| m.key.0[0]).collect();
+        // Node 3 has not run yet, so it may have repeated its join with a new key.
+        assert_eq!(keys, [1, 2, 9, 9]);
     }
 }

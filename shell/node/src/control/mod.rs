@@ -271,12 +271,16 @@ async fn start_up(shared: Arc<Shared>, liveness: Liveness, had_forgotten: bool) 
         Some(_) if !shared.control.has_joined().await => shared.data.input(Input::NotJoined),
         _ => {}
     }
-    let command = Command::NodeStarted {
+    let announcement = members::Announcement {
         node: shared.node,
         boot_nonce: fresh_nonce(),
         address: shared.config.node_address().to_string(),
     };
-    let CommandResult::Incarnation(incarnation) = shared.propose_until_done(command).await? else {
+    let registered = tokio::select! {
+        registered = shared.propose_until_done(announcement.command()) => registered?,
+        never = members::announce_through_members(&shared, &announcement) => match never {},
+    };
+    let CommandResult::Incarnation(incarnation) = registered else {
         anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
     };
     let storage = async {

@@ -51,10 +51,9 @@ pub(super) enum NodeRequest {
     Events(LogQuery),
     /// Requests the host's clock and certificate expiry.
     Host,
+    /// Asks the receiver to register a daemon that has a new address and cannot find the leader.
+    Announce(members::Announcement),
 }
-
-/// Timeout for another node's report. After the timeout, that node's data is omitted.
-pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum NodeAnswer {
@@ -83,6 +82,8 @@ pub(super) enum NodeAnswer {
         clock_ms: u64,
         certificate_ends: u64,
     },
+    /// The announcement was proposed. Its sender learns the outcome from the leader.
+    Announced,
     NotUnderstood,
 }
 
@@ -150,6 +151,10 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
             NodeAnswer::Host { clock_ms: unix_ms(), certificate_ends }
         }
         Ok(NodeRequest::Members) => NodeAnswer::Members(members::roster(&shared.map())),
+        Ok(NodeRequest::Announce(announcement)) => {
+            let _ = shared.control.propose(announcement.command()).await;
+            NodeAnswer::Announced
+        }
         Err(_) => NodeAnswer::NotUnderstood,
     };
     serde_json::to_vec(&answer).unwrap_or_default().into()

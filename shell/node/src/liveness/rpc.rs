@@ -6,15 +6,17 @@
 
 use super::PeerWork;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, TryFutureExt, select};
 use holdfast_consensus::{Control, Transport, TransportError, TransportFault};
 use holdfast_net::{
-    ConnectError, Dialled, FrameReader, FrameWriter, Identity, NodeStream, Purpose, dial, outdated,
+    ConnectError, Dialled, FrameReader, FrameWriter, Identity, MovedNodes, NodeStream, Purpose, Route,
+    connect, dial, outdated,
 };
-use holdfast_types::NodeId;
+use holdfast_types::{NodeId, ProcessIncarnation};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -25,6 +27,8 @@ const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(10);
 const NODE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of concurrently served requests of each kind per peer.
 const MAX_IN_FLIGHT: usize = 256;
+/// Time for which a node's known address is tried alone, before the address to which it may have moved.
+const KNOWN_ADDRESS_HEAD_START: Duration = Duration::from_millis(50);
 
 /// The service to which a request is addressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +60,7 @@ struct Inner {
     /// The runtime on which the connections run.
     runtime: Handle,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
+    moved: OnceLock<MovedNodes>,
 }
 
 struct Peer {
@@ -75,7 +80,12 @@ struct Request {
 impl RpcClient {
     /// Creates a client. Connections are opened on first use.
     pub(super) fn new(identity: Identity, runtime: Handle) -> Self {
-        Self(Arc::new(Inner { identity, runtime, peers: Mutex::default() }))
+        Self(Arc::new(Inner { identity, runtime, peers: Mutex::default(), moved: OnceLock::new() }))
+    }
+
+    /// Sets further addresses at which nodes are looked for. Only the first call has an effect.
+    pub fn look_for(&self, moved: MovedNodes) {
+        self.0.moved.get_or_init(|| moved);
     }
 
     /// Sends a request to a node and waits for the reply.
@@ -116,7 +126,8 @@ impl RpcClient {
             Some(peer) if peer.address == address && !peer.requests.is_closed() => peer.requests.clone(),
             _ => {
                 let (requests, receive) = mpsc::channel(MAX_IN_FLIGHT);
-                self.0.runtime.spawn(run_peer(self.0.identity.clone(), to, address, receive));
+                let other = self.0.moved.get().and_then(|moved| moved.other_address(to, address));
+                self.0.runtime.spawn(run_peer(self.0.identity.clone(), to, (address, other), receive));
                 peers.insert(to, Peer { address, requests: requests.clone() });
                 requests
             }
@@ -141,11 +152,11 @@ impl Transport for RpcClient {
 async fn run_peer(
     identity: Identity,
     to: NodeId,
-    address: SocketAddr,
+    (known, other): (SocketAddr, Option<SocketAddr>),
     mut requests: mpsc::Receiver<Request>,
 ) {
     let Some(first) = requests.recv().await else { return };
-    let Dialled { stream, route } = match dial(&identity, to, address, Purpose::Control).await {
+    let (address, Dialled { stream, route }) = match dial_either(&identity, to, known, other).await {
         Ok(dialled) => dialled,
         Err(error) => return fail_queued(first, requests, &error),
     };
@@ -185,6 +196,28 @@ async fn run_peer(
         () = answers => {}
         () = asking => {}
         () = outdated(&identity, route, to, address, Purpose::Control) => {}
+    }
+}
+
+/// Connects to node `to` at the first address that reaches it. On failure, returns the error for `known`.
+async fn dial_either(
+    identity: &Identity,
+    to: NodeId,
+    known: SocketAddr,
+    other: Option<SocketAddr>,
+) -> Result<(SocketAddr, Dialled), ConnectError> {
+    let at_known = dial(identity, to, known, Purpose::Control).map_ok(|dialled| (known, dialled));
+    let Some(other) = other else { return at_known.await };
+    // Use no relay here. A relay finds the node by its ID, so it would seem to confirm a wrong address.
+    let at_other = async {
+        tokio::time::sleep(KNOWN_ADDRESS_HEAD_START).await;
+        let stream = connect(identity, to, other, Purpose::Control, ProcessIncarnation(0)).await?;
+        Ok::<_, ConnectError>((other, Dialled { stream, route: Route::default() }))
+    };
+    match select(pin!(at_known), pin!(at_other)).await {
+        Either::Left((Ok(reached), _)) | Either::Right((Ok(reached), _)) => Ok(reached),
+        Either::Left((Err(error), at_other)) => at_other.await.map_err(|_| error),
+        Either::Right((Err(_), at_known)) => at_known.await,
     }
 }
 
