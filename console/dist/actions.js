@@ -17,6 +17,11 @@ export function startAction({ run, order }, it) {
 /** Navigates to `to` if the page of the deleted object is still open. */
 const leavePage = (page, to) => place.value.path === page && go(to);
 const vmPath = (vm) => `/vms/${pathSegment(vm.name)}`;
+/** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
+function listDisks(vm, heading, kept) {
+    const names = vm.disks.filter((disk) => !!disk.outlives_vm === kept).map((disk) => disk.volume);
+    return names.length ? ` ${heading}: ${names.join(", ")}.` : "";
+}
 const isOff = (vm) => vm.state === "stopped" || vm.state === "creating";
 const openWindow = (vm, which) => void window.open(`/vms/${pathSegment(vm.name)}/${which}`, `${vm.name}-${which}`, "popup,width=1040,height=820");
 const upNodes = () => all("node").filter((node) => node.state === "up");
@@ -112,10 +117,11 @@ const vmActions = [
         label: "Delete…", role: "admin", isDangerous: true,
         run: (vm) => openDialog({
             title: `Delete ${vm.name}?`,
-            about: _jsxs(_Fragment, { children: ["This also deletes its ", vm.disks.length === 1 ? "disk" : `${vm.disks.length} disks`, ": ", vm.disks.map((disk) => disk.volume).join(", "), ". This cannot be undone."] }),
+            about: `This cannot be undone.${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+            fields: isOff(vm) || vm.state === "pending" ? [{ name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" }] : [],
             typed: vm.name, verb: "Delete", isDangerous: true,
-            act: async () => {
-                await callApi("DELETE", `${vmPath(vm)}?force=${!isOff(vm)}`);
+            act: async ({ force }) => {
+                await callApi("DELETE", `${vmPath(vm)}?force=${force ?? true}`);
                 leavePage(vmPath(vm), "/vms");
                 return `${vm.name} is deleted`;
             },

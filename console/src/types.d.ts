@@ -13,7 +13,7 @@ export type AddImage = { checksum?: string | null; checksums?: string | null; na
 export type AddNetwork = { bridge?: string | null; name: string; uplink?: string | null; vlan?: number | null; };
 
 /** A request to add a disk to a virtual machine. */
-export type AddVmDisk = { copies?: number | null; pool?: string | null; size?: number | null; volume?: string | null; };
+export type AddVmDisk = { copies?: number | null; force?: boolean; pool?: string | null; size?: number | null; volume?: string | null; };
 
 /** An alarm: a problem that has persisted. */
 export type Alarm = { acknowledged?: Acknowledged | null; advice: string; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; notified_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; };
@@ -289,7 +289,7 @@ export type Via = { mail: { from: string; password?: string; server: string; to:
 export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision?: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { bus: DiskBus; detaching: boolean; size: number; volume: string; };
+export type VmDisk = { bus: DiskBus; detaching: boolean; outlives_vm?: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };

@@ -1,7 +1,8 @@
-//! A cancelled image download stops, and never writes into a later image with the same name.
+//! A cancelled image download stops, and never writes into a later image with the same name. While it runs, it
+//! is the only writer of its volume, and reveals no secret of its URL.
 
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::nbd::Client;
+use holdfast_tests::nbd::{Client, is_refusal};
 use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{fail_run, until, wait_for};
@@ -12,11 +13,14 @@ use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 
 const HALF: usize = 1 << 20;
+const SECRET: &str = "open-sesame";
 
 /// An `image add` whose web server has sent half of the image.
 struct Download {
     command: ChildGuard,
     task: String,
+    /// The URL without its password and signature.
+    url: String,
     file: PathBuf,
     connections: Receiver<TcpStream>,
 }
@@ -35,8 +39,9 @@ impl Download {
                 let _ = held.send(stream);
             }
         });
+        let signed = format!("{}?signature={SECRET}", url.replace("//", &format!("//me:{SECRET}@")));
         let command = ChildGuard::spawn_quiet(
-            Command::new(binary()).args(["image", "add", "x", &url, "--dir"]).arg(cluster.dir(1)),
+            Command::new(binary()).args(["image", "add", "x", &signed, "--dir"]).arg(cluster.dir(1)),
         );
         let task = wait_for("the task", LIMIT, || {
             let tasks = cluster.json(1, &["task", "ls"]);
@@ -44,7 +49,7 @@ impl Download {
         });
         let file = cluster.dir(1).join(format!("vms/task-{task}.part"));
         until("the download has begun", LIMIT, || file.exists());
-        Download { command, task, file, connections }
+        Download { command, task, url, file, connections }
     }
 
     /// Sends the second half of the image, filled with `second_half`, to any client that is still connected.
@@ -56,6 +61,11 @@ impl Download {
         });
         self.command.0.wait().expect("it is our child").success()
     }
+}
+
+/// Returns the command line of the daemon's curl, if one is running.
+fn curl_of(cluster: &Cluster) -> Option<String> {
+    holdfast_tests::run("pgrep", &["-a", "-P", &cluster.pid(1).to_string(), "curl"]).ok()
 }
 
 fn start() -> Cluster {
@@ -84,9 +94,33 @@ fn a_cancelled_download_does_not_write_into_the_next_image_with_its_name() {
 fn cancelling_a_task_ends_its_download_and_removes_its_file() {
     let cluster = start();
     let download = Download::start(&cluster, 0xaa);
-    let file = download.file.to_string_lossy();
-    let is_downloading = || holdfast_tests::run("pgrep", &["-f", &format!("^curl .*{file}")]).is_ok();
+    let is_downloading = || curl_of(&cluster).is_some();
     assert!(is_downloading());
     cluster.cli(1, &["task", "cancel", &download.task]);
     until("curl has ended and its file is gone", LIMIT, || !is_downloading() && !download.file.exists());
+}
+
+#[test]
+fn no_other_client_can_write_into_an_unfinished_image() {
+    let cluster = start();
+    let download = Download::start(&cluster, 0xaa);
+    let mut other = Client::connect(cluster.address(1), "image-x", LIMIT).expect("the export opens");
+    assert!(other.write(HALF as u64, &[0xbb; 4096]).is_err_and(|error| is_refusal(&error)));
+    assert!(download.finish(0));
+    assert_eq!(other.read(HALF as u64, 4096).expect("a read"), [0; 4096]);
+}
+
+#[test]
+fn the_secrets_in_an_images_url_appear_in_no_list_log_or_command_line() {
+    let cluster = start();
+    let download = Download::start(&cluster, 0xaa);
+    let (url, mut shown) = (download.url.clone(), curl_of(&cluster).expect("curl is running"));
+    assert!(download.finish(0));
+    for list in [&["image", "ls"][..], &["task", "ls"], &["events"]] {
+        let list = cluster.json(1, list).to_string();
+        assert!(list.contains(&url), "{list}");
+        shown += &list;
+    }
+    shown += &std::fs::read_to_string(cluster.log(1)).expect("the daemon's log");
+    assert!(!shown.contains(SECRET), "{shown}");
 }

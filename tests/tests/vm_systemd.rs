@@ -22,7 +22,7 @@ const FAREWELL_BLOCK: u64 = (64 << 20) / 4096 - 2;
 /// Half the time for which the VMs of a stopped daemon are left alone.
 const AT_ONCE: Duration = Duration::from_secs(30);
 
-/// The two promises share one guest, because booting it is the most expensive step.
+/// The promises share one guest, because booting it is the most expensive step.
 #[test]
 fn a_guest_cannot_reach_the_loopback_and_leaves_in_order_when_its_host_shuts_down() {
     isolated("a_guest_cannot_reach_the_loopback_and_leaves_in_order_when_its_host_shuts_down", || {
@@ -35,6 +35,7 @@ fn a_guest_cannot_reach_the_loopback_and_leaves_in_order_when_its_host_shuts_dow
             cluster.wait_vm_runs("web", None) == host.node || cluster.try_cli(1, &migrate).is_ok()
         });
         check_loopback_is_closed(&cluster, &host);
+        check_only_own_disk_socket_is_visible(&host);
         check_shutdown(&cluster, &mut host);
     });
 }
@@ -75,6 +76,12 @@ fn check_loopback_is_closed(cluster: &Cluster, host: &SystemdHost) {
     for target in forbidden {
         until(&format!("an unfiltered guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
     }
+}
+
+fn check_only_own_disk_socket_is_visible(host: &SystemdHost) {
+    let pid = host.succeed(&["systemctl", "show", "--value", "--property=MainPID", &host.unit_of("web")]);
+    let sockets = host.succeed(&["nsenter", "--mount", "--target", pid.trim(), "find", "/mnt", "-type", "s"]);
+    assert!(sockets.contains("/vm/disks.sock") && !sockets.contains("nbd.sock"), "{sockets}");
 }
 
 fn check_shutdown(cluster: &Cluster, host: &mut SystemdHost) {

@@ -40,7 +40,7 @@ pub fn console_update(cluster: &Cluster) -> Duration {
     for run in map.vms.values().filter_map(|vm| vm.run) {
         let report =
             ProcessReport { process: run.process.0, state: ProcessState::Running, interfaces: Vec::new() };
-        reports.entry(run.node).or_default().get_or_insert_default().push(report);
+        reports.entry(run.node).or_default().push(report);
     }
     let objects = || -> Objects {
         let ((segments, problems), leader) = (health(cluster), Some(ME));

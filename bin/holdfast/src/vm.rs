@@ -186,7 +186,9 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
     /// Delete a virtual machine and its disks
     #[command(after_help = "Examples:
   holdfast vm rm web
-  holdfast vm rm web --force --yes")]
+  holdfast vm rm web --force --yes
+
+Volumes that existed before they were attached to the virtual machine are kept.")]
     Rm {
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]
@@ -194,7 +196,8 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
         /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
-        /// Delete the virtual machine even if it is running; it is stopped immediately
+        /// Delete the virtual machine even if it is running, its disks have other clients, or a node does not
+        /// answer
         #[arg(long)]
         force: bool,
     },
@@ -342,15 +345,28 @@ impl Vm {
                 print_state(&until_running(&client, &name).await?, context.json())
             }),
             Vm::Console { name } => context.block_on(open_console(&client, &name)),
-            Vm::Rm { name, yes, force } => {
-                let what = format!("This deletes virtual machine {name} and all data on its disks.");
-                crate::volume::require_confirmation(yes, &name, &what)?;
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.delete_vm(&asked, force).await })?;
-                output::done(context.json(), &done, &format!("Virtual machine {name} is deleted."))
-            }
+            Vm::Rm { name, yes, force } => remove(context, &name, yes, force),
         }
     }
+}
+
+/// Deletes a VM. Names the volumes that are deleted with it, and those that are kept.
+fn remove(context: &Context, name: &str, yes: bool, force: bool) -> Result<(), Failure> {
+    let asked = name.to_owned();
+    let disks = context.call(|c| async move { c.vm(&asked).await })?.disks;
+    let volumes = |heading: &str, kept: bool| {
+        let names: Vec<&str> =
+            disks.iter().filter(|d| d.outlives_vm == kept).map(|d| d.volume.as_str()).collect();
+        if names.is_empty() { String::new() } else { format!(" {heading}: {}.", names.join(", ")) }
+    };
+    let (doomed, kept) =
+        (volumes("Volumes to delete with all their data", false), volumes("Volumes kept", true));
+    let what = format!("This deletes virtual machine {name}.{doomed}{kept}");
+    crate::volume::require_confirmation(yes, name, &what)?;
+    let asked = name.to_owned();
+    let done = context.call(|c| async move { c.delete_vm(&asked, force).await })?;
+    let deleted = volumes("Volumes deleted", false);
+    output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{deleted}{kept}"))
 }
 
 impl Run {

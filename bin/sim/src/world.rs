@@ -17,7 +17,7 @@ use crate::options::{FaultKind, Options};
 use crate::watch::Watch;
 use holdfast_cluster::{ClusterMap, Command, NewNode, UnixSeconds};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
-use holdfast_engine::{ConnectionInfo, Engine, EngineConfig, FrontEndKind, Input};
+use holdfast_engine::{ClientKind, ConnectionInfo, Engine, EngineConfig, FrontEndKind, Input};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::testing::{Cut, Rng};
 use holdfast_store::{DiskIdentity, StoreConfig};
@@ -427,7 +427,8 @@ impl World {
             process.connections.insert(connection);
         }
         let kind = self.clients[client].kind();
-        let opening = ConnectionInfo { kind, for_vms: true, portal: String::new(), entropy: [0; 32] };
+        let opening =
+            ConnectionInfo { kind, client: ClientKind::Trusted, portal: String::new(), entropy: [0; 32] };
         self.input(node, Input::SessionOpened { connection, opening })?;
         Ok(Some(connection))
     }

@@ -1,4 +1,6 @@
 //! Problem codes, and the table that describes each of them.
+//!
+//! The control plane stores a code by its position: append, never insert, and see `Format::of_alarm`.
 
 use crate::Severity;
 use serde::{Deserialize, Serialize};

@@ -272,7 +272,7 @@ pub enum CommandOf<B> {
     /// Creates a VM, its disks, and the task that fills them. A retry with the same UUID gets the same VM.
     /// Returns `Vm`.
     CreateVm(Growing<NewVm>),
-    /// Deletes a stopped VM and its disks.
+    /// Deletes a stopped VM and its disks, except those that existed before they were attached.
     DeleteVm {
         vm: VmId,
     },
@@ -510,8 +510,10 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             | CommandOf::BeginRequest { .. }
             | CommandOf::EndRequest { .. }
             | CommandOf::ForgetRequest { .. }
-            | CommandOf::AtVersion { .. }
-            | CommandOf::Alarm(_) => Format::ACCESS,
+            | CommandOf::AtVersion { .. } => Format::ACCESS,
+            CommandOf::Alarm(change) => {
+                change.codes().into_iter().map(Format::of_alarm).fold(Format::ACCESS, Format::max)
+            }
             CommandOf::ReportCopy { .. }
             | CommandOf::ReportUnreadable { .. }
             | CommandOf::EvacuateDisk { .. }

@@ -5,6 +5,7 @@
 //! format, and an older build rejects the map with an explicit error (docs/decisions/0036).
 
 use core::fmt;
+use holdfast_alarm::Code;
 use serde::{Deserialize, Serialize};
 
 /// A format version of the control plane's commands and map. Each version is a superset of the earlier ones.
@@ -26,12 +27,48 @@ impl Format {
     pub const ACCESS: Format = Format(5);
     /// Adds reports of damaged copies and unreadable blocks, and the evacuation of disks.
     pub const REPAIR: Format = Format(6);
+    /// Adds the writer generation of a task that fills volumes, and the mark on volumes that outlive their VM.
+    pub const TASK_WRITERS: Format = Format(7);
     /// The latest format that this build supports.
-    pub const KNOWN: Format = Format::REPAIR;
+    pub const KNOWN: Format = Format::TASK_WRITERS;
+
+    /// Returns the first format that has an alarm code. Builds with an older format cannot decode the code.
+    pub fn of_alarm(code: Code) -> Format {
+        let last_codes =
+            [(Code::NotificationsFailing, Format::ACCESS), (Code::BlocksUnreadable, Format::REPAIR)];
+        // A code that is not listed yet must not reach the map at all.
+        last_codes.into_iter().find(|(last, _)| code <= *last).map_or(Format(u16::MAX), |(_, format)| format)
+    }
 }
 
 impl fmt::Display for Format {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Command, UnixSeconds};
+    use alloc::{string::String, vec};
+    use holdfast_alarm::{AlarmChange, Mute, Problem, Subject};
+
+    #[test]
+    fn every_alarm_code_has_a_format_and_so_has_every_command_that_names_it() {
+        for code in Code::ALL {
+            let format = Format::of_alarm(code);
+            assert!(format <= Format::KNOWN, "{code:?} needs a new format: list it in `Format::of_alarm`");
+            let (problem, now) = (Problem::new(code, Subject::cluster(), String::new()), UnixSeconds(0));
+            let (reason, actor) = (String::new(), String::new());
+            for change in [
+                AlarmChange::Evaluated { raised: vec![problem.clone()], changed: vec![], ended: vec![], now },
+                AlarmChange::Evaluated { raised: vec![], changed: vec![(1, problem)], ended: vec![], now },
+                AlarmChange::Mute(Mute { id: 0, code: Some(code), subject: None, until: now, reason, actor }),
+            ] {
+                assert_eq!(Command::Alarm(change.into()).format(), format, "{code:?}");
+            }
+        }
+        assert_eq!(Format::of_alarm(Code::CopiesDamaged), Format::REPAIR);
     }
 }

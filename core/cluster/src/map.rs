@@ -11,8 +11,8 @@ use core::fmt;
 use holdfast_alarm::AlarmRegistry;
 use holdfast_types::{
     ChapSecret, ClusterId, DiskId, DiskIncarnation, Export, Exports, GatewayId, Growing, KeyHash, NodeId,
-    ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, SegmentKey, SessionId, UnixSeconds, VmId,
-    VolumeId, write_quorum,
+    ProcessId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, SegmentKey, SessionId, UnixSeconds,
+    VmId, VolumeId, write_quorum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -215,6 +215,12 @@ pub struct Volume {
     pub created: UnixSeconds,
 }
 
+impl Volume {
+    fn export(&self) -> (String, Export) {
+        (self.name.clone(), Export { volume: self.id, size: self.size, unique_id: self.unique_id })
+    }
+}
+
 /// The copies of a segment that must be freed, because the segment was deleted or the copies were replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
@@ -357,12 +363,24 @@ impl ClusterMap {
     }
     /// Returns the volumes and the CHAP account that every gateway serves.
     pub fn exports(&self) -> Exports {
-        let export = |v: &Volume| Export { volume: v.id, size: v.size, unique_id: v.unique_id };
         Exports {
-            volumes: self.volumes.values().map(|v| (v.name.clone(), export(v))).collect(),
+            volumes: self.volumes.values().map(Volume::export).collect(),
             chap: self.chap.as_ref().map(|c| ChapSecret { user: c.user.clone(), secret: c.secret.clone() }),
             not_joined: false,
         }
+    }
+    /// Returns the disks and CD-ROMs of the VM that `process` runs or migrates. Returns no volumes for any
+    /// other process.
+    pub fn exports_for(&self, process: ProcessId) -> Exports {
+        let has_it = |vm: &&Growing<Vm>| {
+            vm.run.is_some_and(|run| run.process == process)
+                || vm.migration.is_some_and(|m| m.process == process)
+        };
+        let Some(vm) = self.vms.values().find(has_it) else { return Exports::default() };
+        let cdroms = vm.definition.cdroms.iter().filter_map(|name| Some(self.images.get(name)?.volume));
+        let all = vm.definition.disks.iter().map(|disk| disk.volume).chain(cdroms);
+        let volumes = all.filter_map(|volume| self.volumes.get(&volume)).map(Volume::export).collect();
+        Exports { volumes, ..Exports::default() }
     }
     /// Returns true if, according to the map, the copy is intact, its node responds, and its disk is not
     /// silent.

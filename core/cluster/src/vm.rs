@@ -12,7 +12,8 @@ pub struct VolumeWriter {
     /// The fencing generation. It increases with every change of writer and is never reused.
     pub generation: Generation,
     /// The process that may write. `None` means that no running VM uses the volume and any client may write.
-    /// Images use [`ProcessId::NOBODY`], which makes them read-only.
+    /// Images use [`ProcessId::NOBODY`], which makes them read-only. A task that fills the volume counts as a
+    /// process.
     pub process: Option<ProcessId>,
     /// The target process of a migration. It may already read, but its writes wait.
     pub next: Option<ProcessId>,
@@ -111,6 +112,11 @@ impl Definition {
         self.disks.iter().map(|disk| disk.volume).chain(self.uefi)
     }
 
+    /// Returns the volumes that were created for this VM, and are deleted with it.
+    pub fn own_volumes(&self) -> impl Iterator<Item = VolumeId> {
+        self.disks.iter().filter(|disk| !disk.outlives_vm).map(|disk| disk.volume).chain(self.uefi)
+    }
+
     /// Returns the settings that cannot change while the VM runs.
     pub fn board(&self) -> Board {
         let Self { cpus, memory_mib, cdroms, boot, .. } = self.clone();
@@ -153,6 +159,8 @@ pub struct VmDisk {
     pub source: String,
     /// The `qemu-img` format name of `source`.
     pub format: String,
+    /// True if the volume existed before it was attached. It is kept when the VM is deleted.
+    pub outlives_vm: bool,
 }
 
 /// A network interface of a virtual machine.

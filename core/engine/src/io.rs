@@ -12,8 +12,8 @@ use holdfast_replication::wire::Frame;
 use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
 use holdfast_types::{
-    CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId, NodeId, ProcessIncarnation,
-    SegmentCommand, SegmentCommandResult, SegmentKey, SessionId, VolumeId,
+    CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId, NodeId, ProcessId,
+    ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentKey, SessionId, VolumeId,
 };
 
 /// A protocol that initiators speak.
@@ -159,12 +159,23 @@ pub struct Registration {
     pub renews: Option<GatewayId>,
 }
 
+/// The clients that can reach a listening socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientKind {
+    /// Any initiator. It can open every volume, but cannot act as a VM's process.
+    Initiator,
+    /// The daemon's own helpers, and QEMU processes that were started without a socket of their own. They can
+    /// open every volume, and name their process in the export name.
+    Trusted,
+    /// The QEMU process with this ID. It can open only the disks and CD-ROMs of its VM (docs/decisions/0054).
+    Vm(ProcessId),
+}
+
 /// The parameters of a new initiator connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
     pub kind: FrontEndKind,
-    /// True if only this host's VM processes can connect to the listening socket.
-    pub for_vms: bool,
+    pub client: ClientKind,
     /// The local address that the initiator connected to, used for discovery.
     pub portal: String,
     /// Random bytes for CHAP challenges.

@@ -39,7 +39,8 @@ use holdfast_types::{
     BlockResult, ConnectionId, Epoch, Exports, NodeId, ProcessIncarnation, SegmentKey, SessionId, Time,
 };
 pub use io::{
-    ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs, Registration,
+    ClientKind, ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs,
+    Registration,
 };
 use route::copies::Copies;
 use route::disks::Disks;

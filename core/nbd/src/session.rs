@@ -18,8 +18,7 @@ use holdfast_types::{
 pub struct SessionConfig {
     /// Time after which a client that has not opened a volume is disconnected.
     pub handshake_timeout: Duration,
-    /// True if only this host's VM processes can reach the socket. Clients may then identify their process in
-    /// the export name.
+    /// True if only the daemon or a VM's process can reach the socket. The export name may then name a process.
     pub for_vms: bool,
 }
 

@@ -30,12 +30,8 @@ pub const SCREEN: &str = "vnc.sock";
 pub const VARIABLES: &str = "variables.fd";
 /// The socket of the guest agent.
 pub const AGENT: &str = "agent.sock";
-
-/// The directory that contains the [`DISKS`] socket. It is a sibling of the working directories of the QEMU
-/// processes.
-pub const DISKS_DIR: &str = "disks";
-/// The NBD socket through which all QEMU processes access their disks.
-pub const DISKS: &str = "nbd.sock";
+/// The NBD socket on which the daemon serves this process's disks, and no others.
+pub const DISKS: &str = "disks.sock";
 
 /// QEMU's open and reconnect timeout for disks, in effect infinite. During a storage outage the guest waits
 /// and sees no errors.
@@ -43,7 +39,7 @@ const DISK_TIMEOUT_SECONDS: u32 = 10 * 365 * 24 * 3600;
 /// Number of hot-plug ports for disks.
 const DISK_PORTS: u8 = 16;
 /// Number of hot-plug ports for network interfaces.
-const INTERFACE_PORTS: u8 = 8;
+pub const INTERFACE_PORTS: u8 = 8;
 /// First device number on the PCIe root bus that is used for hot-plug ports. Each device number holds eight
 /// ports. Lower numbers belong to the devices that every VM has.
 const FIRST_PORT_DEVICE: u8 = 0x10;
@@ -88,7 +84,7 @@ pub fn connection_node(disk: &LaunchDisk, name: &str) -> Value {
     json!({
         "driver": "nbd",
         "node-name": name,
-        "server": { "type": "unix", "path": format!("../{DISKS_DIR}/{DISKS}") },
+        "server": { "type": "unix", "path": DISKS },
         "export": disk.export,
         "read-only": disk.read_only || disk.cdrom,
         "discard": "unmap",

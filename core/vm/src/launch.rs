@@ -1,11 +1,11 @@
 //! The launch parameters of a QEMU process. They are stored in the process's directory, so that a restarted
-//! daemon can identify the process.
+//! daemon can identify the process. The next build must read them too, so a new field needs `#[serde(default)]`.
 
 use alloc::{format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 /// The parameters for one start of a VM.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
     /// The VM's name, visible to the guest.
     pub name: String,
@@ -35,9 +35,10 @@ pub struct Launch {
 }
 
 /// The firmware that a guest boots with.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Firmware {
     /// SeaBIOS, which ships with QEMU.
+    #[default]
     Bios,
     /// UEFI, loaded from files on the host.
     Uefi {

@@ -27,9 +27,9 @@ mod qmp;
 mod seed;
 
 pub use command_line::{
-    AGENT, CONSOLE, CONSOLE_LOG, DISKS, DISKS_DIR, HOST_MONITOR, MONITOR, SCREEN, VARIABLES, command_line,
-    connection_name, connection_node, disk_device, disk_id, disk_node, interface_device, interface_id,
-    netdev, netdev_id, node_name,
+    AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, VARIABLES,
+    command_line, connection_name, connection_node, disk_device, disk_id, disk_node, interface_device,
+    interface_id, netdev, netdev_id, node_name,
 };
 pub use devices::DeviceChange;
 pub use event::Event;

@@ -391,7 +391,9 @@ impl Volumes for Fake {
     }
     fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, ()> {
         if name == "busy" && !request.disconnect {
-            return answer(self.detail(&name).and_then(|d| Err(ApiError::in_use(&name, &d.sessions))));
+            return answer(
+                self.detail(&name).and_then(|d| Err(ApiError::in_use(&name, &d.sessions, "--disconnect"))),
+            );
         }
         answer(self.a_volume(&name).map(|_| drop(self.state().volumes.remove(&name))))
     }

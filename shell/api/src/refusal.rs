@@ -37,8 +37,8 @@ fn field(error: &CommandError) -> Option<&'static str> {
 const MAX_LISTED_INITIATORS: usize = 5;
 
 impl ApiError {
-    /// Returns the error for deleting a volume that still has sessions.
-    pub fn in_use(volume: &str, sessions: &[Session]) -> Self {
+    /// Returns the error for taking a volume from its sessions. `flag` is the option that overrides it.
+    pub fn in_use(volume: &str, sessions: &[Session], flag: &str) -> Self {
         let one = |s: &Session| match s.initiator.as_str() {
             "" => format!("a client over {} through node {}", s.protocol, s.node),
             name => format!("{name} through node {}", s.node),
@@ -48,7 +48,7 @@ impl ApiError {
             who.push(format!("{more} more"));
         }
         Self::new(ErrorKind::Conflict, format!("volume {volume:?} is in use: {}", who.join(", ")))
-            .hint("disconnect them first, or add --disconnect")
+            .hint(format!("disconnect them first, or add {flag}"))
     }
 }
 

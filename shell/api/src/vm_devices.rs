@@ -51,6 +51,10 @@ pub struct AddVmDisk {
     /// Pool of a new volume. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
+    /// Attach an existing volume even if it has clients, or a node does not answer. Their writes fail while the
+    /// virtual machine runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// Options for detaching a disk.

@@ -162,6 +162,9 @@ pub struct VmDisk {
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
     #[serde(alias = "leaves")]
     pub detaching: bool,
+    /// True if the volume existed before it was attached. It is kept when the virtual machine is deleted.
+    #[serde(default)]
+    pub outlives_vm: bool,
 }
 
 /// A network interface of a virtual machine.
@@ -306,7 +309,7 @@ pub struct CloudInit {
 /// Options for deleting a virtual machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeleteVm {
-    /// Delete the virtual machine even if it is running.
+    /// Delete the virtual machine even if it is running, its disks have other clients, or a node does not answer.
     #[serde(default)]
     pub force: bool,
 }

@@ -29,7 +29,9 @@ use holdfast_engine::{
 };
 use holdfast_net::{Identity, Listener, Refusals};
 use holdfast_store::{OpenError, OpenReport};
-use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, SegmentCommand, SegmentKey, SessionId, Time};
+use holdfast_types::{
+    ConnectionId, DiskId, Duration, NodeId, ProcessId, SegmentCommand, SegmentKey, SessionId, Time,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -103,6 +105,13 @@ pub enum Order {
         disk: DiskId,
         /// Signalled when the disk has no I/O in flight and can be opened again.
         answer: oneshot::Sender<()>,
+    },
+    /// Serves a VM's disks on the socket of its process.
+    ServeVm {
+        process: ProcessId,
+        listener: std::os::unix::net::UnixListener,
+        /// Stops the listener when its sender is dropped.
+        closed: oneshot::Receiver<()>,
     },
     /// Replaces the set of peers.
     Peers(Peers),
@@ -222,8 +231,8 @@ pub enum PortalSocket {
     /// A TCP socket for any initiator. A socket inherited from systemd may listen on more addresses than
     /// intended.
     Tcp(std::net::TcpListener),
-    /// A Unix socket that only this host's VMs can reach.
-    Vms(std::os::unix::net::UnixListener),
+    /// A Unix socket. The permissions of its directory decide who can reach it.
+    Unix(std::os::unix::net::UnixListener),
 }
 
 /// A listener for initiators.
@@ -426,6 +435,9 @@ impl DataThread {
                     Some(false) => _ = answer.send(Some(true)),
                     None => _ = answer.send(Some(false)),
                 }
+            }
+            Order::ServeVm { process, listener, closed } => {
+                self.listening.serve_vm(process, listener, closed)
             }
             Order::Peers(peers) => self.links.set_peers(peers),
             Order::Status(answer) => drop(answer.send(self.engine.status())),

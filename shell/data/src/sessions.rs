@@ -2,16 +2,17 @@
 //! connection is read only while its session wants input. This bounds both an initiator's in-flight requests
 //! and the responses that it has not read.
 
-use crate::Portal;
 use crate::inbox::Inbox;
 use crate::stream::{Acceptor, Stream};
+use crate::{Portal, PortalSocket};
 use bytes::{Buf, Bytes, BytesMut};
-use holdfast_engine::{ConnectionInfo, FrontEndKind, Input};
+use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
 use holdfast_net::{RefusalReason, Refusals};
-use holdfast_types::{CloseReason, ConnectionId};
+use holdfast_types::{CloseReason, ConnectionId, ProcessId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
+use std::os::unix::net::UnixListener;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -30,6 +31,9 @@ const WRITE_SLICES: usize = 64;
 /// Maximum unsent bytes per initiator. Above this limit, the connection is not read and none of its commands
 /// is started. The session bounds the commands that are already in flight.
 const MAX_SESSION_OUTPUT_BYTES: usize = 8 << 20;
+/// Maximum number of connections of one VM process, so that a compromised QEMU cannot use up the host's. QEMU needs
+/// one for each disk and CD-ROM, and a second while a disk grows.
+const MAX_VM_CONNECTIONS: usize = 64;
 
 /// The data thread's initiator connections and their listeners.
 pub struct InitiatorSockets {
@@ -53,6 +57,7 @@ struct Shared {
 
 struct Connection {
     stream: Stream,
+    client: ClientKind,
     queue: RefCell<VecDeque<Bytes>>,
     queued_bytes: Cell<usize>,
     /// Total number of bytes written to the socket.
@@ -85,10 +90,30 @@ impl InitiatorSockets {
             fed: RefCell::default(),
         });
         for Portal { kind, listener, this_host_only } in portals {
+            let client = match listener {
+                PortalSocket::Tcp(_) => ClientKind::Initiator,
+                PortalSocket::Unix(_) => ClientKind::Trusted,
+            };
             let listener = Acceptor::new(listener)?;
-            tokio::task::spawn_local(accept(kind, listener, this_host_only, shared.clone()));
+            tokio::task::spawn_local(accept((kind, client), listener, this_host_only, shared.clone()));
         }
         Ok(Self { shared, paused: Vec::new() })
+    }
+
+    /// Accepts the connections of a VM's process until the sender of `closed` is dropped.
+    pub fn serve_vm(&self, process: ProcessId, listener: UnixListener, closed: oneshot::Receiver<()>) {
+        let listener = match Acceptor::new(PortalSocket::Unix(listener)) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::error!(process = process.0, %error, "cannot serve a VM's disks"),
+        };
+        let accepting =
+            accept((FrontEndKind::Nbd, ClientKind::Vm(process)), listener, true, self.shared.clone());
+        tokio::task::spawn_local(async move {
+            tokio::select! {
+                () = accepting => {}
+                _ = closed => {}
+            }
+        });
     }
 
     /// Queues bytes for an initiator.
@@ -196,6 +221,13 @@ impl InitiatorSockets {
 }
 
 impl Shared {
+    fn has_room_for(&self, client: ClientKind) -> bool {
+        let connections = self.connections.borrow();
+        let own = || connections.values().filter(|open| open.client == client).count();
+        connections.len() < self.max_connections
+            && (!matches!(client, ClientKind::Vm(_)) || own() < MAX_VM_CONNECTIONS)
+    }
+
     fn forget(&self, id: ConnectionId) {
         if let Some(open) = self.connections.borrow_mut().remove(&id)
             && let Some(reader) = open.reader.take()
@@ -285,7 +317,12 @@ async fn write_rest(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) 
     }
 }
 
-async fn accept(kind: FrontEndKind, listener: Acceptor, this_host_only: bool, shared: Rc<Shared>) {
+async fn accept(
+    (kind, client): (FrontEndKind, ClientKind),
+    listener: Acceptor,
+    this_host_only: bool,
+    shared: Rc<Shared>,
+) {
     loop {
         let stream = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -297,7 +334,7 @@ async fn accept(kind: FrontEndKind, listener: Acceptor, this_host_only: bool, sh
             }
         };
         let Ok((from, portal)) = stream.addresses() else { continue };
-        if shared.connections.borrow().len() >= shared.max_connections {
+        if !shared.has_room_for(client) {
             shared.refusals.count(RefusalReason::TooMany, from);
             continue;
         }
@@ -307,13 +344,13 @@ async fn accept(kind: FrontEndKind, listener: Acceptor, this_host_only: bool, sh
         if this_host_only && !portal.ip().is_loopback() {
             continue;
         }
-        let (portal, for_vms) = (portal.to_string(), stream.is_unix());
         let id = ConnectionId(shared.next.get());
         shared.next.set(id.0 + 1);
         let mut entropy = [0; 32];
         holdfast_net::pin::random(&mut entropy);
         let open = Rc::new(Connection {
             stream,
+            client,
             queue: RefCell::default(),
             queued_bytes: Cell::new(0),
             written: Cell::new(0),
@@ -325,7 +362,7 @@ async fn accept(kind: FrontEndKind, listener: Acceptor, this_host_only: bool, sh
             reader: RefCell::new(None),
         });
         shared.connections.borrow_mut().insert(id, open.clone());
-        let opening = ConnectionInfo { kind, for_vms, portal, entropy };
+        let opening = ConnectionInfo { kind, client, portal: portal.to_string(), entropy };
         shared.inbox.put(Input::SessionOpened { connection: id, opening });
         let reader = tokio::task::spawn_local(read(id, open.clone(), shared.clone()));
         open.reader.replace(Some(reader));

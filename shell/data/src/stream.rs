@@ -1,4 +1,4 @@
-//! Initiator transports: TCP, or the Unix socket for this host's VMs.
+//! Initiator transports: TCP, or the Unix sockets for this host's VMs.
 
 use crate::PortalSocket;
 use holdfast_net::acknowledged;
@@ -22,7 +22,7 @@ impl Acceptor {
                 listener.set_nonblocking(true)?;
                 TcpListener::from_std(listener).map(Acceptor::Tcp)
             }
-            PortalSocket::Vms(listener) => {
+            PortalSocket::Unix(listener) => {
                 listener.set_nonblocking(true)?;
                 UnixListener::from_std(listener).map(Acceptor::Unix)
             }
@@ -64,10 +64,6 @@ impl Stream {
             }
             Stream::Unix(_) => Ok([SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); 2].into()),
         }
-    }
-
-    pub(crate) fn is_unix(&self) -> bool {
-        matches!(self, Stream::Unix(_))
     }
 
     pub(crate) fn hung_up(&self) -> bool {

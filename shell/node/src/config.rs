@@ -78,11 +78,6 @@ impl DataDir {
     pub fn vms(&self) -> PathBuf {
         self.0.join("vms")
     }
-    /// Returns the path of the socket that serves VM disks. Every VM process can see the socket's directory,
-    /// so that directory holds nothing else.
-    pub fn vm_disks(&self) -> PathBuf {
-        self.vms().join(DISKS_DIR).join(DISKS)
-    }
     /// Returns the path of the flight recorder's ring file.
     pub fn recorder(&self) -> PathBuf {
         self.0.join("recorder.ring")

@@ -17,14 +17,15 @@ use anyhow::Context;
 use holdfast_api::EventLog;
 use holdfast_api::token::AcceptedTokens;
 use holdfast_consensus::{Control, ControlConfig, Timings};
-use holdfast_data::{DataOptions, Portal, PortalSocket};
+use holdfast_data::{DataHandle, DataOptions, Order, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
 use holdfast_net::activation::ActivatedSockets;
 use holdfast_net::{Authority, Identity, Purpose, Refusals};
+use holdfast_qemu::{DiskSockets, TRUSTED_SOCKET};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
-use holdfast_types::NodeId;
+use holdfast_types::{NodeId, ProcessId};
 use std::fs::{DirBuilder, Permissions};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -82,7 +83,7 @@ async fn run_node(
     ] {
         front_ends.extend(portals(activated, kind, name, &config.with_local_address(address))?);
     }
-    front_ends.push(vms_portal(&dir.vm_disks())?);
+    front_ends.push(trusted_portal(&dir.vms().join(TRUSTED_SOCKET))?);
     for left in activated.left_over() {
         tracing::warn!(
             left,
@@ -114,6 +115,7 @@ async fn run_node(
         busy_poll: config.busy_poll,
     };
     let (data, reports) = holdfast_data::start(data_options)?;
+    let disk_sockets = Arc::new(disk_sockets(&dir, data.clone()));
     let caller = liveness.rpc_client(identity.clone());
     let control = start_control(&liveness, &dir, node, &caller).await?;
     let heartbeats = Heartbeats::new(identity.clone(), events.clone());
@@ -141,6 +143,8 @@ async fn run_node(
         accepted,
         links: Default::default(),
         vms: Default::default(),
+        disk_sockets,
+        join_lookup: Default::default(),
         problems_since: Default::default(),
         alarms: Default::default(),
         watched: Default::default(),
@@ -210,10 +214,9 @@ fn portals(
     listeners.into_iter().map(portal).collect()
 }
 
-/// Creates the NBD socket that serves the disks of local VMs. The socket can be world-writable because only
-/// root can traverse the directories above its own. Each VM process is given access to the socket's directory
-/// under a separate path.
-fn vms_portal(socket: &Path) -> anyhow::Result<Portal> {
+/// Creates the NBD socket for the daemon's helpers. Only root can traverse the directories above its own. It is
+/// world-writable for VM processes of earlier builds, whose sandboxes contain its directory.
+fn trusted_portal(socket: &Path) -> anyhow::Result<Portal> {
     let bound = || {
         let folder = socket.parent().unwrap_or(socket);
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
@@ -229,7 +232,16 @@ fn vms_portal(socket: &Path) -> anyhow::Result<Portal> {
         Ok(listener)
     };
     let listener = bound().with_context(|| format!("cannot listen on {}", socket.display()))?;
-    Ok(Portal { kind: FrontEndKind::Nbd, listener: PortalSocket::Vms(listener), this_host_only: true })
+    Ok(Portal { kind: FrontEndKind::Nbd, listener: PortalSocket::Unix(listener), this_host_only: true })
+}
+
+/// Creates the disk sockets of the VM processes, and opens those of the processes that are already running.
+fn disk_sockets(dir: &DataDir, data: DataHandle) -> DiskSockets {
+    let sockets = DiskSockets::new(move |process, listener, closed| {
+        data.order(Order::ServeVm { process: ProcessId(process), listener, closed });
+    });
+    sockets.reopen(&dir.vms());
+    sockets
 }
 
 fn data_address(node: SocketAddr) -> anyhow::Result<SocketAddr> {

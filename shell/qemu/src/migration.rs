@@ -8,7 +8,7 @@ use crate::process::Process;
 use holdfast_vm::{MemoryTransfer, MigrationSide, capabilities, parameters};
 use serde_json::{Value, json};
 use std::io;
-use tokio::net::UnixStream;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 /// The socket for the migration stream.
@@ -25,7 +25,7 @@ impl Process {
     pub async fn send_memory(&self) -> Result<UnixStream, CommandError> {
         self.execute("migrate-set-capabilities", capabilities(MigrationSide::Source)).await?;
         self.execute("migrate-set-parameters", parameters()).await?;
-        let listener = self.folder().listen(SOCKET)?;
+        let listener = UnixListener::from_std(self.folder().listen(SOCKET)?)?;
         self.execute("migrate", json!({ "uri": format!("unix:{SOCKET}") })).await?;
         let accepted = timeout(CONNECT_TIMEOUT, listener.accept()).await;
         let (stream, _) = accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -45,9 +45,22 @@ impl Process {
         Ok(MemoryTransfer::from_response(&self.execute("query-migrate", Value::Null).await?))
     }
 
-    /// Sends the remaining state of a guest that is paused before switchover.
+    /// Sends the remaining state of a guest that is paused before switchover. An error means that nothing was
+    /// sent, so the guest may resume here.
     pub async fn switch_over(&self) -> Result<(), CommandError> {
-        self.execute("migrate-continue", json!({ "state": "pre-switchover" })).await.map(drop)
+        let send = || self.execute("migrate-continue", json!({ "state": "pre-switchover" }));
+        let is_lost =
+            |result: &Result<Value, CommandError>| matches!(result, Err(CommandError::Unanswered { .. }));
+        let first = send().await;
+        if !is_lost(&first) {
+            return first.map(drop);
+        }
+        // QEMU may have executed the command, and the guest may soon run on the target. Repeat the command
+        // until QEMU answers. It refuses the repetition if it has executed the first one.
+        while self.state().borrow().is_alive() && is_lost(&send().await) {
+            sleep(POLL_EVERY).await;
+        }
+        Ok(())
     }
 
     /// Cancels the outgoing migration and resumes the guest here. A running guest keeps running.

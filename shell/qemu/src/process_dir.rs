@@ -14,10 +14,11 @@ use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 
 /// The file that stores the launch parameters.
 const LAUNCH: &str = "launch.json";
@@ -71,9 +72,8 @@ impl ProcessDir {
         std::fs::set_permissions(&self.path, Permissions::from_mode(0o1777))
     }
 
-    /// Reads the launch parameters. Returns `None` after [`Self::forget`], or if the process never started.
-    pub(crate) fn launch(&self) -> io::Result<Option<Launch>> {
-        self.json(LAUNCH)
+    pub(crate) fn launch(&self) -> io::Result<Launch> {
+        Ok(serde_json::from_slice(&self.read(LAUNCH)?)?)
     }
 
     /// Stores the current launch parameters, replacing any earlier ones.
@@ -83,16 +83,13 @@ impl ProcessDir {
 
     /// Returns true if the process of the directory at `path` is no longer tracked.
     pub(crate) fn is_forgotten(path: &Path) -> bool {
-        !path.join(LAUNCH).exists()
+        // An I/O error is no proof that the file is gone.
+        path.join(LAUNCH).try_exists().is_ok_and(|exists| !exists)
     }
 
     /// Reads the exit reason, if a daemon recorded one.
     pub(crate) fn exit_reason(&self) -> io::Result<Option<ExitReason>> {
-        self.json(EXIT_REASON)
-    }
-
-    fn json<T: serde::de::DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
-        match self.read(name) {
+        match self.read(EXIT_REASON) {
             Ok(text) => Ok(Some(serde_json::from_slice(&text)?)),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(e),
@@ -147,7 +144,7 @@ impl ProcessDir {
         UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await
     }
 
-    /// Creates a socket that QEMU can connect to even as another user. The parent directories restrict access
+    /// Creates a non-blocking socket that QEMU can connect to even as another user. The parent directories restrict access
     /// to it.
     pub(crate) fn listen(&self, socket: &str) -> io::Result<UnixListener> {
         let path = self.path.join(socket);
@@ -157,6 +154,7 @@ impl ProcessDir {
         }
         let listener = UnixListener::bind(format!("/proc/self/fd/{}/{socket}", self.opened.as_raw_fd()))?;
         std::fs::set_permissions(&path, Permissions::from_mode(0o666))?;
+        listener.set_nonblocking(true)?;
         Ok(listener)
     }
 
@@ -191,6 +189,14 @@ impl ProcessDir {
     pub(crate) fn last_error(&self) -> Option<String> {
         last_error(&String::from_utf8_lossy(&self.tail(QEMU_LOG, 16 << 10)))
     }
+}
+
+/// Returns the process IDs that have a directory, in ascending order.
+pub(crate) fn process_ids(dir: &Path) -> io::Result<Vec<u64>> {
+    let names = std::fs::read_dir(dir)?.flatten().map(|entry| entry.file_name());
+    let mut numbers: Vec<u64> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 /// Returns [`ProcessDir::last_error`] without blocking the caller's thread.

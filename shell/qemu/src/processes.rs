@@ -5,8 +5,8 @@
 //! processes are kept.
 
 use crate::process::Process;
-use crate::process_dir::{ProcessDir, blocking, read_last_error};
-use crate::{Hypervisor, links, spawn, system::SystemProcess, taps, unit, variables};
+use crate::process_dir::{ProcessDir, blocking, process_ids, read_last_error};
+use crate::{DiskSockets, Hypervisor, links, spawn, system::SystemProcess, taps, unit, variables};
 use holdfast_vm::{ExitReason, Launch, Lifecycle, uuid_text};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
@@ -20,6 +20,8 @@ use tokio::time::{Duration, timeout};
 /// Time to watch a new process for startup errors. If the process is still waiting for its disks afterwards,
 /// its startup continues in the background.
 const STARTUP_WAIT: Duration = Duration::from_secs(3);
+/// Time to wait for the exit of a killed process.
+const KILL_WAIT: Duration = Duration::from_secs(5);
 /// Number of processes whose logs are kept after [`Processes::forget`].
 const LOGS_KEPT: usize = 32;
 
@@ -47,16 +49,17 @@ pub enum StartError {
 pub struct Processes {
     dir: PathBuf,
     host: Hypervisor,
+    sockets: Arc<DiskSockets>,
     known: Mutex<BTreeMap<u64, Arc<Process>>>,
 }
 
 impl Processes {
     /// Opens the registry in `dir`, creating the directory if needed. Call [`Processes::adopt`] to find
     /// existing processes.
-    pub fn open(dir: PathBuf, host: Hypervisor) -> io::Result<Self> {
+    pub fn open(dir: PathBuf, host: Hypervisor, sockets: Arc<DiskSockets>) -> io::Result<Self> {
         // The process directories may be world-writable, so their parent must be private.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        Ok(Self { dir, host, known: Mutex::default() })
+        Ok(Self { dir, host, sockets, known: Mutex::default() })
     }
 
     pub fn host(&self) -> &Hypervisor {
@@ -88,6 +91,10 @@ impl Processes {
         let system = match self.begin(&launch, &folder).await {
             Ok(system) => system,
             Err(e) => {
+                if self.host.systemd {
+                    unit::cancel_start(number).await;
+                }
+                self.sockets.close(number);
                 taps::remove(&launch.interfaces).await?;
                 blocking(move || folder.forget()).await?;
                 return Err(e);
@@ -104,6 +111,7 @@ impl Processes {
     }
 
     async fn begin(&self, launch: &Launch, folder: &Arc<ProcessDir>) -> Result<SystemProcess, StartError> {
+        self.open_disk_socket(launch.process, folder).await?;
         variables::fetch(launch, folder).await?;
         taps::create(&launch.interfaces, self.host.systemd).await.map_err(StartError::Network)?;
         match self.host.systemd {
@@ -113,6 +121,11 @@ impl Processes {
                 blocking(move || spawn::in_a_session(&launch, &folder)).await
             }
         }
+    }
+
+    async fn open_disk_socket(&self, process: u64, folder: &Arc<ProcessDir>) -> io::Result<()> {
+        let (sockets, folder) = (Arc::clone(&self.sockets), Arc::clone(folder));
+        blocking(move || sockets.open(process, &folder)).await
     }
 
     /// Reattaches the guests' taps to bridges that were recreated.
@@ -130,23 +143,25 @@ impl Processes {
 
     /// Finds the processes of earlier daemon incarnations, including exited ones that were not forgotten.
     /// Returns only newly found processes.
+    ///
+    /// A process that cannot be identified is killed and returned as crashed. Otherwise its VM would be started
+    /// again while the first guest still runs.
     pub async fn adopt(&self) -> io::Result<Vec<Arc<Process>>> {
         let mut found = Vec::new();
         for number in process_ids(&self.dir)? {
-            if self.get(number).is_some() {
+            if self.get(number).is_some() || ProcessDir::is_forgotten(&self.path(number)) {
                 continue;
             }
-            match find(&self.path(number)) {
-                Ok(Some(process)) => {
-                    if self.host.systemd && process.pid().is_none() {
-                        unit::cancel_start(&process.launch()).await;
-                    }
-                    self.lock().insert(number, Arc::clone(&process));
-                    found.push(process);
-                }
-                Ok(None) => {}
-                // An unreadable directory must not hide the other processes.
-                Err(e) => tracing::error!(process = number, error = %e, "cannot identify a VM process"),
+            // An unusable directory must not hide the other processes.
+            let process = self.find(number).await.inspect_err(|error| {
+                tracing::error!(process = number, %error, "cannot use the directory of a VM process");
+            });
+            if self.host.systemd && !process.as_ref().is_ok_and(|process| process.pid().is_some()) {
+                unit::cancel_start(number).await;
+            }
+            if let Ok(process) = process {
+                self.lock().insert(number, Arc::clone(&process));
+                found.push(process);
             }
         }
         let all_settled = async {
@@ -160,6 +175,27 @@ impl Processes {
         Ok(found)
     }
 
+    /// Returns the live or exited process of a directory that is not forgotten.
+    async fn find(&self, number: u64) -> io::Result<Arc<Process>> {
+        let folder = Arc::new(ProcessDir::open(&self.path(number))?);
+        let launch = match folder.launch() {
+            Ok(launch) => launch,
+            Err(error) => return kill_unidentified(number, &folder, &error).await,
+        };
+        let Some(system) = SystemProcess::find(&folder, &uuid_text(launch.uuid))? else {
+            let ending = folder.exit_reason().ok().flatten().unwrap_or_else(|| {
+                let words = folder.last_error().map(|w| format!(": {w}")).unwrap_or_default();
+                ExitReason::Crashed { how: format!("exit status unknown{words}") }
+            });
+            return Ok(Process::exited(launch, folder, ending));
+        };
+        // Supervise the process even without its socket, whose path a compromised QEMU can occupy.
+        if let Err(error) = self.open_disk_socket(number, &folder).await {
+            tracing::error!(process = number, %error, "cannot serve a VM's disks");
+        }
+        Ok(Process::supervised(launch, folder, system))
+    }
+
     /// Stops tracking an exited process. Its logs are kept for a while.
     pub async fn forget(&self, process: u64) -> io::Result<()> {
         let Some(gone) = self.get(process) else { return Ok(()) };
@@ -168,6 +204,7 @@ impl Processes {
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
         }
         taps::remove(&gone.launch().interfaces).await?;
+        self.sockets.close(process);
         gone.forget().await?;
         self.lock().remove(&process);
         let dir = self.dir.clone();
@@ -197,24 +234,19 @@ fn remove_old_logs(dir: &Path) -> io::Result<()> {
     forgotten[..old].iter().map(PathBuf::as_path).try_for_each(remove)
 }
 
-/// Returns the process IDs that have a directory, in ascending order.
-fn process_ids(dir: &Path) -> io::Result<Vec<u64>> {
-    let names = std::fs::read_dir(dir)?.flatten().map(|entry| entry.file_name());
-    let mut numbers: Vec<u64> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
-    numbers.sort_unstable();
-    Ok(numbers)
-}
-
-/// Returns the live or exited process of a directory, or `None` if it was forgotten.
-fn find(path: &Path) -> io::Result<Option<Arc<Process>>> {
-    let folder = ProcessDir::open(path)?;
-    let Some(launch) = folder.launch()? else { return Ok(None) };
-    if let Some(system) = SystemProcess::find(&folder, &uuid_text(launch.uuid))? {
-        return Ok(Some(Process::supervised(launch, Arc::new(folder), system)));
+/// Kills any QEMU that works in a directory whose launch parameters cannot be read, and waits until it is gone.
+async fn kill_unidentified(
+    process: u64,
+    folder: &Arc<ProcessDir>,
+    error: &io::Error,
+) -> io::Result<Arc<Process>> {
+    tracing::error!(process, %error, "cannot identify a VM process; ending it");
+    if let Some(system) = SystemProcess::find(folder, "-uuid")? {
+        system.kill();
+        // A killed process may hang in the kernel, but its guest does not run again.
+        let _ = timeout(KILL_WAIT, system.exited()).await;
     }
-    let ending = folder.exit_reason()?.unwrap_or_else(|| {
-        let words = folder.last_error().map(|w| format!(": {w}")).unwrap_or_default();
-        ExitReason::Crashed { how: format!("exit status unknown{words}") }
-    });
-    Ok(Some(Process::exited(launch, Arc::new(folder), ending)))
+    let launch = Launch { process, interfaces: taps::all_possible(process), ..Launch::default() };
+    let how = format!("the restarted daemon could not read its launch.json ({error}), and ended it");
+    Ok(Process::exited(launch, Arc::clone(folder), ExitReason::Crashed { how }))
 }

@@ -5,7 +5,7 @@
 
 use crate::links::{self, Link, disable_ipv6, run};
 use crate::unit;
-use holdfast_vm::{Launch, LaunchInterface, LaunchNetwork, mac_text};
+use holdfast_vm::{INTERFACE_PORTS, Launch, LaunchInterface, LaunchNetwork, mac_text, tap_name};
 use std::io;
 
 /// A tap of a process, and the bridge that it belongs to.
@@ -71,6 +71,13 @@ pub(crate) async fn remove(interfaces: &[LaunchInterface]) -> io::Result<()> {
         run(&["link", "delete", "dev", tap.name]).await?;
     }
     Ok(())
+}
+
+/// Returns an interface for every tap that a process may have, for a process whose launch parameters are lost.
+pub(crate) fn all_possible(process: u64) -> Vec<LaunchInterface> {
+    let network = |slot| LaunchNetwork::Tap { name: tap_name(process, slot), bridge: String::new() };
+    let interface = |slot| LaunchInterface { slot, mac: [0; 6], network: network(slot), e1000e: false };
+    (0..INTERFACE_PORTS).map(interface).collect()
 }
 
 impl Tap<'_> {

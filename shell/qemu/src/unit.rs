@@ -11,7 +11,7 @@ use crate::process_dir::{ProcessDir, QEMU_LOG, blocking};
 use crate::processes::StartError;
 use crate::system::SystemProcess;
 use crate::taps::has_taps;
-use holdfast_vm::{CONSOLE_LOG, DISKS_DIR, Launch, command_line, uuid_text};
+use holdfast_vm::{CONSOLE_LOG, Launch, command_line, uuid_text};
 use std::sync::Arc;
 use tokio::process::Command;
 
@@ -19,8 +19,8 @@ use tokio::process::Command;
 const DAEMON: &str = "holdfast.service";
 /// Maximum length of the VM name within a unit name.
 const MAX_NAME_IN_UNIT: usize = 100;
-/// The path inside a unit's sandbox where QEMU's working directory and the directory of the NBD socket are
-/// mounted. The mounts are needed because only root can access the real paths.
+/// The path inside a unit's sandbox where QEMU's working directory is mounted. The mount is needed because
+/// only root can access the real path.
 const SANDBOX_MOUNT_DIR: &str = "/mnt";
 /// The file that lists systemd-resolved's upstream DNS servers. QEMU's unit uses it as `/etc/resolv.conf`,
 /// because the local resolver listens only on the loopback, which the unit may not reach.
@@ -48,11 +48,12 @@ pub(crate) async fn start(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<S
     .await
 }
 
-/// Stops the systemd unit for `launch` when a restarted daemon finds no process for it. The previous daemon
-/// may have requested the start just before it exited, and the unit must not start later.
-pub(crate) async fn cancel_start(launch: &Launch) {
+/// Stops the unit of a process that cannot be found. systemd may still hold a request to start it, from the
+/// previous daemon or from a `systemd-run` that timed out.
+pub(crate) async fn cancel_start(process: u64) {
     // Ignore failure: the command fails if the unit does not exist, which is the normal case.
-    let _ = Command::new("systemctl").args(["stop", &name(launch)]).output().await;
+    let _ =
+        Command::new("systemctl").args(["stop", &format!("holdfast-vm-*-{process}.service")]).output().await;
 }
 
 /// Returns true if the host is shutting down, or the daemon is being stopped together with its VMs. No VM
@@ -98,7 +99,6 @@ fn sanitise_name(name: &str) -> String {
 /// Returns the arguments for `systemd-run`.
 fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
     let path = folder.path().display();
-    let disks = folder.path().with_file_name(DISKS_DIR);
     let mut arguments = vec![
         format!("--unit={}", name(launch)),
         format!("--description=Virtual machine {}", sanitise_name(&launch.name)),
@@ -113,7 +113,6 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
         "DynamicUser=yes".into(),
         format!("TemporaryFileSystem={SANDBOX_MOUNT_DIR}:ro"),
         format!("BindPaths={path}:{SANDBOX_MOUNT_DIR}/vm"),
-        format!("BindReadOnlyPaths={}:{SANDBOX_MOUNT_DIR}/{DISKS_DIR}", disks.display()),
         format!("BindReadOnlyPaths=-{NAME_SERVERS}:/etc/resolv.conf"),
         format!("WorkingDirectory={SANDBOX_MOUNT_DIR}/vm"),
         format!("StandardOutput=append:{path}/{QEMU_LOG}"),

@@ -7,11 +7,12 @@
 //! and a load uses the newest intact one. The file is saved once it has been unchanged for a moment. Changes
 //! made just before a host failure are lost, as if the power had failed slightly earlier.
 
+use crate::TRUSTED_SOCKET;
 use crate::host::UEFI_VARIABLES;
 use crate::process_dir::{ProcessDir, blocking};
 use crate::processes::StartError;
 use holdfast_checksum::crc32c;
-use holdfast_vm::{DISKS, DISKS_DIR, Firmware, Launch, Lifecycle, VARIABLES};
+use holdfast_vm::{Firmware, Launch, Lifecycle, VARIABLES};
 use std::io;
 use std::path::Path;
 use std::process::Stdio;
@@ -206,7 +207,7 @@ fn private_temp_path(folder: &ProcessDir, what: &str) -> std::path::PathBuf {
 /// Returns the `--image-opts` string for the volume. The socket path is relative to the process directory, to
 /// stay within 108 bytes.
 fn image(export: &str) -> String {
-    let socket = Path::new("..").join(DISKS_DIR).join(DISKS);
+    let socket = Path::new("..").join(TRUSTED_SOCKET);
     let server = format!("file.server.type=unix,file.server.path={}", socket.display());
     format!("driver=raw,file.driver=nbd,{server},file.export={export}")
 }

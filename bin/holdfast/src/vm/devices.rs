@@ -106,6 +106,10 @@ If the volume does not exist, it is created with the given --size.")]
         /// Pool for a new volume [default: default]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
+        /// Attach the volume even if it has clients or a node does not answer; their writes fail while the
+        /// virtual machine runs
+        #[arg(long, requires = "volume")]
+        force: bool,
     },
     /// Detach a disk once the guest releases it
     #[command(after_help = "Examples:
@@ -132,8 +136,8 @@ Unmount the disk in the guest first. The volume is kept unless you pass --delete
 impl Disk {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let vm = match self {
-            Disk::Add { name, volume, size, copies, pool } => {
-                let request = AddVmDisk { volume, size, copies, pool };
+            Disk::Add { name, volume, size, copies, pool, force } => {
+                let request = AddVmDisk { volume, size, copies, pool, force };
                 context.call(|c| async move { c.add_vm_disk(&name, &request).await })?
             }
             Disk::Rm { name, volume, delete, yes } => {

@@ -7,7 +7,7 @@
 use super::vms::{change as change_vm, check, create_volume, find, set_writer};
 use super::{Changed, Outcome, networks};
 use crate::{
-    AddedDisk, Board, ClusterMap, CommandError, Definition, Interface, MAX_VM_CDROMS, MAX_VM_CPUS,
+    AddedDisk, Board, ClusterMap, CommandError, Definition, Format, Interface, MAX_VM_CDROMS, MAX_VM_CPUS,
     MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Vm, VmChange, VmDevice, VmDisk, slot,
 };
 use alloc::format;
@@ -74,8 +74,10 @@ pub(super) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
         Some(volume) => unused(map, volume)?,
     };
     set_writer(map, volume, process);
+    // Older builds lack the field, and all nodes must compute the same map.
+    let outlives_vm = disk.volume.is_some() && map.format >= Format::TASK_WRITERS;
     change_vm(map, id, |vm| {
-        let disk = VmDisk { volume, place, ..VmDisk::default() };
+        let disk = VmDisk { volume, place, outlives_vm, ..VmDisk::default() };
         vm.definition.make_mut().disks.push(disk.into());
     });
     Ok((SingleResult::Volume(volume), Changed::Yes))

@@ -3,8 +3,8 @@
 
 use super::{Changed, Outcome, access, check_limit, check_name, check_text, migration, vms, volumes};
 use crate::{
-    ClusterMap, CommandError, ENDED_TASKS, Image, MAX_ANSWER_BYTES, MAX_IMAGES, MAX_TASKS, NewImage, NewTask,
-    SingleResult, Task, TaskId, UnixSeconds, Vm,
+    ClusterMap, CommandError, ENDED_TASKS, Format, Image, MAX_ANSWER_BYTES, MAX_IMAGES, MAX_TASKS, NewImage,
+    NewTask, SingleResult, Task, TaskId, UnixSeconds, Vm,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -51,7 +51,7 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     for vm in made {
         match has_failed {
             true => vms::delete_with_disks(map, vm),
-            false => map.vms.get_mut(&vm).into_iter().for_each(|vm| finish_creation(vm.make_mut())),
+            false => finish_creation(map, vm),
         }
     }
     if has_failed {
@@ -73,9 +73,11 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
 
 /// Marks the VM as fully created. Drops its first-boot configuration (`seed`) from the map, because the
 /// creation task has written it to a disk.
-fn finish_creation(vm: &mut Vm) {
-    vm.creation_task = None;
-    vm.seed = String::new();
+fn finish_creation(map: &mut ClusterMap, id: VmId) {
+    vms::change(map, id, |vm| (vm.creation_task, vm.seed) = (None, String::new()));
+    if map.format >= Format::TASK_WRITERS {
+        vms::assign_disks(map, id, None);
+    }
 }
 
 fn forget_oldest(map: &mut ClusterMap) {
@@ -94,6 +96,7 @@ pub(super) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     check_task_limit(map)?;
     let volume = vms::create_volume(map, &new.disk, new.created)?;
     let task = begin(map, &new.task, new.created)?;
+    vms::reserve_for_task(map, volume);
     let NewImage { name, source, format, checksum, created, .. } = new.clone();
     let image =
         Image { name: name.clone(), volume, creation_task: Some(task), source, format, checksum, created };

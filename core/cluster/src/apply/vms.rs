@@ -52,6 +52,9 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         definition.make_mut().uefi = Some(create_volume(map, variables, new.created)?);
     }
     let made_by = new.task.as_ref().map(|task| tasks::begin(map, task, new.created)).transpose()?;
+    if made_by.is_some() {
+        definition.volumes().for_each(|volume| reserve_for_task(map, volume));
+    }
     map.last_vm += 1;
     let id = VmId(map.last_vm);
     let vm = Vm {
@@ -109,10 +112,10 @@ pub(super) fn delete(map: &mut ClusterMap, id: VmId) -> Outcome {
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Deletes a VM and the volumes that back its disks.
+/// Deletes a VM and the volumes that were created for it.
 pub(super) fn delete_with_disks(map: &mut ClusterMap, id: VmId) {
     let Some(vm) = map.vms.remove(&id) else { return };
-    for volume in vm.definition.volumes() {
+    for volume in vm.definition.own_volumes() {
         // Ignore the error: the volume may already be deleted.
         let _ = volumes::delete_unused(map, volume);
     }
@@ -221,6 +224,14 @@ pub(super) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
 /// Makes the volume read-only for all clients.
 pub(super) fn make_read_only(map: &mut ClusterMap, volume: VolumeId) {
     set_writer(map, volume, Some(ProcessId::NOBODY));
+}
+
+/// Makes the task that fills a new volume its only writer. The end of the task fences it like a VM's process.
+pub(super) fn reserve_for_task(map: &mut ClusterMap, volume: VolumeId) {
+    // Older builds reserve nothing, and all nodes must compute the same map.
+    if map.format >= Format::TASK_WRITERS {
+        set_writer(map, volume, Some(ProcessId(map.version + 1)));
+    }
 }
 
 /// Assigns write access to the volume under a new generation. `None` lets any client write.

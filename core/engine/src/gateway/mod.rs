@@ -370,13 +370,18 @@ impl Gateway {
             SegmentResult::Superseded { by } => {
                 // Ignore the rejection if the part has since been resent under generation `by` or later. The
                 // resend gets its own reply.
-                let part = queue.parts.get(&reply.id).filter(|part| part.generation < by);
-                match part.map(|part| part.session) {
+                match queue.parts.get_mut(&reply.id).filter(|part| part.generation < by) {
                     None => return,
-                    Some(session) if self.processes.contains_key(&session) => {
+                    Some(part) if self.processes.contains_key(&part.session) => {
                         // Hold the requests of a VM process instead of failing them. They wait until the
                         // process is the volume's writer again or exits.
-                        self.held.insert(session);
+                        self.held.insert(part.session);
+                        queue.requeue(reply.id);
+                        return self.send(now, reply.segment, out);
+                    }
+                    Some(part) if part.op.is_read() => {
+                        // The VM has started meanwhile. Other clients may still read, as observers.
+                        part.generation = Generation::NONE;
                         queue.requeue(reply.id);
                         return self.send(now, reply.segment, out);
                     }

@@ -420,6 +420,18 @@ fn a_superseded_write_from_a_non_vm_client_fails_with_in_use() {
 }
 
 #[test]
+fn a_superseded_read_from_a_non_vm_client_is_repeated_without_a_generation() {
+    let (mut gateway, mut out) = (started(), Vec::new());
+    gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
+    let from = Origin { generation: Generation(5), ..origin(SESSION, 1) };
+    let read = BlockRequest::Read { offset: 0, len: 512 };
+    gateway.submit(Time(0), from, (VOLUME, Some(1 << 31)), read, |s| Some(key(s.index)), &mut out);
+    assert_eq!(generations(&out), [5]);
+    let superseded = SegmentResult::Superseded { by: Generation(8) };
+    assert_eq!(generations(&answer(&mut gateway, READ_SEQ_BASE + 1, superseded)), [0]);
+}
+
+#[test]
 fn traffic_is_counted_when_a_request_succeeds() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());

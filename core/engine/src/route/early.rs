@@ -156,7 +156,7 @@ pub(crate) mod tests {
     fn opened(connection: ConnectionId) -> Input {
         let opening = ConnectionInfo {
             kind: FrontEndKind::Nbd,
-            for_vms: false,
+            client: crate::ClientKind::Initiator,
             portal: String::new(),
             entropy: [0; 32],
         };

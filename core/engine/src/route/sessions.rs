@@ -3,7 +3,7 @@
 //!
 //! A session survives any loss of peers or quorum; its requests wait at the gateway.
 
-use crate::io::{ConnectionInfo, EngineEvent, FrontEndKind, Output, Outputs, Registration};
+use crate::io::{ClientKind, ConnectionInfo, EngineEvent, FrontEndKind, Output, Outputs, Registration};
 use crate::timers::TimerKey;
 use crate::{Engine, gateway};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_cluster::SessionKey;
 use holdfast_types::{
     BlockError, BlockRequest, BlockResult, CloseReason, ConnectionId, Exports, GatewayId, Generation,
-    SegmentKey, SessionId, SessionLogin, SessionOutput, Time, VolumeId,
+    ProcessId, SegmentKey, SessionId, SessionLogin, SessionOutput, Time, VolumeId,
 };
 
 /// The sessions of this node, by connection. A session's ID equals its connection's ID.
@@ -35,6 +35,7 @@ const MAX_UNANSWERED: usize = 1024;
 struct Session {
     front: FrontEnd,
     kind: FrontEndKind,
+    client: ClientKind,
     login: Option<SessionLogin>,
     /// The login response, while it is being held back.
     held_output: Option<Vec<Bytes>>,
@@ -147,7 +148,7 @@ impl Engine {
         opening: ConnectionInfo,
         out: &mut Outputs,
     ) {
-        let ConnectionInfo { kind, for_vms, portal, entropy } = opening;
+        let ConnectionInfo { kind, client, portal, entropy } = opening;
         let id = SessionId(connection.0);
         let front = match kind {
             FrontEndKind::Iscsi => {
@@ -159,6 +160,7 @@ impl Engine {
                 FrontEnd::Iscsi(alloc::boxed::Box::new(holdfast_iscsi::Session::new(now, id, config)))
             }
             FrontEndKind::Nbd => {
+                let for_vms = client != ClientKind::Initiator;
                 let config = holdfast_nbd::SessionConfig { for_vms, ..Default::default() };
                 FrontEnd::Nbd(alloc::boxed::Box::new(holdfast_nbd::Session::new(now, id, config)))
             }
@@ -169,6 +171,7 @@ impl Engine {
             Session {
                 front,
                 kind,
+                client,
                 login: None,
                 held_output: None,
                 seen: 0,
@@ -286,7 +289,13 @@ impl Engine {
     ) {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         let mut orders = Vec::new();
-        call(&mut session.front, &self.exports, &mut orders);
+        // A VM's process chooses among its own volumes only. Once it has chosen, `admit_process` holds its
+        // requests if it loses the volume, so that its guest sees no error.
+        let own = match (session.client, &session.login) {
+            (ClientKind::Vm(process), None) => Some(self.map.exports_for(process)),
+            _ => None,
+        };
+        call(&mut session.front, own.as_ref().unwrap_or(&self.exports), &mut orders);
         self.timers.set(TimerKey::Session(connection), session.front.next_timer());
         for order in orders {
             match order {
@@ -327,7 +336,9 @@ impl Engine {
     ) {
         let map = self.map.clone();
         let is_read = matches!(request, BlockRequest::Read { .. } | BlockRequest::Status { .. });
-        let writer = map.writers.get(&volume).filter(|_| !is_read);
+        // While no process holds the volume, a client may write back what it has read. Its reads must then
+        // fence the previous process too (replication.md W1).
+        let writer = map.writers.get(&volume).filter(|writer| !is_read || writer.process.is_none());
         if let Some(session) = self.sessions.open.get_mut(&connection) {
             session.requests += 1;
             let is_bystander = session.login.as_ref().is_none_or(|login| login.process.is_none());
@@ -351,7 +362,7 @@ impl Engine {
     }
 
     /// Handles a login, which replaces any local session of the same nexus and volume (RFC 7143 6.3.5).
-    fn logged_in(&mut self, now: Time, connection: ConnectionId, login: SessionLogin, out: &mut Outputs) {
+    fn logged_in(&mut self, now: Time, connection: ConnectionId, mut login: SessionLogin, out: &mut Outputs) {
         let same = |s: &Session| {
             s.login.as_ref().is_some_and(|l| l.nexus == login.nexus && l.volume == login.volume)
         };
@@ -365,6 +376,11 @@ impl Engine {
             out.push(Output::SessionClose { connection: old, reason: CloseReason::Logout });
         }
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
+        if let ClientKind::Vm(process) = session.client {
+            // Trust the socket, not the export name. Only a CD-ROM, which nobody can write, is read anonymously.
+            let writer = login.volume.and_then(|volume| self.map.writers.get(&volume)?.process);
+            login.process = (writer != Some(ProcessId::NOBODY)).then_some(process);
+        }
         let key = login.volume.map(|volume| SessionKey { nexus: login.nexus.clone(), volume });
         session.held_output = key.filter(|k| self.sessions.unanswered.contains(k)).map(|_| Vec::new());
         session.login = Some(login);

@@ -1,12 +1,12 @@
-//! Tests initiators that disconnect while the volume is stalled, and then log in again.
+//! Tests initiators that disconnect while the volume is stalled, and clients of a VM's disk.
 
 use super::*;
 use crate::EngineConfig;
 use crate::io::Input;
 use alloc::sync::Arc;
 use alloc::{format, vec};
-use holdfast_cluster::{ClusterMap, Node, NodeState, UnixSeconds, Volume};
-use holdfast_replication::{OwnerConfig, ReplicaConfig};
+use holdfast_cluster::{ClusterMap, Node, NodeState, UnixSeconds, Vm, VmDisk, VmRun, Volume, VolumeWriter};
+use holdfast_replication::{Message, OwnerConfig, ReplicaConfig, wire};
 use holdfast_store::StoreConfig;
 use holdfast_types::{
     Epoch, Grant, KeyHash, NodeId, ProcessIncarnation, SegmentId, SegmentIncarnation, SegmentInfo, VolumeId,
@@ -74,8 +74,12 @@ fn pdu(begin: [u8; 2], cdb: [u8; 16], data: &[u8]) -> Bytes {
 /// Logs in over a new connection. Returns the registration, and whether the login response was sent.
 fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bool) {
     let connection = ConnectionId(connection);
-    let opening =
-        ConnectionInfo { kind: FrontEndKind::Iscsi, for_vms: false, portal: String::new(), entropy: [0; 32] };
+    let opening = ConnectionInfo {
+        kind: FrontEndKind::Iscsi,
+        client: ClientKind::Initiator,
+        portal: String::new(),
+        entropy: [0; 32],
+    };
     handle(engine, Input::SessionOpened { connection, opening });
     let text = format!("InitiatorName={name}\0TargetName=iqn.2026-11.io.holdfast:demo\0");
     // An immediate login request that moves from the operational stage to the full feature phase.
@@ -143,4 +147,66 @@ fn initiators_that_never_return_do_not_fill_the_unanswered_set() {
     }
     assert!(engine.sessions.unanswered.len() <= MAX_UNANSWERED);
     assert!(!log_in(&mut engine, u64::MAX, &format!("a{MAX_UNANSWERED}")).1);
+}
+
+/// Makes the volume a disk of a VM that runs as `process`, under the given generation.
+fn set_writer(engine: &mut Engine, process: Option<ProcessId>, generation: u64) {
+    let (mut map, mut vm) = (ClusterMap::clone(&engine.map), Vm::default());
+    vm.run = process.map(|process| VmRun { process, ..VmRun::default() });
+    vm.definition.make_mut().disks.push(VmDisk { volume: VolumeId(1), ..VmDisk::default() }.into());
+    map.vms.insert(vm.id, vm.into());
+    map.writers
+        .insert(VolumeId(1), VolumeWriter { generation: Generation(generation), process, next: None }.into());
+    map.version += 1;
+    handle(engine, Input::LinkUp(NodeId(2)));
+    handle(engine, Input::Map(Arc::new(map)));
+}
+
+/// Opens an export over NBD. Returns true if the client is admitted.
+fn open_export(engine: &mut Engine, connection: u64, client: ClientKind, export: &str) -> bool {
+    let connection = ConnectionId(connection);
+    let opening = ConnectionInfo { kind: FrontEndKind::Nbd, client, portal: String::new(), entropy: [0; 32] };
+    handle(engine, Input::SessionOpened { connection, opening });
+    // The client's flags, and `NBD_OPT_EXPORT_NAME`.
+    let option =
+        [b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0", &[export.len() as u8][..], export.as_bytes()].concat();
+    handle(engine, Input::SessionBytes { connection, bytes: option.into() });
+    handle(engine, Input::MapRefreshDone { found: true });
+    engine.sessions.open.contains_key(&connection)
+}
+
+/// Reads a sector over NBD. Returns the generation under which the owner is asked, or `None` if the read waits.
+fn generation_of_read(engine: &mut Engine, connection: u64) -> Option<u64> {
+    let read = [&[0x25, 0x60, 0x95, 0x13][..], &[0; 20], &512_u32.to_be_bytes()].concat();
+    let out =
+        handle(engine, Input::SessionBytes { connection: ConnectionId(connection), bytes: read.into() });
+    out.into_iter().find_map(|output| {
+        let Output::Send { frame, .. } = output else { return None };
+        let Ok(Message::Request(request)) = wire::decode(&frame.header, Bytes::new()) else { return None };
+        Some(request.generation.0)
+    })
+}
+
+#[test]
+fn a_read_of_a_stopped_vms_disk_fences_the_old_process() {
+    let mut engine = engine();
+    set_writer(&mut engine, Some(ProcessId(5)), 5);
+    assert!(open_export(&mut engine, 1, ClientKind::Initiator, "demo"));
+    assert_eq!(generation_of_read(&mut engine, 1), Some(0), "the VM runs, so the client only observes");
+    set_writer(&mut engine, None, 8);
+    assert_eq!(generation_of_read(&mut engine, 1), Some(8));
+}
+
+#[test]
+fn a_vm_process_is_known_by_its_socket_whatever_export_name_it_sends() {
+    let mut engine = engine();
+    set_writer(&mut engine, Some(ProcessId(5)), 5);
+    for (connection, export) in (1..).zip(["demo", "demo@web.5", "demo@web.6", ""]) {
+        assert!(!open_export(&mut engine, connection, ClientKind::Vm(ProcessId(6)), export), "{export}");
+    }
+    assert!(open_export(&mut engine, 9, ClientKind::Vm(ProcessId(5)), "demo"));
+    assert_eq!(generation_of_read(&mut engine, 9), Some(5));
+    // Leaving out its name must not give the process the rights of an ordinary client once the VM has stopped.
+    set_writer(&mut engine, None, 8);
+    assert_eq!(generation_of_read(&mut engine, 9), None);
 }

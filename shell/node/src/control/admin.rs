@@ -21,6 +21,8 @@ const USAGE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 const USAGE_REPORT_SECONDS: u64 = 3600;
 /// Delay between attempts to fetch a new admin token from other nodes.
 const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Timeout for another node's answer with the admin token.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the admin token stored on this node, unless it is outdated or unreadable.
 pub fn current(shared: &Shared) -> Option<AdminToken> {
@@ -82,18 +84,18 @@ pub async fn sync_admin_token(shared: Arc<Shared>) -> anyhow::Result<()> {
 
 /// Fetches the current admin token from other nodes. Returns true if the token was saved.
 async fn fetch(shared: &Arc<Shared>) -> bool {
-    let others: Vec<_> = shared.map().nodes.keys().copied().filter(|n| *n != shared.node).collect();
-    for node in others {
-        let answer = NodeBackend::new(shared).call_node(node, &NodeRequest::AdminToken).await;
-        let Ok(NodeAnswer::AdminToken(Some(text))) = answer else { continue };
-        let Ok(token) = text.parse::<AdminToken>() else { continue };
-        if Some(TokenHash(token.secret.hash())) != shared.map().admin_token {
-            continue;
-        }
-        match shared.dir.save_admin_token(&token) {
-            Ok(()) => return true,
-            Err(error) => tracing::error!(%error, "cannot save the new admin token"),
-        }
-    }
-    false
+    let map = shared.map();
+    let read = |_, answer| match answer {
+        NodeAnswer::AdminToken(text) => text?.parse::<AdminToken>().ok(),
+        _ => None,
+    };
+    let others = map.nodes.keys().copied().filter(|node| *node != shared.node).collect();
+    let backend = NodeBackend::new(shared);
+    // The caller repeats the request until a node with the token answers.
+    let tokens =
+        backend.ask_nodes(&map, others, FETCH_TIMEOUT, |_| NodeRequest::AdminToken, read).await.answered;
+    let is_current = |token: &AdminToken| Some(TokenHash(token.secret.hash())) == shared.map().admin_token;
+    let Some(token) = tokens.into_values().find(is_current) else { return false };
+    let saved = shared.with_dir(move |dir| dir.save_admin_token(&token)).await;
+    saved.inspect_err(|error| tracing::error!(%error, "cannot save the new admin token")).is_ok()
 }

@@ -22,7 +22,7 @@ use holdfast_types::{Growing, NodeId, UnixSeconds};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which the list of problems is cached while the cluster map is unchanged. Computing the list is
@@ -122,7 +122,9 @@ impl Notifier {
         }
         self.poll_hosts().await;
         shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
-        let problems = self.problems(&map);
+        let mut problems = self.problems(&map);
+        // During an upgrade, some nodes cannot decode the newest codes yet.
+        problems.retain(|problem| Format::of_alarm(problem.code) <= map.format);
         let book = map.alarms.clone().unwrap_or_default();
         if let Some(change) = self.debouncer.evaluate(now, &problems, &book) {
             log(&shared, &book, &change);
@@ -239,10 +241,14 @@ impl Notifier {
         }
         self.hosts_polled_at = Some(Instant::now());
         let (backend, map) = (NodeBackend::new(&self.shared), self.shared.map());
-        let answers = map.nodes.values().filter(|node| node.state.is_responsive());
-        let asked = answers.map(|node| poll_host(&backend, node.id));
-        let hosts = futures::future::join_all(asked).await.into_iter().flatten().collect();
-        *self.shared.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner()) = hosts;
+        let (nodes, begun) = (map.nodes.keys().copied().collect(), unix_ms());
+        let read = |node, answer| host_facts(node, answer, begun);
+        let asked = backend.ask_nodes(&map, nodes, HOST_POLL_TIMEOUT, |_| NodeRequest::Host, read).await;
+        // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
+        let is_up = |node| map.nodes.get(node).is_some_and(|node| node.state.is_responsive());
+        let mut hosts = self.shared.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
+        hosts.retain(|host| asked.silent.get(&host.node).is_some_and(is_up));
+        hosts.extend(asked.answered.into_values());
     }
 }
 
@@ -254,10 +260,9 @@ fn for_target(message: &Message, min_severity: holdfast_alarm::Severity) -> Opti
     (!alarms.is_empty() || message.kind == MessageKind::Test).then(|| Message { alarms, ..message.clone() })
 }
 
-async fn poll_host(backend: &NodeBackend, node: NodeId) -> Option<HostFacts> {
-    let begun = unix_ms();
-    let answer = timeout(HOST_POLL_TIMEOUT, backend.call_node(node, &NodeRequest::Host)).await;
-    let Ok(Ok(NodeAnswer::Host { clock_ms, certificate_ends })) = answer else { return None };
+/// Reads a host's answer, which has just arrived, to a request that was sent at `begun`.
+fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts> {
+    let NodeAnswer::Host { clock_ms, certificate_ends } = answer else { return None };
     // Assume that the host read its clock halfway through the round trip.
     let between = begun.midpoint(unix_ms());
     let clock_ms = i64::try_from(clock_ms).ok()?.checked_sub(i64::try_from(between).ok()?)?;

@@ -8,7 +8,9 @@ mod abandoned;
 pub mod admin;
 pub mod alarms;
 pub mod api;
+mod ask;
 pub mod check;
+mod curl;
 pub mod disk_reports;
 pub mod disks;
 pub mod events;
@@ -117,6 +119,10 @@ pub struct Shared {
     pub links: Links,
     /// The VMs on this host.
     pub vms: vms::LocalVms,
+    /// The sockets on which the VMs reach their disks.
+    pub disk_sockets: Arc<holdfast_qemu::DiskSockets>,
+    /// Start time of the last successful query for the newest map on behalf of an unknown join token.
+    pub join_lookup: tokio::sync::Mutex<Option<std::time::Instant>>,
     /// The time when each current problem was first seen.
     pub problems_since: health::FirstSeen,
     /// Alarm state that is not in the cluster map.
@@ -566,6 +572,9 @@ async fn renew_gateway(shared: Arc<Shared>) {
     match shared.propose_until_done(command).await {
         Ok(CommandResult::Incarnation(run)) => {
             tracing::info!(run = run.0, "this node's gateway has a new incarnation");
+            // The engine must first learn which VMs lost their disks while this node was away. The new
+            // incarnation releases their waiting requests otherwise.
+            shared.data.input(Input::Map(shared.wait_for_newest_map().await));
             shared.data.input(Input::GatewayRenewed(run));
         }
         Ok(_) => {

@@ -1,6 +1,7 @@
 //! Requests and replies that nodes exchange outside consensus, mostly to serve the API.
 
 use super::api::{NodeBackend, stats};
+use super::ask::REPORT_TIMEOUT;
 use super::check::{self, SegmentCheckResult};
 use super::preparing::{self, PreparingDisk};
 use super::vms::{ProcessReport, guest_agent};
@@ -11,13 +12,13 @@ use holdfast_api::event_log::{LogQuery, StoredEvent};
 use holdfast_api::tasks::Progress;
 use holdfast_api::volumes::{ResyncProgress, Session};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, FenceTarget};
+use holdfast_cluster::FenceTarget;
 use holdfast_engine::FrontEndKind;
 use holdfast_net::Roster;
 use holdfast_types::{Duration as Pace, GatewayId, Lsn, NodeId, ProcessId, SegmentKey, SessionId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 /// A request from one node to another. Encoded as JSON, because the nodes may run different versions during
 /// an upgrade.
@@ -227,9 +228,11 @@ pub async fn is_initiator_alive(shared: &Arc<Shared>, target: FenceTarget) -> Op
     }
 }
 
-/// Returns true if the node's daemon replies to a request.
+/// Returns true if the node's daemon replies to a request, even if the map shows the node as down.
 pub async fn is_responsive(shared: &Arc<Shared>, node: NodeId) -> bool {
-    NodeBackend::new(shared).fetch_report(node).await.is_some()
+    let backend = NodeBackend::new(shared);
+    let answer = tokio::time::timeout(REPORT_TIMEOUT, backend.call_node(node, &NodeRequest::Report)).await;
+    matches!(answer, Ok(Ok(NodeAnswer::Report(_))))
 }
 
 impl NodeBackend {
@@ -250,29 +253,5 @@ impl NodeBackend {
         serde_json::from_slice(&answer).map_err(|e| {
             ApiError::new(ErrorKind::Internal, format!("invalid response from node {node}: {e}"))
         })
-    }
-
-    /// Sends a request unless `map` shows the node as down. Returns `None` if no reply arrives in time.
-    pub(super) async fn call_node_if_up(
-        &self,
-        map: &ClusterMap,
-        node: NodeId,
-        request: &NodeRequest,
-        within: Duration,
-    ) -> Option<NodeAnswer> {
-        let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive()) || node == self.0.node;
-        match is_up {
-            true => tokio::time::timeout(within, self.call_node(node, request)).await.ok()?.ok(),
-            false => None,
-        }
-    }
-
-    /// Fetches a node's report. The timeout avoids a long wait for a node that has just failed.
-    pub(super) async fn fetch_report(&self, node: NodeId) -> Option<NodeReport> {
-        let answer = self.call_node(node, &NodeRequest::Report);
-        match tokio::time::timeout(REPORT_TIMEOUT, answer).await {
-            Ok(Ok(NodeAnswer::Report(report))) => Some(report),
-            _ => None,
-        }
     }
 }

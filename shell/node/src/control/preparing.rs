@@ -9,10 +9,11 @@ use super::api::{NodeBackend, api_error};
 use holdfast_api::ApiError;
 use holdfast_api::client::ANSWER_TIMEOUT;
 use holdfast_api::disks::{Disk, DiskState};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Node, NodeState};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Node};
 use holdfast_consensus::ProposeError;
 use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -42,8 +43,7 @@ pub struct PreparingDisk {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ExpectedDisks {
     disks: Vec<PreparingDisk>,
-    /// Nodes that are down and have no disk yet. They may still be preparing one, because a node that has
-    /// just joined can be declared down while it is only busy.
+    /// Nodes that have run, have no disk yet and do not answer. They may only be busy preparing their first.
     silent: Vec<NodeId>,
 }
 
@@ -112,32 +112,37 @@ impl NodeBackend {
     /// Returns the disks being prepared for `pool`, and the unreachable nodes that may be preparing more.
     async fn being_prepared(&self, pool: &str) -> ExpectedDisks {
         let map = self.0.newest_map().await;
-        let all = self.prepared_by(&map, |_| true).await;
-        let is_silent = |n: &&Node| n.state == NodeState::Down && map.disks_of(n.id).next().is_none();
+        let (all, silent) = self.prepared_by(&map, |_| true).await;
+        let has_run = |node: &NodeId| map.nodes.get(node).is_some_and(|n| n.incarnation.0 > 0);
         ExpectedDisks {
             disks: all.into_iter().filter(|d| d.pool == pool).collect(),
-            silent: map.nodes.values().filter(is_silent).map(|n| n.id).collect(),
+            silent: silent
+                .into_iter()
+                .filter(|node| has_run(node) && map.disks_of(*node).next().is_none())
+                .collect(),
         }
     }
 
-    /// Returns the disks being prepared on the nodes that `is_asked` selects.
-    async fn prepared_by(&self, map: &ClusterMap, is_asked: impl Fn(&Node) -> bool) -> Vec<PreparingDisk> {
-        // Also query nodes that have just joined (incarnation 0), although they are not marked as up yet.
-        let may_prepare = |n: &&Node| (n.state.is_responsive() || n.incarnation.0 == 0) && is_asked(n);
-        let asked = map.nodes.values().filter(may_prepare).map(|n| self.fetch_report(n.id));
-        let reports = futures::future::join_all(asked).await.into_iter().flatten();
-        reports.flat_map(|r| r.preparing).collect()
+    /// Returns the disks being prepared on the nodes that `is_asked` selects, and the nodes that did not answer.
+    async fn prepared_by(
+        &self,
+        map: &ClusterMap,
+        is_asked: impl Fn(&Node) -> bool,
+    ) -> (Vec<PreparingDisk>, BTreeSet<NodeId>) {
+        let nodes = map.nodes.values().filter(|n| is_asked(n)).map(|n| n.id).collect();
+        let reports = self.ask_for_reports(map, nodes).await;
+        (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
     }
 
     /// Returns the API representation of all disks that are still being prepared.
     pub(super) async fn preparing_disks(&self, map: &ClusterMap) -> Vec<Disk> {
-        let prepared = self.prepared_by(map, |_| true).await;
+        let (prepared, _) = self.prepared_by(map, |_| true).await;
         prepared.iter().filter(|d| !is_known(map, d)).map(to_api_disk).collect()
     }
 
     /// Returns the disks being prepared on nodes that have no disk yet. Other nodes are not queried.
     pub(super) async fn preparing_first_disks(&self, map: &ClusterMap) -> Vec<(NodeId, String)> {
-        let prepared = self.prepared_by(map, |n| map.disks_of(n.id).next().is_none()).await;
+        let (prepared, _) = self.prepared_by(map, |n| map.disks_of(n.id).next().is_none()).await;
         let to_come = prepared.iter().filter(|d| !is_known(map, d));
         to_come.map(|d| (d.node, d.path.display().to_string())).collect()
     }

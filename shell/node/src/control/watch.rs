@@ -4,7 +4,6 @@
 //! there are subscribers.
 
 use super::api::NodeBackend;
-use super::vms::tasks::progress;
 use super::vms::view::Reports;
 use super::{alarms, health, unix_seconds, view, vms::view as vm_view};
 use futures::stream::{self, StreamExt};
@@ -105,8 +104,8 @@ impl NodeBackend {
         let (segments, leader) = (&SegmentHealth::new(&map), shared.control.leader());
         let problems = health::problems(shared, &map, segments, alone.as_ref(), Vec::new());
         let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.node, problems);
-        let (reports, raw) = &self.fetch_vm_reports(&map).await;
-        let (progress, clock) = (progress(raw), unix_seconds());
+        let (reports, progress) = self.fetch_vm_reports(&map).await;
+        let (reports, clock) = (&reports, unix_seconds());
         let state = WatchedState { map: &map, segments, summary, leader, reports, progress, clock };
         Arc::new((state.objects(), map.version))
     }

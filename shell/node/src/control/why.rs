@@ -19,7 +19,6 @@ use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
 /// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,36 +72,27 @@ impl NodeBackend {
     async fn account(&self, text: &str, at_ms: Option<u64>) -> Result<Explanation, ApiError> {
         let object = self.find_object(text).await?;
         let map = view::observed_map(&self.0);
-        // Do not query nodes that are down.
-        let nodes = map.nodes.values().map(|node| (node.id, node.state.is_responsive()));
-        let hosts = futures::future::join_all(nodes.map(|(node, answers)| async move {
-            let told = if answers { self.fetch_history(node, HistoryRequest::Events).await } else { None };
-            let events = match told {
-                Some(HistoryReply::Events(events)) => events,
-                _ => None,
-            };
-            HostRecords { node: node.0, events, recorded: None }
-        }));
-        let asked = (self.0.node.0, unix_seconds().as_millis());
-        let mut facts = AccountFacts { object, at_ms, asked, hosts: hosts.await };
-        let Some(around_ms) = incident_time(&facts) else { return Ok(account(&facts)) };
-        let recorded = facts.hosts.iter().map(|host| async {
-            host.events.as_ref()?;
-            match self.fetch_history(NodeId(host.node), HistoryRequest::Recorded { around_ms }).await {
-                Some(HistoryReply::Recorded(recorded)) => recorded,
-                _ => None,
-            }
-        });
-        let recorded = futures::future::join_all(recorded).await;
-        facts.hosts.iter_mut().zip(recorded).for_each(|(host, recorded)| host.recorded = recorded);
-        Ok(account(&facts))
-    }
-
-    async fn fetch_history(&self, node: NodeId, asked: HistoryRequest) -> Option<HistoryReply> {
-        match timeout(REPLY_TIMEOUT, self.call_node(node, &NodeRequest::Past(asked))).await {
-            Ok(Ok(NodeAnswer::Past(told))) => Some(told),
+        let read = |_, answer| match answer {
+            NodeAnswer::Past(HistoryReply::Events(events)) => events,
             _ => None,
-        }
+        };
+        let (nodes, request) =
+            (map.nodes.keys().copied().collect(), |_| NodeRequest::Past(HistoryRequest::Events));
+        let mut events = self.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await.answered;
+        let answering = events.keys().copied().collect();
+        // The account names the hosts whose events are missing.
+        let host = |node: &NodeId| HostRecords { node: node.0, events: events.remove(node), recorded: None };
+        let asked = (self.0.node.0, unix_seconds().as_millis());
+        let mut facts = AccountFacts { object, at_ms, asked, hosts: map.nodes.keys().map(host).collect() };
+        let Some(around_ms) = incident_time(&facts) else { return Ok(account(&facts)) };
+        let read = |_, answer| match answer {
+            NodeAnswer::Past(HistoryReply::Recorded(recorded)) => recorded,
+            _ => None,
+        };
+        let request = |_| NodeRequest::Past(HistoryRequest::Recorded { around_ms });
+        let mut recorded = self.ask_nodes(&map, answering, REPLY_TIMEOUT, request, read).await.answered;
+        facts.hosts.iter_mut().for_each(|host| host.recorded = recorded.remove(&NodeId(host.node)));
+        Ok(account(&facts))
     }
 
     async fn find_object(&self, text: &str) -> Result<Object, ApiError> {

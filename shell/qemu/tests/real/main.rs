@@ -4,18 +4,18 @@
 mod guest;
 mod migration;
 
-use holdfast_qemu::{CommandError, Hypervisor, Process, Processes, StartError, shut_down_guest};
+use holdfast_qemu::{CommandError, DiskSockets, Hypervisor, Process, Processes, StartError, shut_down_guest};
 use holdfast_vm::{
-    Boot, DISKS, DISKS_DIR, ExitReason, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork,
-    Lifecycle, PauseReason,
+    Boot, ExitReason, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Lifecycle, PauseReason,
 };
 use rustix::process::{Pid, Signal};
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Duration, sleep, timeout};
 
 /// Timeout for any step, long enough for a busy host. Passing tests never reach it.
@@ -40,7 +40,7 @@ impl Fixture {
     }
 
     fn processes(&self) -> Processes {
-        Processes::open(self.path(), Hypervisor { systemd: false, ..Hypervisor::detect() }).unwrap()
+        processes_in(self.path())
     }
 
     /// Returns the PIDs of processes whose working directory belongs to this test.
@@ -58,6 +58,27 @@ impl Drop for Fixture {
             kill(pid, Signal::KILL);
         }
     }
+}
+
+/// Returns the socket of the NBD server for the processes in `dir`.
+fn storage_socket(dir: &Path) -> PathBuf {
+    dir.with_file_name("nbd.sock")
+}
+
+/// Opens a registry that forwards the disk connections of its processes to [`Storage`].
+fn processes_in(dir: PathBuf) -> Processes {
+    let storage = storage_socket(&dir);
+    let sockets = DiskSockets::new(move |_, listener, _| {
+        let (listener, storage) = (UnixListener::from_std(listener).unwrap(), storage.clone());
+        tokio::spawn(async move {
+            while let Ok((mut qemu, _)) = listener.accept().await {
+                if let Ok(mut server) = UnixStream::connect(&storage).await {
+                    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut qemu, &mut server).await });
+                }
+            }
+        });
+    });
+    Processes::open(dir, Hypervisor { systemd: false, ..Hypervisor::detect() }, Arc::new(sockets)).unwrap()
 }
 
 /// Signals one process through the system call. kill(1) is avoided because it treats a process group whose ID
@@ -201,6 +222,24 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     assert_eq!(timeout(DEADLINE, found[0].stop()).await.unwrap(), ExitReason::Stopped);
 }
 
+#[tokio::test]
+async fn a_process_whose_launch_file_is_unreadable_is_ended_before_it_is_reported() {
+    let stage = Fixture::new();
+    let processes = stage.processes();
+    processes.start(launch(1)).await.unwrap();
+    let intact = processes.start(launch(2)).await.unwrap().pid().unwrap();
+    drop(processes);
+    std::fs::write(stage.path().join("1/launch.json"), [0; 100]).unwrap();
+    std::fs::write(stage.path().join("0"), "not a directory").unwrap();
+
+    let processes = stage.processes();
+    let found = processes.adopt().await.unwrap();
+    assert_eq!(stage.alive(), [intact]);
+    assert!(ended(&found[0]).await.to_string().contains("could not read its launch.json"));
+    reach(&found[1], Lifecycle::Running).await;
+    processes.forget(1).await.unwrap();
+}
+
 /// The environment variable that makes the next test act as the daemon. Its value is the directory for
 /// processes.
 const DAEMON: &str = "HOLDFAST_QEMU_TEST_DAEMON";
@@ -208,8 +247,7 @@ const DAEMON: &str = "HOLDFAST_QEMU_TEST_DAEMON";
 #[tokio::test]
 async fn a_daemon_that_is_killed_takes_no_process_with_it() {
     if let Some(dir) = std::env::var_os(DAEMON) {
-        let processes =
-            Processes::open(dir.into(), Hypervisor { systemd: false, ..Hypervisor::detect() }).unwrap();
+        let processes = processes_in(dir.into());
         processes.start(launch(1)).await.unwrap();
         return std::future::pending().await;
     }
@@ -247,18 +285,16 @@ async fn an_invalid_launch_reports_why_and_leaves_nothing_behind() {
 
 /// An NBD server that tests can start and stop.
 struct Storage {
-    folder: PathBuf,
+    socket: PathBuf,
     image: PathBuf,
     server: Option<Child>,
 }
 
 impl Storage {
     fn new(stage: &Fixture) -> Self {
-        let folder = stage.path();
-        std::fs::create_dir_all(folder.join(DISKS_DIR)).unwrap();
         let image = stage.dir.path().join("disk");
         std::fs::write(&image, guest::disk()).unwrap();
-        Self { folder, image, server: None }
+        Self { socket: storage_socket(&stage.path()), image, server: None }
     }
 
     fn disk(&self) -> LaunchDisk {
@@ -275,9 +311,7 @@ impl Storage {
     fn start(&mut self) {
         let mut command = Command::new("qemu-nbd");
         command.args(["--persistent", "--shared=8", "--format=raw", "--export-name=volume@test.1"]);
-        // Name the socket through the working directory, because its full path exceeds the length limit for
-        // sockets.
-        command.current_dir(self.folder.join(DISKS_DIR)).arg(format!("--socket=/proc/self/cwd/{DISKS}"));
+        command.arg("--socket").arg(&self.socket);
         command.arg(&self.image).stdin(Stdio::null());
         self.server = Some(command.spawn().unwrap());
     }

@@ -2,13 +2,17 @@
 
 use super::*;
 use holdfast_vm::MemoryTransfer;
-use tokio::net::UnixStream;
+use std::io;
+use std::os::fd::AsRawFd;
 use tokio::task::JoinHandle;
 
 /// Migrates a running guest up to the switchover point. Returns the source, the target and the task that
 /// forwards the stream.
 async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<Process>, JoinHandle<()>) {
-    let source = processes.start(launch(1)).await.unwrap();
+    let source = match processes.get(1) {
+        Some(adopted) => adopted,
+        None => processes.start(launch(1)).await.unwrap(),
+    };
     reach(&source, Lifecycle::Running).await;
     let target = processes.start(Launch { incoming: true, process: 2, ..launch(1) }).await.unwrap();
     reach(&target, Lifecycle::Paused(PauseReason::Incoming)).await;
@@ -75,4 +79,60 @@ async fn the_source_can_resume_after_the_transfer_if_the_target_never_ran() {
     kill(target.pid().unwrap(), Signal::KILL);
     source.cancel_migration().await.unwrap();
     reach(&source, Lifecycle::Running).await;
+}
+
+/// Forwards a monitor connection until it carries `migrate-continue`. Then breaks it, either before QEMU has
+/// received the command or after it has begun to answer.
+async fn forward_until_switchover(mut daemon: UnixStream, qemu: &str, is_delivered: bool) -> io::Result<()> {
+    let mut monitor = UnixStream::connect(qemu).await?;
+    let (mut command, mut answer) = ([0; 4096], [0; 4096]);
+    let not_closed = |count| if count == 0 { Err(io::ErrorKind::UnexpectedEof) } else { Ok(count) };
+    loop {
+        tokio::select! {
+            read = monitor.read(&mut answer) => daemon.write_all(&answer[..not_closed(read?)?]).await?,
+            read = daemon.read(&mut command) => {
+                let command = &command[..not_closed(read?)?];
+                let is_last = String::from_utf8_lossy(command).contains("migrate-continue");
+                if is_last && !is_delivered {
+                    return Ok(());
+                }
+                monitor.write_all(command).await?;
+                if is_last {
+                    return monitor.read_u8().await.map(drop);
+                }
+            }
+        }
+    }
+}
+
+/// Forwards the daemon's monitor connections to `qemu`, and breaks one of them at the switchover.
+async fn break_monitor_once(listener: UnixListener, qemu: String, is_delivered: bool) {
+    let accept = async || listener.accept().await.unwrap().0;
+    while forward_until_switchover(accept().await, &qemu, is_delivered).await.is_err() {}
+    loop {
+        let (mut daemon, mut monitor) = (accept().await, UnixStream::connect(&qemu).await.unwrap());
+        let _ = tokio::io::copy_bidirectional(&mut daemon, &mut monitor).await;
+    }
+}
+
+/// An error would make the caller resume the guest on the source, although it may run on the target.
+#[tokio::test]
+async fn a_switchover_whose_answer_is_lost_completes_whether_or_not_qemu_received_it() {
+    for is_delivered in [true, false] {
+        let stage = Fixture::new();
+        stage.processes().start(launch(1)).await.unwrap();
+        // The full paths exceed the length limit for sockets.
+        let folder = std::fs::File::open(stage.path().join("1")).unwrap();
+        let [own, moved] =
+            ["qmp.sock", "moved.sock"].map(|name| format!("/proc/self/fd/{}/{name}", folder.as_raw_fd()));
+        until("QEMU listens", async || Path::new(&own).exists()).await;
+        std::fs::rename(&own, &moved).unwrap();
+        tokio::spawn(break_monitor_once(UnixListener::bind(&own).unwrap(), moved, is_delivered));
+        let processes = stage.processes();
+        processes.adopt().await.unwrap();
+        let (source, target, _) = migrate_until_switchover(&processes).await;
+        source.switch_over().await.unwrap();
+        reach(&target, Lifecycle::Paused(PauseReason::ByUs)).await;
+        reach(&source, Lifecycle::Paused(PauseReason::Outgoing)).await;
+    }
 }

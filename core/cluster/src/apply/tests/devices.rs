@@ -105,3 +105,17 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     let no_image = change(VmChange { cdroms: Some(vec!["cd".into()]), ..VmChange::default() });
     assert_eq!(refused(&mut map, no_image), "there is no image named 'cd'");
 }
+
+#[test]
+fn a_volume_that_existed_before_it_was_attached_outlives_the_vm() {
+    let mut map = cluster(3);
+    ok(&mut map, Command::RaiseFormat { to: Format::TASK_WRITERS });
+    let (name, pool) = ("archive".into(), "default".into());
+    ok(&mut map, Command::CreateVolume { name, size: 1 << 30, copies: 1, pool, created: NOW });
+    ok(&mut map, new_vm("web", &["web"], false));
+    ok(&mut map, attach(1));
+    ok(&mut map, add("web-2"));
+    ok(&mut map, Command::DeleteVm { vm: VmId(1) });
+    assert_eq!(map.volumes.keys().collect::<Vec<_>>(), [&VolumeId(1)]);
+    assert_eq!(map.writers[&VolumeId(1)].process, None, "any client may write to it");
+}

@@ -139,3 +139,17 @@ fn a_start_while_the_guest_shuts_down_is_a_start_and_a_later_shutdown_is_the_gue
         assert_eq!(map.vms[&VmId(1)].wanted, wanted);
     }
 }
+
+#[test]
+fn the_task_that_fills_a_disk_is_its_only_writer_until_it_ends() {
+    let mut map = cluster(3);
+    ok(&mut map, Command::RaiseFormat { to: Format::TASK_WRITERS });
+    ok(&mut map, new_vm("web", &["web"], true));
+    let filling = *map.writers[&VolumeId(1)];
+    assert!(filling.process.is_some_and(|process| process != ProcessId::NOBODY));
+    ok(&mut map, Command::EndTask { task: TaskId(1), error: String::new(), now: NOW });
+    let filled = *map.writers[&VolumeId(1)];
+    assert!(filled.process.is_none() && filled.generation > filling.generation);
+    ok(&mut map, start(1, None, 1));
+    assert_ne!(Some(run_of(&map).process), filling.process);
+}

@@ -2,6 +2,7 @@
 
 use super::send;
 use crate::control::api::NodeBackend;
+use crate::control::curl::without_secrets;
 use crate::control::{unix_seconds, view};
 use holdfast_alarm::{AlarmChange, AlarmRegistry, DeliveryMethod, Message, MessageKind};
 use holdfast_api::alarms::{Acknowledged, Alarm, AlarmTarget, Alarms, CreateMute, Mute, SetTarget, Via};
@@ -36,12 +37,12 @@ pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Opti
 
 fn target(target: &holdfast_alarm::NotificationTarget) -> AlarmTarget {
     // Show only the host, because the path of a webhook often contains a secret.
-    let host = |url: &str| url.splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
+    let host = |url: &str| without_secrets(url).splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
     let (kind, to) = match &target.kind {
         DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
         DeliveryMethod::Webhook { url, .. } => ("webhook", host(url)),
         DeliveryMethod::Chat { url } => ("chat", host(url)),
-        DeliveryMethod::Alertmanager { url } => ("alertmanager", url.clone()),
+        DeliveryMethod::Alertmanager { url } => ("alertmanager", without_secrets(url)),
     };
     AlarmTarget { name: target.name.clone(), kind: kind.into(), to, min_severity: target.min_severity }
 }

@@ -1,8 +1,8 @@
-//! Delivers alarm messages over SMTP and HTTP. Both use curl(1), which knows this host's proxies and
-//! certificate authorities (docs/decisions/0044).
+//! Delivers alarm messages over SMTP and HTTP.
 
 use super::text;
 use crate::control::Shared;
+use crate::control::curl::Curl;
 use holdfast_alarm::{DeliveryMethod, Message};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_net::pin::hmac_sha256;
@@ -10,7 +10,6 @@ use std::fs::File;
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::process::Stdio;
-use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 /// Timeout for sending one message, in seconds.
@@ -31,7 +30,8 @@ pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message
     let map = shared.map();
     let (registry, api) = (map.alarms.clone().unwrap_or_default(), shared.config.api_address());
     let from = text::Sender { cluster: &map.name, node: shared.node.0, api, registry: &registry };
-    let mut config = Config::default();
+    let mut config = Curl::default();
+    config.set("connect-timeout", "10").set("max-time", SEND_TIMEOUT_SECONDS);
     let letter = match to {
         DeliveryMethod::Mail { server, user, password, from: sender, to } => {
             config.set("url", server).set("mail-from", sender).set("proto", "=smtp,smtps");
@@ -52,21 +52,20 @@ pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message
                 let signature = hmac_sha256(secret.as_bytes(), body.as_bytes());
                 config.set("header", &format!("X-Holdfast-Signature: sha256={signature}"));
             }
-            config.post(url);
+            post(&mut config, url);
             body
         }
         DeliveryMethod::Chat { url } => {
-            config.post(url);
+            post(&mut config, url);
             serde_json::json!({ "text": text::plain(&from, message) }).to_string()
         }
         DeliveryMethod::Alertmanager { url } => {
-            config.post(&format!("{}/api/v2/alerts", url.trim_end_matches('/')));
+            post(&mut config, &format!("{}/api/v2/alerts", url.trim_end_matches('/')));
             text::alertmanager(&from, message)
         }
     };
     // Pass the message to curl in an in-memory file, because the alarm may be about a full or hung data
-    // directory. Secrets go in `config`, which curl reads from a pipe, so they never appear on its command
-    // line.
+    // directory.
     let memory =
         rustix::fs::memfd_create("alarm", rustix::fs::MemfdFlags::empty()).map_err(|e| e.to_string())?;
     let path = format!("/proc/self/fd/{}", memory.as_raw_fd());
@@ -77,20 +76,14 @@ pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message
         _ => config.set("data-binary", &format!("@{path}")),
     };
     // Keep the file open until curl has finished reading it.
-    let sent = run(&config.0).await;
+    let sent = run(&config).await;
     drop(file);
     sent
 }
 
-async fn run(config: &str) -> Result<(), String> {
-    let mut curl = Command::new("curl");
-    curl.args(["-fsS", "--connect-timeout", "10", "--max-time", SEND_TIMEOUT_SECONDS, "-K", "-"]);
-    curl.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = curl.spawn().map_err(|e| format!("cannot run curl: {e}; install it on every node"))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // Ignore write errors. If curl has already exited, its stderr gives the reason.
-        let _ = stdin.write_all(config.as_bytes()).await;
-    }
+async fn run(config: &Curl) -> Result<(), String> {
+    let child = config.spawn(Stdio::null()).await;
+    let child = child.map_err(|e| format!("cannot run curl: {e}; install it on every node"))?;
     let output = child.wait_with_output().await.map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stderr);
     let last =
@@ -98,23 +91,8 @@ async fn run(config: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(last.to_owned()) }
 }
 
-/// Builder for a curl configuration file.
-#[derive(Default)]
-struct Config(String);
-
-impl Config {
-    fn set(&mut self, name: &str, value: &str) -> &mut Self {
-        let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace(['\n', '\r'], " ");
-        self.0 += &format!("{name} = \"{value}\"\n");
-        self
-    }
-    fn flag(&mut self, name: &str) -> &mut Self {
-        self.0 += &format!("{name}\n");
-        self
-    }
-    fn post(&mut self, url: &str) {
-        self.set("url", url).set("proto", "=http,https").set("header", "Content-Type: application/json");
-    }
+fn post(config: &mut Curl, url: &str) {
+    config.set("url", url).set("proto", "=http,https").set("header", "Content-Type: application/json");
 }
 
 #[cfg(test)]

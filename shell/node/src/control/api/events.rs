@@ -1,9 +1,9 @@
 //! API handlers that merge the events of all nodes into one list.
 
 use super::NodeBackend;
+use crate::control::ask::Answers;
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{unix_seconds, view};
-use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use holdfast_api::backend::{Answer, EventStream};
 use holdfast_api::event_log::LogQuery;
@@ -25,21 +25,15 @@ impl NodeBackend {
     /// before `since_ms`.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
         let map = view::observed_map(&self.0);
-        let is_asked = |node: &&NodeId| query.node.is_none_or(|only| node.0 == only);
-        let told = join_all(map.nodes.keys().filter(is_asked).map(|node| async {
-            let since = read_to.0.get(&node.0).copied();
-            let query = LogQuery { since, last: Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_NODE)) };
-            let events =
-                match self.call_node_if_up(&map, *node, &NodeRequest::Events(query), REPLY_TIMEOUT).await {
-                    Some(NodeAnswer::Events(events)) => events,
-                    _ => None,
-                };
-            (node.0, events)
-        }))
-        .await;
-        let silent = told.iter().filter(|(_, events)| events.is_none()).map(|(node, _)| *node).collect();
-        let mut items: Vec<Event> =
-            told.into_iter().filter_map(|(_, events)| events).flatten().map(|stored| stored.0).collect();
+        let nodes = map.nodes.keys().copied().filter(|node| query.node.is_none_or(|only| node.0 == only));
+        let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_NODE));
+        let request =
+            |node: NodeId| NodeRequest::Events(LogQuery { since: read_to.0.get(&node.0).copied(), last });
+        let read = |_, answer| if let NodeAnswer::Events(events) = answer { events } else { None };
+        let Answers { answered, silent } =
+            self.ask_nodes(&map, nodes.collect(), REPLY_TIMEOUT, request, read).await;
+        let silent = silent.iter().map(|node| node.0).collect();
+        let mut items: Vec<Event> = answered.into_values().flatten().map(|stored| stored.0).collect();
         let mut next = read_to.clone();
         items.iter().for_each(|event| next.advance(event));
         items.retain(|event| {

@@ -61,7 +61,7 @@ impl Nodes for NodeBackend {
             let id = self.find_node(&node)?;
             let map = view::observed_map(&self.0);
             let entry = map.nodes.get(&id).ok_or_else(|| ApiError::not_found("node", &node))?;
-            let report = if entry.state.is_responsive() { self.fetch_report(id).await } else { None };
+            let report = self.ask_for_reports(&map, [id].into()).await.answered.remove(&id);
             let sessions = report.map(|r| r.sessions).unwrap_or_default();
             let here = (id == self.0.node).then_some(&self.0.config);
             Ok(NodeDetail {

@@ -3,9 +3,9 @@
 
 use super::NodeBackend;
 use super::named::Named;
+use crate::control::ask::Answers;
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{Shared, recorder, unix_ms, view};
-use futures::future::join_all;
 use holdfast_api::backend::Answer;
 use holdfast_api::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
 use holdfast_api::{ApiError, ErrorKind};
@@ -58,19 +58,15 @@ impl NodeBackend {
                 (asked.vm, cpus) = (Some(vm.id.0), vm.definition.cpus);
             }
         }
-        let nodes = map.nodes.keys().filter(|node| only.is_none_or(|only| **node == only));
-        let request = NodeRequest::Stats(asked.clone());
-        let told = join_all(nodes.map(|node| async {
-            let steps = match self.call_node_if_up(&map, *node, &request, REPLY_TIMEOUT).await {
-                Some(NodeAnswer::Stats(steps)) => steps.filter(|steps| steps.len() == asked.steps),
-                _ => None,
-            };
-            (node.0, steps)
-        }))
-        .await;
-        let silent: Vec<u16> =
-            told.iter().filter(|(_, steps)| steps.is_none()).map(|(node, _)| *node).collect();
-        let mut told = told.into_iter().filter_map(|(_, steps)| steps);
+        let nodes = map.nodes.keys().copied().filter(|node| only.is_none_or(|only| *node == only)).collect();
+        let read = |_, answer| match answer {
+            NodeAnswer::Stats(steps) => steps.filter(|steps| steps.len() == asked.steps),
+            _ => None,
+        };
+        let request = |_| NodeRequest::Stats(asked.clone());
+        let Answers { answered, silent } = self.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await;
+        let silent: Vec<u16> = silent.iter().map(|node| node.0).collect();
+        let mut told = answered.into_values();
         let mut sums = told.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
         for other in told {
             sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_workload(other));

@@ -2,7 +2,8 @@
 
 use super::{NodeBackend, default_copies, unexpected_result};
 use crate::config::DEFAULT_POOL;
-use crate::control::node_requests::{NodeAnswer, NodeReport, NodeRequest, REPORT_TIMEOUT};
+use crate::control::ask::Answers;
+use crate::control::node_requests::NodeReport;
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
@@ -15,6 +16,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, TaskWork};
 use holdfast_health::SegmentHealth;
 use holdfast_types::{NodeId, VolumeId};
+use std::collections::BTreeMap;
 
 impl NodeBackend {
     fn find_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
@@ -22,50 +24,58 @@ impl NodeBackend {
         map.volume_named(name).cloned().ok_or_else(|| ApiError::not_found("volume", name))
     }
 
-    /// Collects the reports of all nodes that have ever run. Also returns the nodes that are down or did not
-    /// answer.
-    async fn reports(&self, map: &ClusterMap) -> (Vec<NodeReport>, Vec<NodeId>) {
-        let nodes = || map.nodes.values().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
-        let asked = nodes().map(|node| self.call_node_if_up(map, node, &NodeRequest::Report, REPORT_TIMEOUT));
-        let (mut reports, mut silent) = (Vec::new(), Vec::new());
-        let answers = futures::future::join_all(asked).await;
-        for (node, answer) in nodes().zip(answers) {
-            match answer {
-                Some(NodeAnswer::Report(report)) => reports.push(report),
-                _ => silent.push(node),
-            }
-        }
-        (reports, silent)
+    /// Asks all nodes that have ever run for their reports.
+    async fn reports(&self, map: &ClusterMap) -> Answers<NodeReport> {
+        let nodes = map.nodes.values().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
+        self.ask_for_reports(map, nodes.collect()).await
     }
 
-    /// Fails unless the volume is known to have no clients. Also fails if a node does not reply, because
-    /// clients may be waiting for that node to return.
-    async fn check_no_clients(&self, volume: VolumeId, name: &str) -> Result<(), ApiError> {
+    /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `flag` is the option
+    /// that skips the check.
+    pub(in crate::control) async fn check_unused(
+        &self,
+        volume: VolumeId,
+        flag: &str,
+    ) -> Result<(), ApiError> {
         let map = self.confirmed_map().await?;
-        if let Some(used_by) = map.used_by(volume) {
-            return Err(CommandError::VolumeUsed { name: name.into(), used_by }.into());
+        if let Some((used_by, volume)) = map.used_by(volume).zip(map.volumes.get(&volume)) {
+            return Err(CommandError::VolumeUsed { name: volume.name.clone(), used_by }.into());
         }
-        let (reports, silent) = self.reports(&map).await;
-        let mut sessions = sessions_to(name, reports);
-        if sessions.is_empty() {
-            // No node reported a session. Also check a fresh cluster map, because initiators may have logged
-            // in or out while the nodes were queried.
-            sessions = recorded_sessions(&*self.confirmed_map().await?, volume, name);
-        }
-        if !sessions.is_empty() {
-            return Err(ApiError::in_use(name, &sessions));
+        self.check_no_clients(&map, &[volume], flag).await
+    }
+
+    /// Fails unless the volumes are known to have no clients. Also fails if a node does not reply, because
+    /// clients may be waiting for that node to return. `flag` is the option that skips the check.
+    pub(in crate::control) async fn check_no_clients(
+        &self,
+        map: &ClusterMap,
+        volumes: &[VolumeId],
+        flag: &str,
+    ) -> Result<(), ApiError> {
+        let Answers { answered, silent } = self.reports(map).await;
+        // Also check a fresh map, because initiators may have logged in or out while the nodes were queried.
+        let map = self.confirmed_map().await?;
+        let volumes: Vec<_> = volumes.iter().filter_map(|volume| map.volumes.get(volume)).collect();
+        for volume in &volumes {
+            let mut sessions = sessions_to(&volume.name, &answered);
+            if sessions.is_empty() {
+                sessions = recorded_sessions(&map, volume.id, &volume.name);
+            }
+            if !sessions.is_empty() {
+                return Err(ApiError::in_use(&volume.name, &sessions, flag));
+            }
         }
         let silent: Vec<String> = silent.iter().map(NodeId::to_string).collect();
-        let why = match &silent[..] {
-            [] => return Ok(()),
-            [node] => format!("node {node} does not answer"),
-            nodes => format!("nodes {} do not answer", nodes.join(", ")),
+        let (name, why) = match (volumes.first(), &silent[..]) {
+            (None, _) | (_, []) => return Ok(()),
+            (Some(volume), [node]) => (&volume.name, format!("node {node} does not answer")),
+            (Some(volume), nodes) => (&volume.name, format!("nodes {} do not answer", nodes.join(", "))),
         };
         Err(ApiError::new(
             ErrorKind::Conflict,
             format!("volume {name:?} may be in use: {why} and may have clients"),
         )
-        .hint("try again when every node answers, or add --disconnect if no client needs the volume"))
+        .hint(format!("try again when every node answers, or add {flag} if no client needs the volume")))
     }
 }
 
@@ -81,9 +91,9 @@ fn recorded_sessions(map: &ClusterMap, volume: VolumeId, name: &str) -> Vec<Sess
     .collect()
 }
 
-fn sessions_to(volume: &str, reports: Vec<NodeReport>) -> Vec<Session> {
-    let to_it = |s: &Session| s.volume.as_deref() == Some(volume);
-    reports.into_iter().flat_map(|r| r.sessions).filter(to_it).collect()
+fn sessions_to(volume: &str, reports: &BTreeMap<NodeId, NodeReport>) -> Vec<Session> {
+    let to_it = |s: &&Session| s.volume.as_deref() == Some(volume);
+    reports.values().flat_map(|r| &r.sessions).filter(to_it).cloned().collect()
 }
 
 impl Volumes for NodeBackend {
@@ -98,9 +108,10 @@ impl Volumes for NodeBackend {
         Box::pin(async move {
             let volume = self.find_volume(&name)?;
             let map = view::observed_map(&self.0);
-            let (reports, _) = self.reports(&map).await;
+            // Show what is known. The status of the cluster names the nodes that are down.
+            let reports = self.reports(&map).await.answered;
             let mut segments: Vec<_> = map.segments_of(volume.id).map(|s| view::segment(&map, s)).collect();
-            for resync in reports.iter().flat_map(|r| &r.resyncs) {
+            for resync in reports.values().flat_map(|r| &r.resyncs) {
                 let index = resync.segment.segment.index as usize;
                 if resync.segment.segment.volume == volume.id
                     && let Some(segment) = segments.get_mut(index)
@@ -109,7 +120,7 @@ impl Volumes for NodeBackend {
                     copy.resync = Some(resync.progress.clone());
                 }
             }
-            let sessions = sessions_to(&name, reports);
+            let sessions = sessions_to(&name, &reports);
             Ok(VolumeDetail {
                 volume: view::volume(&map, &volume),
                 urls: view::urls(&map, &name, self.0.config.ports),
@@ -152,7 +163,7 @@ impl Volumes for NodeBackend {
         Box::pin(async move {
             let volume = self.find_volume(&name)?.id;
             if !request.disconnect {
-                self.check_no_clients(volume, &name).await?;
+                self.check_unused(volume, "--disconnect").await?;
             }
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
             self.propose_if_match(revision, SingleCommand::DeleteVolume { volume }).await?;

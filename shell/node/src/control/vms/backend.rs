@@ -4,13 +4,13 @@ use super::view::{self, Reports};
 use super::{devices, images};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
-use crate::control::node_requests::{NodeAnswer, NodeReport, NodeRequest};
+use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
 use holdfast_api::console::Console;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::size::show;
-use holdfast_api::tasks::Task;
+use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
     CloudInit, CreateDisk, CreateInterface, CreateVm, DeleteVm, DiskBus, FreezeVm, Frozen, MigrateVm, Vm,
     VmAction, Vms,
@@ -26,6 +26,7 @@ use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
 use holdfast_types::{BLOCK_BYTES, Growing, NodeId, ProcessId, VmId};
 use holdfast_vm::{Seed, SeedUser, uuid_text};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -36,22 +37,21 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl NodeBackend {
-    /// Fetches reports from the nodes that run VMs or tasks. Returns the process reports by node, and the
-    /// full reports.
-    pub(crate) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, Vec<NodeReport>) {
-        let mut nodes: Vec<_> = map.vms.values().filter_map(|vm| vm.run).map(|run| run.node).collect();
-        nodes.extend(map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.node));
-        self.fetch_reports_of(map, nodes).await
+    /// Asks the nodes that run VMs or tasks for their processes, and for the progress of each task.
+    pub(crate) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, BTreeMap<u64, Progress>) {
+        let with_vms = map.vms.values().filter_map(|vm| vm.run).map(|run| run.node);
+        let with_tasks = map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.node);
+        self.fetch_reports_of(map, with_vms.chain(with_tasks).collect()).await
     }
 
-    async fn fetch_reports_of(&self, map: &ClusterMap, mut nodes: Vec<NodeId>) -> (Reports, Vec<NodeReport>) {
-        nodes.sort_unstable();
-        nodes.dedup();
-        nodes.retain(|node| map.nodes.get(node).is_some_and(|n| n.state.is_responsive()));
-        let reports = futures::future::join_all(nodes.iter().map(|node| self.fetch_report(*node))).await;
-        let vms = |report: &Option<NodeReport>| report.as_ref().map(|report| report.vms.clone());
-        let by_node = nodes.iter().copied().zip(reports.iter().map(vms)).collect();
-        (by_node, reports.into_iter().flatten().collect())
+    async fn fetch_reports_of(
+        &self,
+        map: &ClusterMap,
+        nodes: BTreeSet<NodeId>,
+    ) -> (Reports, BTreeMap<u64, Progress>) {
+        let reports = self.ask_for_reports(map, nodes).await.answered;
+        let progress = reports.values().flat_map(|report| report.tasks.iter().copied()).collect();
+        (reports.into_iter().map(|(node, report)| (node, report.vms)).collect(), progress)
     }
 
     pub(super) fn find_vm<'a>(
@@ -158,6 +158,10 @@ impl NodeBackend {
         if vm.run.is_some() && !force {
             return Err(CommandError::VmRuns { name: name.into() }.into());
         }
+        // The only client of unfinished disks is the task that fills them.
+        if !force && vm.creation_task.is_none() {
+            self.check_no_clients(&map, &vm.definition.own_volumes().collect::<Vec<_>>(), "--force").await?;
+        }
         let want =
             SingleCommand::SetVmDesiredState { vm: id, wanted: DesiredState::Stopped, now: unix_seconds() };
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
@@ -178,7 +182,7 @@ impl NodeBackend {
             sleep(POLL_INTERVAL).await;
         }
         self.propose(Command::DeleteVm { vm: id }).await?;
-        self.audit("vm-deleted", format!("virtual machine {name} and its disks deleted"));
+        self.audit("vm-deleted", format!("virtual machine {name} and its own disks deleted"));
         self.newest_map().await;
         Ok(())
     }

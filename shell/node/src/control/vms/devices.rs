@@ -10,8 +10,8 @@ use holdfast_api::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
 use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, BootFrom, ClusterMap, Command, Interface, NewDisk, SingleCommand, USER_NETWORK, VmChange,
-    VmDevice, slot,
+    AddedDisk, BootFrom, ClusterMap, Command, Format, Interface, NewDisk, SingleCommand, USER_NETWORK,
+    VmChange, VmDevice, slot,
 };
 use holdfast_qemu::{Process, Processes};
 use holdfast_types::{ProcessId, VmId};
@@ -136,6 +136,15 @@ impl NodeBackend {
             }
             (_, size) => size.unwrap_or_default(),
         };
+        if known.is_some() && map.format < Format::TASK_WRITERS {
+            let what =
+                format!("until all nodes are upgraded, deleting the VM would also delete volume {volume}");
+            return Err(ApiError::new(ErrorKind::Unavailable, what).hint("upgrade the remaining nodes first"));
+        }
+        // Other clients lose their write access to the volume.
+        if let Some(volume) = known.filter(|_| !request.force) {
+            self.check_unused(volume, "--force").await?;
+        }
         let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let new = NewDisk { name: volume.clone(), size, copies, pool: pool.clone(), ..NewDisk::default() };
@@ -165,6 +174,7 @@ impl NodeBackend {
             return Err(not_released(name, &format!("disk {volume}")));
         }
         if delete {
+            self.check_unused(id, &format!("--disconnect to `holdfast volume rm {volume}`")).await?;
             self.propose(Command::DeleteVolume { volume: id }).await?;
             self.audit("volume-deleted", format!("volume {volume} deleted"));
         }

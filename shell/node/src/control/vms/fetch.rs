@@ -1,9 +1,9 @@
 //! Probes, downloads and verifies remote images.
 //!
-//! Downloads use curl(1), which knows this host's proxies and certificate authorities. Verification uses
-//! sha256sum(1) and sha512sum(1).
+//! Downloads use curl(1). Verification uses sha256sum(1) and sha512sum(1).
 
 use super::images::last_stderr_line;
+use crate::control::curl::{Curl, without_secrets};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use std::path::Path;
@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 
-/// Arguments that restrict curl to HTTP and HTTPS, including redirects.
-const ONLY_HTTP: [&str; 4] = ["--proto", "=http,https", "--proto-redir", "=http,https"];
+/// The protocols that curl may use, also after a redirect.
+const ONLY_HTTP: &str = "=http,https";
 /// Number of bytes read to detect a file's format.
 const HEAD_BYTES: u64 = 4096;
 /// Maximum number of bytes read from a checksum list.
@@ -23,26 +23,23 @@ const CONNECT_TIMEOUT_SECONDS: &str = "20";
 const STALL_TIMEOUT_SECONDS: &str = "60";
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-fn curl(url: &str) -> Command {
-    let mut command = Command::new("curl");
-    command
-        .args(["-fsSL", "--connect-timeout", CONNECT_TIMEOUT_SECONDS])
-        .args(ONLY_HTTP)
-        .args(["--url", url]);
+fn curl(url: &str) -> Curl {
+    let mut curl = Curl::default();
+    curl.set("url", url).flag("location").set("proto", ONLY_HTTP).set("proto-redir", ONLY_HTTP);
+    curl.set("connect-timeout", CONNECT_TIMEOUT_SECONDS);
     // Abort if the server stops sending data.
-    command.args(["--speed-limit", "1", "--speed-time", STALL_TIMEOUT_SECONDS]);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    command
+    curl.set("speed-limit", "1").set("speed-time", STALL_TIMEOUT_SECONDS);
+    curl
 }
 
 /// Downloads the first `most` bytes of a URL. Also returns the total length, if the server reports it.
 async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), ApiError> {
-    let failed = |what: String| ApiError::new(ErrorKind::Refused, format!("{url}: {what}"));
-    let mut command = curl(url);
+    let failed =
+        |what: String| ApiError::new(ErrorKind::Refused, format!("{}: {what}", without_secrets(url)));
     // Print the headers of all responses, including redirects, before the body.
-    command.args(["-D", "-"]);
+    let child = curl(url).set("dump-header", "-").spawn(Stdio::piped()).await;
     let mut child =
-        command.spawn().map_err(|e| failed(format!("cannot run curl: {e}")).hint("apt-get install curl"))?;
+        child.map_err(|e| failed(format!("cannot run curl: {e}")).hint("apt-get install curl"))?;
     let mut said = Vec::new();
     if let Some(stdout) = child.stdout.take() {
         stdout.take(most + (64 << 10)).read_to_end(&mut said).await.map_err(|e| failed(e.to_string()))?;
@@ -70,6 +67,7 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
 pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
     let (head, length) = fetch_prefix(url, HEAD_BYTES).await?;
     detect_format(&head, length).ok_or_else(|| {
+        let url = without_secrets(url);
         ApiError::new(
             ErrorKind::Invalid,
             format!("cannot import {url}: an image from a URL must be a plain qcow2 or raw file"),
@@ -104,6 +102,7 @@ fn detect_format(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
 /// Looks up the checksum of `source` in the checksum list at the URL `list`.
 pub(super) async fn published_checksum(list: &str, source: &str) -> Result<String, ApiError> {
     let (text, _) = fetch_prefix(list, LIST_BYTES).await?;
+    let (list, source) = (without_secrets(list), without_secrets(source));
     let file = source.rsplit('/').next().unwrap_or_default();
     find_checksum(&String::from_utf8_lossy(&text), file)
         .ok_or_else(|| ApiError::new(ErrorKind::Refused, format!("{list} has no checksum for {file}")))
@@ -135,12 +134,8 @@ pub(super) fn normalise_checksum(text: String) -> Option<String> {
 /// Downloads `url` to `file`, reporting progress through `tell`.
 pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)) -> Result<(), String> {
     let (_, length) = fetch_prefix(url, 1).await.map_err(|e| e.to_string())?;
-    let mut child = curl(url)
-        .args(["--retry", "5", "-o"])
-        .arg(file)
-        .stdout(Stdio::null())
-        .spawn()
-        .map_err(|e| e.to_string())?;
+    let child = curl(url).set("retry", "5").set("output", &file.to_string_lossy()).spawn(Stdio::null()).await;
+    let (mut child, url) = (child.map_err(|e| e.to_string())?, without_secrets(url));
     let total_bytes = length.unwrap_or(0);
     loop {
         tokio::select! {

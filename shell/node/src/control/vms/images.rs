@@ -1,5 +1,6 @@
 //! Creates images and fills new disks. The data is copied with `qemu-img`, which supports all common formats
-//! and connects as an ordinary NBD client.
+//! and connects over NBD. The task is the volume's only writer, with a generation like a VM's process, so the
+//! storage fences a copy that goes on after its task has ended.
 //!
 //! Copy tasks are recorded in the cluster map and started from it, not from the API request. A task therefore
 //! runs even if the API client has disconnected or never received a response.
@@ -7,6 +8,7 @@
 use super::{catalogue, fetch, view};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
+use crate::control::curl::without_secrets;
 use crate::control::{Shared, unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
 use holdfast_api::images::{AddImage, Image, Images, is_url};
@@ -14,7 +16,8 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, NewDisk, NewImage, TaskId, Volume};
-use holdfast_types::{BLOCK_BYTES, VolumeId};
+use holdfast_qemu::TRUSTED_SOCKET;
+use holdfast_types::{BLOCK_BYTES, ProcessId, VolumeId};
 use holdfast_vm::Seed;
 use serde::Deserialize;
 use std::io;
@@ -80,7 +83,8 @@ impl NodeBackend {
         let volume = format!("image-{}", request.name);
         let size = virtual_size.next_multiple_of(BLOCK_BYTES as u64);
         let copies = default_copies(&map);
-        let what = format!("create image {} from {source}", request.name);
+        let shown = without_secrets(&source);
+        let what = format!("create image {} from {shown}", request.name);
         let new = NewImage {
             name: request.name.clone(),
             disk: NewDisk { name: volume, size, copies, pool: pool.clone(), ..NewDisk::default() }.into(),
@@ -94,7 +98,7 @@ impl NodeBackend {
         let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
             return Err(unexpected_result());
         };
-        self.audit("image-added", format!("image {} created from {source}", request.name));
+        self.audit("image-added", format!("image {} created from {shown}", request.name));
         self.show_new_task(id).await
     }
 }
@@ -189,10 +193,21 @@ enum Content {
     Seed(String),
 }
 
+/// A volume that a task fills.
+struct Target {
+    id: VolumeId,
+    size: u64,
+    url: String,
+}
+
 /// Returns the volumes that a task must fill, with their content. Returns `None` if the VM, the image or a
 /// volume was deleted.
-fn volumes_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Vec<(Volume, Content)>> {
-    let volume = |id: VolumeId| map.volumes.get(&id).cloned();
+fn volumes_to_fill(map: &ClusterMap, task: TaskId) -> Option<Vec<(Target, Content)>> {
+    let volume = |id: VolumeId| {
+        let (volume, writer) =
+            (map.volumes.get(&id)?, map.writers.get(&id).and_then(|writer| writer.process));
+        Some(Target { id, size: volume.size, url: url(volume, writer) })
+    };
     if let Some(image) = map.images.values().find(|image| image.creation_task == Some(task)) {
         let (source, format, checksum) = (image.source.clone(), image.format.clone(), image.checksum.clone());
         return Some(vec![(volume(image.volume)?, Content::Source { source, format, checksum })]);
@@ -203,8 +218,10 @@ fn volumes_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Ve
         all.push((volume(disks.last()?.volume)?, Content::Seed(vm.seed.clone())));
     }
     if !vm.definition.image.is_empty() {
-        let image = map.images.get(&vm.definition.image)?;
-        let (source, format) = (url(shared, &volume(image.volume)?), "raw".into());
+        // An unfinished image can only be a later one with the same name.
+        let image = map.images.get(&vm.definition.image).filter(|image| image.creation_task.is_none())?;
+        let image = map.volumes.get(&image.volume)?;
+        let (source, format) = (url(image, None), "raw".into());
         all.push((
             volume(disks.first()?.volume)?,
             Content::Source { source, format, checksum: String::new() },
@@ -217,21 +234,24 @@ fn volumes_to_fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Option<Ve
     Some(all)
 }
 
-/// Returns the NBD URL of a volume. The URL includes the volume's ID, so that a delayed `qemu-img` cannot
-/// open a newer volume with the same name.
-fn url(shared: &Shared, volume: &Volume) -> String {
-    format!("nbd://{}/{}={}", shared.config.nbd_address(), volume.name, volume.id.0)
+/// Returns the NBD URL of a volume, for a client that works in the directory of the VMs. The URL includes the
+/// volume's ID, so that a delayed `qemu-img` cannot open a newer volume with the same name.
+fn url(volume: &Volume, writer: Option<ProcessId>) -> String {
+    let writer = writer.map(|process| format!("@task.{}", process.0)).unwrap_or_default();
+    format!("nbd+unix:///{}={}{writer}?socket={TRUSTED_SOCKET}", volume.name, volume.id.0)
 }
 
 /// Returns the path of the task's temporary file. [`fill`] removes the file.
 fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
-    shared.dir.vms().join(format!("task-{}.part", task.0))
+    let file = shared.dir.vms().join(format!("task-{}.part", task.0));
+    // The data directory may be relative, and `qemu-img` works in another directory.
+    std::path::absolute(&file).unwrap_or(file)
 }
 
 /// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the
 /// task is cancelled or one of the volumes is deleted.
 pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
-    let all = volumes_to_fill(shared, map, task).ok_or("the volume or image to copy no longer exists")?;
+    let all = volumes_to_fill(map, task).ok_or("the volume or image to copy no longer exists")?;
     let copy = async {
         for (volume, content) in &all {
             match content {
@@ -262,7 +282,7 @@ async fn import(
     shared: &Shared,
     task: TaskId,
     (source, format, checksum): (&str, &str, &str),
-    volume: &Volume,
+    volume: &Target,
 ) -> Result<(), String> {
     if !is_url(source) {
         fetch::verify(Path::new(source), checksum).await?;
@@ -278,7 +298,7 @@ async fn import(
 }
 
 /// Writes the cloud-init seed disk.
-async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &Volume) -> Result<(), String> {
+async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &Target) -> Result<(), String> {
     let seed: Seed = serde_json::from_str(seed).map_err(|e| e.to_string())?;
     let image = seed.image().map_err(|e| e.to_string())?;
     let file = temporary_file(shared, task);
@@ -293,12 +313,12 @@ async fn convert(
     task: TaskId,
     source: &str,
     format: &str,
-    volume: &Volume,
+    volume: &Target,
 ) -> Result<(), String> {
     // Pass `--target-is-zero` to skip zero blocks, because a new volume already reads as zeros.
     let mut command = tokio::process::Command::new(PROGRAM);
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", "raw", "-f", format, source]);
-    command.arg(url(shared, volume)).kill_on_drop(true);
+    command.arg(&volume.url).current_dir(shared.dir.vms()).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|e| not_installed(&e).to_string())?;
     let total_bytes = volume.size;

@@ -228,7 +228,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
 
 /// Opens the VM directory and adopts the processes that an earlier daemon started.
 async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Result<Arc<Processes>> {
-    let processes = Arc::new(Processes::open(shared.dir.vms(), host.clone())?);
+    let processes = Arc::new(Processes::open(shared.dir.vms(), host.clone(), shared.disk_sockets.clone())?);
     for process in processes.adopt().await? {
         watch_process(shared, &process);
         tokio::spawn(guest_agent::thaw_with_retries(process));
@@ -424,24 +424,16 @@ fn reconcile(shared: &Arc<Shared>, processes: &Arc<Processes>, map: &ClusterMap)
 async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: Option<VmId>, next: Action) {
     match next {
         Action::Start(launch) => {
-            let name = launch.name.clone();
             if wait_if_host_shutting_down(shared).await {
-                report_exit(
-                    shared,
-                    vm,
-                    number,
-                    &name,
-                    VmExitKind::Stopped,
-                    "its host is shutting down".into(),
-                )
-                .await;
+                report_exit(shared, vm, number, VmExitKind::Stopped, "its host is shutting down".into())
+                    .await;
                 return;
             }
-            tracing::info!(vm = name, process = number, "starting a VM");
+            tracing::info!(vm = launch.name, process = number, "starting a VM");
             match processes.start(*launch).await {
                 Ok(process) => watch_process(shared, &process),
                 Err(error) => {
-                    report_exit(shared, vm, number, &name, VmExitKind::Refused, error.to_string()).await;
+                    report_exit(shared, vm, number, VmExitKind::Refused, error.to_string()).await;
                 }
             }
         }
@@ -500,8 +492,7 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
             }
         }
         Action::ReportMissing => {
-            let name = vm.and_then(|vm| Some(shared.map().vms.get(&vm)?.name.clone())).unwrap_or_default();
-            report_exit(shared, vm, number, &name, VmExitKind::Crashed, PROCESS_LOST.into()).await;
+            report_exit(shared, vm, number, VmExitKind::Crashed, PROCESS_LOST.into()).await;
         }
         Action::ReportExit(process) => {
             let Some(ending) = process.state().borrow().exit_reason().cloned() else { return };
@@ -510,9 +501,8 @@ async fn execute(shared: &Arc<Shared>, processes: &Processes, number: u64, vm: O
                 qemu::ExitReason::ShutDownByGuest => VmExitKind::ShutDown,
                 qemu::ExitReason::GuestPanicked | qemu::ExitReason::Crashed { .. } => VmExitKind::Crashed,
             };
-            let name = process.launch().name.clone();
             wait_if_host_shutting_down(shared).await;
-            if report_exit(shared, vm, number, &name, how, ending.to_string()).await {
+            if report_exit(shared, vm, number, how, ending.to_string()).await {
                 forget(shared, processes, number).await;
             }
         }
@@ -549,17 +539,16 @@ async fn report_exit(
     shared: &Shared,
     vm: Option<VmId>,
     process: u64,
-    name: &str,
     ending: VmExitKind,
     why: String,
 ) -> bool {
     let Some(vm) = vm else { return true };
     // Log the exit only if this process ran the guest. A migrating VM has a second process, whose failure the
     // migration task reports.
-    let run = shared.map().vms.get(&vm).and_then(|vm| vm.run);
+    let (name, run) = shared.map().vms.get(&vm).map(|vm| (vm.name.clone(), vm.run)).unwrap_or_default();
     if run.is_some_and(|run| run.process.0 == process && !run.loading_memory) {
         let pid = shared.vms.process(ProcessId(process)).and_then(|process| process.pid());
-        shared.events.vm_ended(name, ending, &why, pid);
+        shared.events.vm_ended(&name, ending, &why, pid);
     }
     let ended = VmExit { ending, reason: why, node: shared.node, at: unix_seconds(), crashes: 0 };
     let command = Command::VmEnded { vm, process: ProcessId(process), ended: ended.into() };

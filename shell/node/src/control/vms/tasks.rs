@@ -2,25 +2,19 @@
 
 use super::{images, migration, view};
 use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::node_requests::NodeReport;
 use crate::control::{Shared, check, unix_seconds, view as cluster_view};
 use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::tasks::{Progress, Task, Tasks, Wait};
+use holdfast_api::tasks::{Task, Tasks, Wait};
 use holdfast_cluster::{ClusterMap, Command, Format, NewTask, TaskId, TaskWork};
 use holdfast_types::Growing;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Maximum time that one request may wait for a task to finish.
 const MAX_WAIT: Duration = Duration::from_secs(30);
-
-pub(in crate::control) fn progress(reports: &[NodeReport]) -> BTreeMap<u64, Progress> {
-    reports.iter().flat_map(|report| &report.tasks).map(|(task, progress)| (*task, *progress)).collect()
-}
 
 /// Pads an ID with zeros, so that text order matches numeric order.
 fn key(id: u64) -> String {
@@ -53,7 +47,7 @@ impl NodeBackend {
         let task = map.tasks.get(&TaskId(id)).ok_or_else(|| ApiError::not_found("task", &id.to_string()))?;
         let progress = match task.ended {
             Some(_) => None,
-            None => progress(&self.fetch_vm_reports(&map).await.1).get(&id).copied(),
+            None => self.fetch_vm_reports(&map).await.1.get(&id).copied(),
         };
         Ok(view::task(task, progress))
     }
@@ -101,7 +95,7 @@ impl Tasks for NodeBackend {
     fn tasks(&self, query: ListQuery) -> Answer<'_, List<Task>> {
         Box::pin(async move {
             let map = cluster_view::observed_map(&self.0);
-            let progress = progress(&self.fetch_vm_reports(&map).await.1);
+            let (_, progress) = self.fetch_vm_reports(&map).await;
             let task =
                 |task: &Growing<holdfast_cluster::Task>| view::task(task, progress.get(&task.id.0).copied());
             query.page(map.tasks.values().map(task).collect(), map.version, |task| key(task.id))

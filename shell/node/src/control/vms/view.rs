@@ -18,8 +18,8 @@ use holdfast_types::NodeId;
 use holdfast_vm::mac_text;
 use std::collections::BTreeMap;
 
-/// Process reports by node. `None` means that the node did not reply.
-pub type Reports = BTreeMap<NodeId, Option<Vec<ProcessReport>>>;
+/// Process reports by node. A node that did not answer is missing, and the state of its VMs is unknown.
+pub type Reports = BTreeMap<NodeId, Vec<ProcessReport>>;
 
 pub(crate) fn vm(
     map: &ClusterMap,
@@ -37,6 +37,7 @@ pub(crate) fn vm(
             size: volume.map_or(0, |v| v.size),
             bus: if disk.sata { DiskBus::Sata } else { DiskBus::Virtio },
             detaching: disk.detaching,
+            outlives_vm: disk.outlives_vm,
         }
     };
     let writer = vm.definition.disks.first().and_then(|disk| map.writers.get(&disk.volume));
@@ -98,7 +99,7 @@ pub(crate) fn revision(vm: &holdfast_cluster::Vm) -> String {
 
 /// Returns the interfaces that the VM's guest has reported.
 fn guest_interfaces<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> &'a [GuestInterface] {
-    let reported = vm.run.and_then(|run| Some((run.process.0, reports.get(&run.node)?.as_ref()?)));
+    let reported = vm.run.and_then(|run| Some((run.process.0, reports.get(&run.node)?)));
     let process = reported.and_then(|(number, all)| all.iter().find(|process| process.process == number));
     process.map_or(&[], |process| &process.interfaces)
 }
@@ -165,7 +166,7 @@ fn state(
         };
         return (VmState::Unknown, Some(format!("node {node} does not answer: {next}")));
     }
-    let Some(Some(processes)) = reports.get(&node) else {
+    let Some(processes) = reports.get(&node) else {
         return (VmState::Unknown, Some(format!("node {node} does not report the state of its VMs")));
     };
     let process =
@@ -187,7 +188,7 @@ pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image 
         name: image.name.clone(),
         size: volume.map_or(0, |v| v.size),
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
-        source: image.source.clone(),
+        source: crate::control::curl::without_secrets(&image.source),
         checksum: Some(image.checksum.clone()).filter(|sum| !sum.is_empty()),
         task: image.creation_task.map(|task| task.0),
         created_ms: image.created.as_millis(),

@@ -1,0 +1,66 @@
+//! Runs curl(1), which knows this host's proxies and certificate authorities (docs/decisions/0044).
+//!
+//! URLs can contain passwords and signatures, and every user of the host can read a command line. curl therefore
+//! reads its options from a pipe.
+
+use std::io;
+use std::process::Stdio;
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+
+/// The options of one run of curl, in the syntax of its configuration file.
+#[derive(Default)]
+pub(super) struct Curl(String);
+
+impl Curl {
+    pub(super) fn set(&mut self, name: &str, value: &str) -> &mut Self {
+        let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace(['\n', '\r'], " ");
+        self.0 += &format!("{name} = \"{value}\"\n");
+        self
+    }
+
+    pub(super) fn flag(&mut self, name: &str) -> &mut Self {
+        self.0 += &format!("{name}\n");
+        self
+    }
+
+    /// Starts curl, with its error messages in a pipe. Dropping the child kills it.
+    pub(super) async fn spawn(&self, stdout: Stdio) -> io::Result<Child> {
+        let mut curl = Command::new("curl");
+        curl.args(["-fsS", "-K", "-"]).stdin(Stdio::piped()).stdout(stdout).stderr(Stdio::piped());
+        let mut child = curl.kill_on_drop(true).spawn()?;
+        if let Some(mut stdin) = child.stdin.take() {
+            // Ignore write errors. If curl has already exited, its stderr gives the reason.
+            let _ = stdin.write_all(self.0.as_bytes()).await;
+        }
+        Ok(child)
+    }
+}
+
+/// Returns a URL without its user name, password and query, for messages and viewers. Returns a file's path
+/// unchanged.
+pub(super) fn without_secrets(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let rest = rest.split(['?', '#']).next().unwrap_or_default();
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    format!("{scheme}://{}{path}", authority.rsplit('@').next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_and_signatures_are_removed_from_a_url() {
+        for (url, shown) in [
+            (
+                "https://me:p@ss@example.org:8443/a@b/disk.raw?signature=1#x",
+                "https://example.org:8443/a@b/disk.raw",
+            ),
+            ("http://me:secret@example.org?token=1", "http://example.org"),
+            ("/srv/what?.raw", "/srv/what?.raw"),
+        ] {
+            assert_eq!(without_secrets(url), shown);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Tests who can reach a VM's disks, and that attaching or deleting them takes no volume from another client.
+
+use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::nbd::Client;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{run, until};
+
+/// Runs a command until it succeeds, because a node notices a little later that a client has left.
+fn insist(cluster: &Cluster, arguments: &[&str]) -> String {
+    holdfast_tests::wait_for(&arguments.join(" "), LIMIT, || cluster.try_cli(1, arguments).ok())
+}
+
+#[test]
+fn a_vm_process_reaches_only_its_own_disks_through_its_socket() {
+    let mut cluster = Cluster::start(1);
+    cluster.add_image();
+    cluster.run_vm("web", &[]);
+    cluster.run_vm("mail", &["--stopped"]);
+    cluster.wait_vm_runs("web", None);
+    let process = cluster.vm("web")["generation"].to_string();
+    let folder = cluster.dir(1).join("vms").join(&process).to_string_lossy().into_owned();
+    // Name the socket through the working directory, as QEMU does.
+    let nbdinfo = |option: &str, export: &str| {
+        run("env", &["-C", &folder, "nbdinfo", option, &format!("nbd+unix:///{export}?socket=disks.sock")])
+    };
+    for restarts in [false, true] {
+        if restarts {
+            cluster.kill(1);
+            cluster.start_node(1);
+        }
+        assert!(nbdinfo("--size", &format!("web@web.{process}")).is_ok());
+        for export in [VOLUME, "mail", &format!("mail@web.{process}"), "image-tiny"] {
+            assert!(nbdinfo("--size", export).is_err(), "{export}");
+        }
+        let list = nbdinfo("--list", "").expect("a list");
+        assert_eq!(
+            list.lines().filter(|line| line.starts_with("export=")).collect::<Vec<_>>(),
+            ["export=\"web\":"]
+        );
+    }
+}
+
+#[test]
+fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outlives_the_vm() {
+    let mut cluster = Cluster::start(3);
+    cluster.add_image();
+    cluster.run_vm("web", &["--stopped"]);
+    let (attach, delete) = (["vm", "disk", "add", "web", "--volume", VOLUME], ["vm", "rm", "web", "--yes"]);
+    for (volume, command) in [(VOLUME, &attach[..]), ("web", &delete)] {
+        let _client = Client::connect(cluster.address(2), volume, LIMIT).expect("the export opens");
+        until("the client is named", LIMIT, || {
+            let said = cluster.refused(1, command);
+            said.contains("is in use: a client over nbd through node 2") && said.contains("add --force")
+        });
+    }
+    cluster.kill(3);
+    for command in [&attach[..], &delete] {
+        until("the silent node is named", LIMIT, || {
+            cluster.refused(1, command).contains("node 3 does not answer")
+        });
+    }
+    cluster.start_node(3);
+    insist(&cluster, &attach);
+    let client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
+    let said = cluster.refused(1, &["vm", "disk", "rm", "web", VOLUME, "--delete", "--yes"]);
+    assert!(said.contains("is in use") && said.contains("holdfast volume rm demo"), "{said}");
+    drop(client);
+    insist(&cluster, &attach);
+    let said = insist(&cluster, &delete);
+    assert!(said.contains("Volumes deleted: web. Volumes kept: demo."), "{said}");
+    let mut kept = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
+    kept.write(0, &[7; 4096]).expect("any client may write again");
+}
