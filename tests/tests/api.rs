@@ -128,3 +128,25 @@ fn curl_gets_the_refusal_of_a_request_with_a_large_body() {
         assert_eq!(stranger.request(1, "POST", path, &body).0, status, "{path}");
     }
 }
+
+#[test]
+fn a_join_with_a_wrong_token_writes_nothing_to_the_control_plane() {
+    let mut cluster = Cluster::start(1);
+    let node = cluster.add_node("1G", None);
+    cluster.wait_healthy();
+    let stranger = Script { cluster: &cluster, token: String::new() };
+    until("the API listens", LIMIT, || stranger.request(node, "GET", "/v1/nodes", &[]).0 == 401);
+    let name = "mallory-was-here";
+    let join = json!({
+        "secret": "07".repeat(16), "name": name, "address": "192.0.2.9", "node_port": 7400, "public_key": "04",
+    });
+    for node in [1, node] {
+        let (_, refused) = stranger.request(node, "POST", "/v1/join", &["-d", &join.to_string()]);
+        assert!(refused["detail"].as_str().is_some_and(|detail| detail.contains("token")), "{refused}");
+    }
+    // Every proposed command is in the Raft log, even if it was refused.
+    cluster.cli(1, &["volume", "create", "proposed-later", "--size", "64M"]);
+    let log = std::fs::read(cluster.dir(1).join("control/control.redb")).expect("the database");
+    let has = |text: &str| log.windows(text.len()).any(|bytes| bytes == text.as_bytes());
+    assert!(has("proposed-later") && !has(name));
+}

@@ -52,7 +52,7 @@ pub struct NewApiToken {
 const TOKENS: Endpoint<(), ListQuery, Empty, List<ApiToken>> =
     Endpoint::get("/v1/api-tokens", "List API tokens, without their secrets").require_role(Role::Admin);
 const CREATE: Endpoint<(), Empty, CreateApiToken, NewApiToken> =
-    Endpoint::post("/v1/api-tokens", Role::Admin, "Create an API token");
+    Endpoint::post("/v1/api-tokens", Role::Admin, "Create an API token").returns_secret();
 const DELETE: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/api-tokens/{token}", Role::Admin, "Revoke an API token");
 const ROTATE: Endpoint<(), Empty, Empty, Empty> =

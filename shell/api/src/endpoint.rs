@@ -67,6 +67,8 @@ pub(crate) struct Endpoint<P, Q, B, A> {
     pub(crate) has_dry_run: bool,
     /// True if `If-Match` is supported, which makes a change conditional on the object's revision.
     pub(crate) has_if_match: bool,
+    /// True if the response contains a secret, which must not be stored for retries.
+    pub(crate) returns_secret: bool,
     /// Function that builds the `Location` header, the path of the new task, from the response. `None` if the
     /// endpoint does not start a task.
     pub(crate) location: Option<fn(&A) -> String>,
@@ -76,7 +78,17 @@ pub(crate) struct Endpoint<P, Q, B, A> {
 impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     const fn new(verb: Verb, path: &'static str, role: Role, what: &'static str) -> Self {
         let (has_dry_run, has_if_match, location, types) = (false, false, None, PhantomData);
-        Self { verb, path, summary: what, role: Some(role), has_dry_run, has_if_match, location, types }
+        Self {
+            verb,
+            path,
+            summary: what,
+            role: Some(role),
+            has_dry_run,
+            has_if_match,
+            returns_secret: false,
+            location,
+            types,
+        }
     }
     /// Declares a read-only endpoint, open to viewers.
     pub(crate) const fn get(path: &'static str, what: &'static str) -> Self {
@@ -110,6 +122,11 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
         self.has_dry_run = true;
         self
     }
+    /// Marks the response as containing a secret.
+    pub(crate) const fn returns_secret(mut self) -> Self {
+        self.returns_secret = true;
+        self
+    }
     /// Enables support for `If-Match`.
     pub(crate) const fn if_match(mut self) -> Self {
         self.has_if_match = true;
@@ -132,7 +149,7 @@ pub struct Caller {
     /// the token's name for other tokens, and `console (NAME)` for a web console session.
     pub who: String,
     pub role: Role,
-    /// Name of the caller's API token; `None` for the admin token and on the Unix socket. Web console
+    /// ID of the caller's API token; `None` for the admin token and on the Unix socket. Web console
     /// sessions created with a named token end when it expires or is revoked.
     pub token: Option<String>,
     /// Expiry time of the caller's web console session, if any, in seconds since 1970.

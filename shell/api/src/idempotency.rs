@@ -61,6 +61,18 @@ pub(crate) fn replay_response(status: u16, body: Vec<u8>) -> Response {
     (status, [(header::CONTENT_TYPE.as_str(), kind), (REPLAYED, "true")], Body::from(body)).into_response()
 }
 
+/// Returns the response to the retry of a request that returned a secret. Stored responses are in the cluster
+/// map, and so in every node's database and its backups.
+pub(crate) fn secret_not_stored() -> ApiError {
+    ApiError::new(
+        ErrorKind::Conflict,
+        "this request was already executed; its response held a secret, which is not stored",
+    )
+    .hint(
+        "if the response was lost, revoke what the request created, and repeat it with a new Idempotency-Key",
+    )
+}
+
 /// Returns true if the error means that the request could not be delivered and was not executed. A retry with
 /// the same key must then execute the request instead of replaying the error.
 pub(crate) fn is_retryable(kind: ErrorKind) -> bool {

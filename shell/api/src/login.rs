@@ -55,7 +55,7 @@ pub struct Me {
 pub struct ConsoleUser {
     /// Name of the link's creator.
     pub who: String,
-    /// Name of the API token that created the login link; `None` for the admin token and the Unix socket.
+    /// ID of the API token that created the login link; `None` for the admin token and the Unix socket.
     pub token: Option<String>,
     pub role: Role,
 }
@@ -131,7 +131,8 @@ const LINK: Endpoint<(), Empty, CreateLoginLink, LoginLink> = Endpoint::post(
     "/v1/login-links",
     Role::Viewer,
     "Create a single-use login link for the web console, valid for five minutes",
-);
+)
+.returns_secret();
 const ME: Endpoint<(), Empty, Empty, Me> = Endpoint::get("/v1/me", "Get the caller's name and role");
 
 /// Operations for logging in to the web console.

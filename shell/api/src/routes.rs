@@ -7,9 +7,10 @@ use crate::endpoint::{Caller, Empty, Endpoint, PathParams, Verb};
 use crate::error::{ApiError, ErrorKind};
 use crate::idempotency::{self, IdempotencyLookup};
 use crate::openapi::Operation;
+use crate::server::{BODY_TIMEOUT, MAX_BODY_BYTES};
 use crate::session;
-use axum::body::{Body, Bytes};
-use axum::extract::{FromRequest, Path, Request, State, WebSocketUpgrade};
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{Path, Request, State, WebSocketUpgrade};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
@@ -20,9 +21,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::sync::Arc;
+use tokio::time::timeout;
 
 /// Name of the query parameter that requests a dry run.
 const DRY_RUN: &str = "dry_run";
+/// Maximum body size for an endpoint that needs no token. Strangers can send thousands of such requests at once.
+const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
 
 /// A parsed request, as passed to an endpoint handler.
 pub(crate) struct ApiRequest<P, Q, B> {
@@ -185,7 +189,10 @@ impl<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned> ParsedRequest<P, Q
             return Err(invalid("this endpoint does not support If-Match: nothing was done".into()));
         }
         let path_and_query = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
-        let body = Bytes::from_request(request, &()).await;
+        let limit = if endpoint.role.is_some() { MAX_BODY_BYTES } else { MAX_ANONYMOUS_BODY_BYTES };
+        let body = timeout(BODY_TIMEOUT, to_bytes(request.into_body(), limit)).await;
+        let body =
+            body.map_err(|_| invalid(format!("the request body did not arrive within {BODY_TIMEOUT:?}")))?;
         let body = body.map_err(|_| invalid("the request body is too long or truncated".into()))?;
         let hash = idempotency::request_hash(&path_and_query, &body);
         let node = node.with_caller(caller.clone());
@@ -283,13 +290,16 @@ where
         IdempotencyLookup::New { attempt } => attempt,
     };
     let answer = handle(asked.ask).await;
+    let stored_error =
+        |error: &ApiError| Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default()));
     let told = match &answer {
+        Ok(_) if endpoint.returns_secret => stored_error(&idempotency::secret_not_stored()),
         Ok(answer) => {
             let status = if endpoint.location.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK };
             Some((status.as_u16(), serde_json::to_vec(answer).unwrap_or_default()))
         }
         Err(error) if idempotency::is_retryable(error.kind) => None,
-        Err(error) => Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default())),
+        Err(error) => stored_error(error),
     };
     // Only log a failure to store the response, because the request has already been executed. A retry with
     // the same key then gets a conflict error instead of a replay.

@@ -5,7 +5,7 @@
 //! - A separate port for the metrics page.
 //!
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
-//! time to send headers. Dropping a server closes its connections.
+//! time to send headers and bodies. Dropping a server closes its connections.
 
 use crate::backend::Backend;
 use crate::endpoint::Caller;
@@ -35,7 +35,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
@@ -49,6 +49,8 @@ pub const MAX_CONNECTIONS: usize = 128;
 pub const MAX_STREAMS: u32 = 64;
 /// Timeout for the request headers, for the TLS handshake, and for the body of a refused request.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the body of a request.
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const MAX_BODY_BYTES: usize = 1 << 20;
 /// Delay before retrying a failed `accept`. If the process has run out of file descriptors or memory, an
 /// immediate retry fails again.
@@ -93,7 +95,10 @@ pub(crate) fn routes() -> Routes {
 
 /// Builds the API router on top of `backend`.
 pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
-    let document = || async { axum::Json(openapi::document(env!("CARGO_PKG_VERSION"))) };
+    // Build the document only once, because anyone may request it.
+    static DOCUMENT: LazyLock<String> =
+        LazyLock::new(|| openapi::document(env!("CARGO_PKG_VERSION")).to_string());
+    let document = || async { ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.as_str()) };
     let sessions = match &access {
         Access::Socket => Router::new(),
         Access::Token(accepted) => session::routes(accepted),
@@ -108,7 +113,6 @@ pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
         .method_not_allowed_fallback(|| async { no_such_method() })
         .layer(middleware::from_fn_with_state(access, identify))
         .layer(middleware::from_fn(discard_unread_body))
-        .layer(axum::extract::DefaultBodyLimit::max(MAX_BODY_BYTES))
         .with_state(backend)
 }
 
@@ -135,6 +139,10 @@ fn no_such_method() -> ApiError {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
+/// A flag that is set once a request on the connection has been authenticated.
+#[derive(Clone, Default)]
+struct Authenticated(Arc<AtomicBool>);
+
 /// Authenticates the caller by token or session cookie. Each endpoint checks the caller's role itself.
 async fn identify(State(access): State<Access>, mut request: Request, next: Next) -> Response {
     let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
@@ -152,6 +160,9 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
             caller.map(|caller| Caller { from, ..caller })
         }
     };
+    if let (Ok(_), Some(Authenticated(flag))) = (&caller, request.extensions().get()) {
+        flag.store(true, Ordering::Relaxed);
+    }
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(opened);
     let mut response = next.run(request).await;
@@ -272,37 +283,35 @@ struct Connections(VecDeque<Connection>);
 
 struct Connection {
     task: AbortHandle,
-    /// True once a request has arrived on this connection.
-    has_request: Arc<AtomicBool>,
+    authenticated: Authenticated,
 }
 
 impl Connections {
-    /// Starts serving a connection. At `MAX_CONNECTIONS`, evicts the oldest connection that has sent no
-    /// request, so that silent clients cannot block others. If all have sent a request, drops the new
-    /// connection instead.
+    /// Starts serving a connection. At `MAX_CONNECTIONS`, evicts the oldest connection that has not
+    /// authenticated, so that strangers cannot block others. If all have, drops the new connection instead.
     fn start<F>(&mut self, router: &Router, from: Option<ClientAddress>, serve: impl FnOnce(Router) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
         self.0.retain(|c| !c.task.is_finished());
         if self.0.len() >= MAX_CONNECTIONS {
-            let silent = self.0.iter().position(|c| !c.has_request.load(Ordering::Relaxed));
-            match silent.and_then(|index| self.0.remove(index)) {
+            let stranger = self.0.iter().position(|c| !c.authenticated.0.load(Ordering::Relaxed));
+            match stranger.and_then(|index| self.0.remove(index)) {
                 Some(oldest) => oldest.task.abort(),
                 None => return,
             }
         }
-        let spoke = Arc::new(AtomicBool::new(false));
-        let mark = spoke.clone();
+        let authenticated = Authenticated::default();
+        let flag = authenticated.clone();
         let router = router.clone().layer(middleware::from_fn(move |mut request: Request, next: Next| {
-            mark.store(true, Ordering::Relaxed);
+            request.extensions_mut().insert(flag.clone());
             if let Some(from) = from {
                 request.extensions_mut().insert(from);
             }
             next.run(request)
         }));
         let task = tokio::spawn(serve(router)).abort_handle();
-        self.0.push_back(Connection { task, has_request: spoke });
+        self.0.push_back(Connection { task, authenticated });
     }
 }
 

@@ -53,7 +53,8 @@ struct Session {
 impl Session {
     fn to_text(&self) -> String {
         let ConsoleUser { who, token, role } = &self.guest;
-        let kind = if token.is_some() { "token" } else { "host" };
+        // Earlier builds take all that follows `token` for the token's name, and so reject the cookie.
+        let kind = token.as_ref().map_or("host".into(), |id| format!("token.{id}"));
         format!("{role}.{}.{kind}.{who}", self.until)
     }
 
@@ -61,8 +62,9 @@ impl Session {
         let mut parts = text.splitn(4, '.');
         let role = parts.next()?;
         let role = [Role::Viewer, Role::Operator, Role::Admin].into_iter().find(|r| r.to_string() == role)?;
-        let (until, kind, who) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?.to_owned());
-        let token = (kind == "token").then(|| who.clone());
+        let (until, kind, rest) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
+        let (id, who) = rest.split_once('.').filter(|_| kind == "token").unwrap_or(("", rest));
+        let (token, who) = ((kind == "token").then(|| id.to_owned()), who.to_owned());
         Some(Self { guest: ConsoleUser { who, token, role }, until })
     }
 
@@ -105,7 +107,7 @@ pub(crate) fn authenticate_cookie(
         return over("this session has expired");
     }
     let ConsoleUser { who, token, role } = guest;
-    if token.as_ref().is_some_and(|name| accepted.role_of(name).is_none_or(|now| now < role)) {
+    if token.as_ref().is_some_and(|id| accepted.role_of(id).is_none_or(|now| now < role)) {
         return over("the token that started this session is no longer valid");
     }
     let is_socket = request.headers().contains_key(header::UPGRADE);
@@ -221,9 +223,16 @@ mod tests {
         AcceptedTokens::new(AdminToken { pin: CaPin([1; 32]), secret }).with_sessions(sessions.to_string())
     }
 
+    fn named(secret: u8, role: Role) -> NamedToken {
+        NamedToken { name: "night".into(), hash: [secret; 32], role, expires: None }
+    }
+
     fn session(who: &str, has_token: bool, until: u64) -> Session {
-        let guest =
-            ConsoleUser { who: who.into(), token: has_token.then(|| who.into()), role: Role::Operator };
+        let guest = ConsoleUser {
+            who: who.into(),
+            token: has_token.then(|| named(1, Role::Operator).id()),
+            role: Role::Operator,
+        };
         Session { guest, until }
     }
 
@@ -261,12 +270,13 @@ mod tests {
         let accepted = accepted(1);
         let cookie = session("night", true, now_seconds() + 60).signed(&accepted.session_key());
         let is_taken = || authenticate_cookie(&accepted, &cookie, &request(Method::GET, &[]), None).is_ok();
-        let token = |role| NamedToken { name: "night".into(), hash: [1; 32], role, expires: None };
         assert!(!is_taken());
-        accepted.set_named_tokens(vec![token(Role::Operator)]);
+        accepted.set_named_tokens(vec![named(1, Role::Operator)]);
         assert!(is_taken());
-        accepted.set_named_tokens(vec![token(Role::Viewer)]);
+        accepted.set_named_tokens(vec![named(1, Role::Viewer)]);
         assert!(!is_taken());
+        accepted.set_named_tokens(vec![named(2, Role::Operator)]);
+        assert!(!is_taken(), "a new token with the same name must not revive the session");
     }
 
     #[test]

@@ -176,6 +176,13 @@ pub struct NamedToken {
     pub expires: Option<u64>,
 }
 
+impl NamedToken {
+    /// Returns a text that identifies this token, and not a later one with the same name.
+    pub(crate) fn id(&self) -> String {
+        to_hex(&self.hash[..8])
+    }
+}
+
 impl AcceptedTokens {
     /// Creates a set that accepts only this admin token.
     pub fn new(token: AdminToken) -> Self {
@@ -205,11 +212,11 @@ impl AcceptedTokens {
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.write().changes.subscribe()
     }
-    /// Returns the role of a named token, or `None` if it does not exist or has expired.
-    pub(crate) fn role_of(&self, name: &str) -> Option<Role> {
+    /// Returns the role of the named token with this ID, or `None` if it does not exist or has expired.
+    pub(crate) fn role_of(&self, id: &str) -> Option<Role> {
         let now = now_seconds();
         let holders = self.write();
-        let token = holders.named.iter().find(|token| token.name == name);
+        let token = holders.named.iter().find(|token| token.id() == id);
         token.filter(|token| token.expires.is_none_or(|expires| expires > now)).map(|token| token.role)
     }
     /// Records a rejected console request.
@@ -264,7 +271,7 @@ impl AcceptedTokens {
             return refused(&format!("the token {} has expired", token.name), "ask an admin for another one");
         }
         holders.used.insert(token.name.clone(), now);
-        Ok(Caller { who: token.name.clone(), role: token.role, token: Some(token.name), ..Caller::default() })
+        Ok(Caller { who: token.name.clone(), role: token.role, token: Some(token.id()), ..Caller::default() })
     }
     fn write(&self) -> RwLockWriteGuard<'_, TokenState> {
         // Ignore poisoning, because no code panics while holding this lock and the state is always

@@ -202,6 +202,14 @@ async fn the_socket_is_private_and_replaced_only_when_stale() {
     bind_unix(&dead).await.unwrap();
 }
 
+async fn connect_tls(served: &TestServer, protocol: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
+    let mut config = (*served.fake.admin_token.pin.client().unwrap()).clone();
+    config.alpn_protocols = vec![protocol.into()];
+    let tcp = TcpStream::connect(served.address).await.unwrap();
+    let name = rustls_pki_types::ServerName::try_from("127.0.0.1").unwrap();
+    tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, tcp).await.unwrap()
+}
+
 /// Sends raw bytes and returns the raw response.
 async fn raw(served: &TestServer, bytes: &[u8]) -> String {
     let mut stream = UnixStream::connect(served.folder.path().join("api.sock")).await.unwrap();
@@ -227,6 +235,8 @@ async fn bad_requests_are_answered_with_an_error_and_the_server_goes_on() {
     assert!(answer.contains("unknown field"), "{answer}");
     let answer = raw(&served, post(&"x".repeat(MAX_BODY_BYTES + 1)).as_bytes()).await;
     assert!(answer.contains("too long") || answer.is_empty(), "{answer}");
+    let (_, answer) = http_request(&served, "POST", "/v1/join", "", &" ".repeat(20_000)).await;
+    assert!(answer.contains("too long"), "a stranger's body has a lower limit: {answer}");
     let answer = raw(&served, b"GET /v2 HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
     assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("not-found"), "{answer}");
     let answer = raw(&served, &[0xff; 300]).await;
@@ -244,6 +254,34 @@ async fn garbage_and_silent_connections_on_the_tls_port_keep_nobody_out() {
         silent.push(TcpStream::connect(served.address).await.unwrap());
     }
     served.tls().status().await.unwrap();
+}
+
+#[tokio::test]
+async fn strangers_that_send_requests_and_stay_connected_keep_nobody_out() {
+    let served = serve().await;
+    let mut strangers = Vec::new();
+    for _ in 0..MAX_CONNECTIONS {
+        let mut stream = connect_tls(&served, "http/1.1").await;
+        let endless =
+            "POST /v1/join HTTP/1.1\r\nhost: x\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n";
+        stream.write_all(endless.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        // The interim response shows that the request has reached its handler.
+        stream.read_u8().await.unwrap();
+        strangers.push(stream);
+    }
+    served.tls().status().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_request_whose_body_never_ends_is_refused() {
+    let served = serve().await;
+    let answer = raw(
+        &served,
+        b"POST /v1/volumes HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: 9\r\n\r\n{",
+    )
+    .await;
+    assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("did not arrive"), "{answer}");
 }
 
 #[tokio::test]
@@ -374,6 +412,20 @@ async fn a_request_under_a_key_is_carried_out_once() {
 }
 
 #[tokio::test]
+async fn a_response_with_a_secret_is_not_stored_for_retries() {
+    let served = serve().await;
+    let token = r#"{"name":"night","role":"viewer"}"#;
+    for (path, body) in [("/v1/api-tokens", token), ("/v1/join-tokens", ""), ("/v1/login-links", "")] {
+        let key = format!("idempotency-key: {path}\r\n");
+        let (first, _) = http_request(&served, "POST", path, &key, body).await;
+        assert!(first.starts_with("http/1.1 200"), "{first}");
+        let (again, stored) = http_request(&served, "POST", path, &key, body).await;
+        assert!(again.starts_with("http/1.1 409") && again.contains("idempotency-replayed: true"), "{again}");
+        assert!(stored.contains("already executed"), "{stored}");
+    }
+}
+
+#[tokio::test]
 async fn request_options_reach_the_backend_or_are_rejected() {
     let served = serve().await;
     served.unix().create_volume(&create("db", 4096)).await.unwrap();
@@ -428,11 +480,7 @@ async fn a_browser_gets_events_and_many_requests_over_one_connection() {
     assert!(head.contains("content-type: text/event-stream"), "{head}");
     assert!(body.contains("data: {\"set\":"), "{body}");
     // Negotiate HTTP/2 through ALPN, as a browser does.
-    let mut config = (*served.fake.admin_token.pin.client().unwrap()).clone();
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    let tcp = TcpStream::connect(served.address).await.unwrap();
-    let name = rustls_pki_types::ServerName::try_from("127.0.0.1").unwrap();
-    let tls = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, tcp).await.unwrap();
+    let tls = connect_tls(&served, "h2").await;
     assert_eq!(tls.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let (sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(tls)).await.unwrap();

@@ -8,16 +8,45 @@ use holdfast_api::chap::{Logins, SetChap};
 use holdfast_api::joining::{JoinAnswer, JoinRequest, Joining, Peer, Token};
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Chap, Command, CommandError, CommandResult, NewNode, Node, TokenHash, UnixSeconds};
+use holdfast_cluster::{
+    Chap, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, TokenHash, UnixSeconds,
+};
 use holdfast_net::roster::key_hash;
 use holdfast_net::{Authority, CaPin};
+use holdfast_types::NodeId;
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// Time for which a join request waits for the cluster's first start.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl NodeBackend {
+    /// Fails unless the join token can admit a node, and returns the map that shows this. Anyone can send a
+    /// join request, so a wrong token must not cause a write to the control plane.
+    async fn check_token(&self, hash: TokenHash) -> Result<Arc<ClusterMap>, ApiError> {
+        let arrived = Instant::now();
+        if !self.0.map().tokens.contains_key(&hash) {
+            // The token may be so new that this node does not know it. All requests that are waiting share one
+            // query to the leader.
+            let mut last_lookup = self.0.join_lookup.lock().await;
+            let began = Instant::now();
+            if last_lookup.is_none_or(|last| last < arrived) {
+                self.confirmed_map().await?;
+                *last_lookup = Some(began);
+            }
+        }
+        let map = self.0.map();
+        let token = map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
+        // A node may repeat its join until it first starts, or until the token expires.
+        let has_not_started = |node: &NodeId| map.nodes.get(node).is_some_and(|n| n.incarnation.0 == 0);
+        match token.used.filter(|node| !has_not_started(node)) {
+            _ if token.expires <= unix_seconds() => Err(CommandError::TokenExpired.into()),
+            Some(by) => Err(CommandError::TokenUsed { by }.into()),
+            None => Ok(map),
+        }
+    }
+
     async fn join_node(&self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
         let shared = &self.0;
         let bad =
@@ -37,22 +66,14 @@ impl NodeBackend {
             ApiError::new(ErrorKind::Unavailable, "the cluster is still starting")
                 .hint("try again in a moment")
         })?;
+        let hash = TokenHash(secret.hash());
+        let before = self.check_token(hash).await?;
         let admin = admin::current(shared).ok_or_else(|| {
             let what = "this node does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
-        let before = shared.map();
-        let hash = TokenHash(secret.hash());
-        // Check the join token's expiry here. The control plane lets a node retry with a token that it
-        // already used, but retries must end when the token expires.
-        if before.tokens.get(&hash).is_some_and(|t| t.expires <= unix_seconds()) {
-            return Err(CommandError::TokenExpired.into());
-        }
         if !request.disks_to_wipe.is_empty() {
             let map = self.confirmed_map().await?;
-            // Check the join token first, so that a caller without a valid token learns nothing about the
-            // disks.
-            map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
             let ids: BTreeSet<&String> = request.disks_to_wipe.iter().collect();
             let mut known = map.disks.keys().filter(|id| ids.contains(&id.to_string()));
             known.try_for_each(|id| check_may_wipe(&map, *id))?;
