@@ -1,4 +1,5 @@
-//! Pure planners for placing new segments, replacing lost copies, and taking over from a lost owner.
+//! Pure planners for placing new segments, replacing lost copies, balancing disks, and taking over from a lost
+//! owner.
 //!
 //! Promise: the same input yields the same plan on every node, regardless of input order. A plan never puts
 //! two copies of a segment on one node.
@@ -9,10 +10,12 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod balance;
 mod place;
 mod replace;
 mod takeover;
 
+pub use balance::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
 pub use place::{Candidate, PlaceError, Placement, place_segments};
 pub use replace::replacement;
 pub use takeover::{CopyAvailability, NextGrant, TakeoverInput, next_grant};

@@ -1,0 +1,149 @@
+//! Chooses the copies that move from fuller disks to emptier ones (docs/decisions/0057).
+//!
+//! Segments are thin, so only an upper bound of their size is known. A move is planned only if it is right for
+//! every size up to that bound: the target stays emptier than the source was, and the source stays fuller than
+//! the target was. The spread between the fullest and the emptiest disk therefore never grows, and no sequence
+//! of moves returns to its start.
+
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::cmp::Reverse;
+use holdfast_types::{DiskId, NodeId, ReplicaRef, SegmentKey};
+
+/// A disk's fill is the used share of its size, in millionths.
+const PERCENT: u64 = 10_000;
+/// Difference between two fills that is not worth a move.
+const TOLERANCE: u64 = 10 * PERCENT;
+/// Fill from which a disk counts as filling up.
+const FILLING_FROM: u64 = 85 * PERCENT;
+/// Tolerance for a disk that is filling up. It is small, because writes fail as soon as one disk is full.
+const FILLING_TOLERANCE: u64 = 4 * PERCENT;
+/// Maximum error of [`DiskUsage::used`], in percent of the disk's size.
+pub const USAGE_ERROR_PERCENT: u64 = 1;
+
+/// A disk that takes part in balancing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub replica: ReplicaRef,
+    /// Size in bytes.
+    pub size: u64,
+    /// Used bytes, as last reported.
+    pub used: u64,
+    /// False if the disk may only give copies away.
+    pub may_receive: bool,
+}
+
+/// A healthy segment whose copies may move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MovableSegment<'a> {
+    pub key: SegmentKey,
+    /// Upper bound of the space that one copy uses.
+    pub max_bytes: u64,
+    pub owner: NodeId,
+    pub copies: &'a [ReplicaRef],
+}
+
+/// A planned move of one copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BalanceMove {
+    pub segment: SegmentKey,
+    pub from: ReplicaRef,
+    pub to: ReplicaRef,
+}
+
+/// A disk during planning. The earlier moves of the plan leave its usage known only as a range.
+struct Estimate<'a> {
+    disk: &'a DiskUsage,
+    least_used: u64,
+    most_used: u64,
+}
+
+impl<'a> Estimate<'a> {
+    fn new(disk: &'a DiskUsage) -> Self {
+        Self { disk, least_used: disk.used, most_used: disk.used }
+    }
+
+    fn least_fill(&self) -> u64 {
+        fill(self.least_used, self.disk.size)
+    }
+
+    fn most_fill(&self) -> u64 {
+        fill(self.most_used, self.disk.size)
+    }
+
+    /// Returns how much fuller this disk is than `target`, unless the difference is tolerated.
+    fn gap_to(&self, target: &Estimate) -> Option<u64> {
+        let tolerance = if self.least_fill() >= FILLING_FROM { FILLING_TOLERANCE } else { TOLERANCE };
+        self.least_fill().checked_sub(target.most_fill()).filter(|gap| *gap >= tolerance)
+    }
+}
+
+fn fill(bytes: u64, size: u64) -> u64 {
+    (u128::from(bytes) * u128::from(100 * PERCENT) / u128::from(size.max(1))) as u64
+}
+
+/// Returns true if the disks differ by more than the tolerance. Otherwise no plan has a move.
+pub fn is_uneven(disks: &[DiskUsage]) -> bool {
+    let all = || disks.iter().map(Estimate::new);
+    let ends = all().max_by_key(Estimate::least_fill).zip(all().min_by_key(Estimate::most_fill));
+    ends.is_some_and(|(fullest, emptiest)| fullest.gap_to(&emptiest).is_some())
+}
+
+/// Plans at most `limit` moves, each of another segment. Earlier entries of `segments` are preferred.
+pub fn balance(disks: &[DiskUsage], segments: &[MovableSegment], limit: usize) -> Vec<BalanceMove> {
+    let mut on_disk: BTreeMap<DiskId, Vec<&MovableSegment>> = BTreeMap::new();
+    for segment in segments {
+        segment.copies.iter().for_each(|copy| on_disk.entry(copy.disk).or_default().push(segment));
+    }
+    let mut disks: Vec<Estimate> = disks.iter().map(Estimate::new).collect();
+    let mut moves = Vec::new();
+    while moves.len() < limit
+        && let Some((segment, from, to)) = next_move(&disks, &on_disk)
+    {
+        for estimate in &mut disks {
+            if estimate.disk.replica == from {
+                estimate.least_used = estimate.least_used.saturating_sub(segment.max_bytes);
+            } else if estimate.disk.replica == to {
+                estimate.most_used += segment.max_bytes;
+            }
+        }
+        for copy in segment.copies {
+            on_disk.entry(copy.disk).or_default().retain(|other| other.key != segment.key);
+        }
+        moves.push(BalanceMove { segment: segment.key, from, to });
+    }
+    moves
+}
+
+/// Returns a move from the fullest disk that has one, to the emptiest disk that can take it.
+fn next_move<'a>(
+    disks: &[Estimate],
+    on_disk: &BTreeMap<DiskId, Vec<&'a MovableSegment<'a>>>,
+) -> Option<(&'a MovableSegment<'a>, ReplicaRef, ReplicaRef)> {
+    let mut sources: Vec<&Estimate> = disks.iter().collect();
+    sources.sort_by_cached_key(|source| (Reverse(source.least_fill()), source.disk.replica));
+    let mut targets: Vec<&Estimate> = disks.iter().filter(|target| target.disk.may_receive).collect();
+    targets.sort_by_cached_key(|target| (target.most_fill(), target.disk.replica));
+    sources.into_iter().find_map(|source| {
+        let from = source.disk.replica;
+        let segments = on_disk.get(&from.disk)?;
+        let search = |may_change_owner: bool| {
+            let mut emptier = targets.iter().map_while(|target| Some((target.disk, source.gap_to(target)?)));
+            emptier.find_map(|(target, gap)| {
+                let (to, smaller) = (target.replica, target.size.min(source.disk.size));
+                let fits = |segment: &&&MovableSegment| {
+                    let changes_owner = segment.owner == from.node && to.node != from.node;
+                    (may_change_owner || !changes_owner)
+                        && segment.copies.iter().all(|copy| *copy == from || copy.node != to.node)
+                        && fill(segment.max_bytes, smaller) + 2 * USAGE_ERROR_PERCENT * PERCENT < gap
+                };
+                Some((*segments.iter().find(fits)?, from, to))
+            })
+        };
+        // Ownership follows the I/O, so the owner's copy is likely to be on the host that uses it.
+        search(false).or_else(|| search(true))
+    })
+}
+
+#[cfg(test)]
+#[path = "balance_tests.rs"]
+mod tests;
