@@ -73,6 +73,9 @@ impl Cluster {
         let terms = LeaderTimeouts {
             stuck_after: ACTIVATION_TIMEOUT,
             replace_after: holdfast_types::Duration::from_secs(600),
+            // Let every decision plan a round of balancing.
+            balance_pause: Some(holdfast_types::Duration::ZERO),
+            evacuate_after: None,
         };
         let mut cluster =
             Self { map: Arc::new(map), leader: Leader::new(terms), dead: None, now: Duration::ZERO };
@@ -138,6 +141,14 @@ impl Cluster {
     pub fn all_segments_are_served(&self) -> bool {
         let mut owners = self.map.segments.count_by_owner().keys();
         owners.all(|(node, run)| Some(*node) != self.dead && self.map.nodes[node].incarnation == *run)
+    }
+
+    /// Reports all disks as half full, and adds an empty one.
+    pub fn add_empty_disk(&mut self) {
+        let (size, free) = (DISK_BYTES, DISK_BYTES / 2);
+        self.commit(self.map.clone().disks.keys().map(|&disk| SingleCommand::DiskFree { disk, size, free }));
+        let (disk, node, path, pool) = (DiskId(1), NodeId(1), "/dev/new".into(), POOL.into());
+        self.commit([SingleCommand::AddDisk { disk, node, size, path, pool, boot_nonce: 1 }]);
     }
 
     /// Stops the heartbeats of a node.

@@ -29,13 +29,17 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let work = ["hosts", "VMs", "decision", "alarm check", "console update", "status", "vm run"];
-    let [mut healthy, mut degraded] = [table(&work), table(&work)];
+    let [mut healthy, mut uneven, mut degraded] = [table(&work), table(&work), table(&work)];
     let mut large =
         table(&["hosts", "volumes", "segments", "map", "longest decision", "VMs started", "segments served"]);
     for (hosts, vms) in SIZES.into_iter().filter(|(hosts, _)| *hosts <= max_hosts) {
         eprintln!("Measuring {hosts} hosts with {vms} VMs");
         let cluster = Cluster::new(hosts, vms);
         healthy.add_row(work_row(&cluster, work::decision(&cluster)));
+        let mut with_new_disk = cluster.clone();
+        with_new_disk.add_empty_disk();
+        uneven.add_row(work_row(&with_new_disk, work::decision(&with_new_disk)));
+        drop(with_new_disk);
         let (without_one, longest_decision) = lose_a_host(cluster.clone());
         degraded.add_row(work_row(&without_one, longest_decision));
         drop(without_one);
@@ -45,6 +49,7 @@ fn main() -> ExitCode {
         large.add_row(size.into_iter().chain([stored]).chain(cut_power(cluster)));
     }
     println!("All hosts up (CPU time, median of {REPETITIONS}; * marks more than {GOAL:?})\n{healthy}\n");
+    println!("One empty disk added (the decision plans a round of balancing)\n{uneven}\n");
     println!("One host down (the decision is the longest of the failover)\n{degraded}\n");
     println!("Size of the stored map, and recovery from a power cut of all hosts\n{large}");
     println!(

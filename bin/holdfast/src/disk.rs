@@ -37,7 +37,8 @@ is dropped, so no volume has fewer copies meanwhile. The command returns at once
     Evacuate {
         /// Disk ID, ID prefix or path
         disk: String,
-        /// Stop the evacuation and use the disk normally again; copies that have moved do not return
+        /// Stop the evacuation and use the disk normally again; a failing disk is then never evacuated
+        /// automatically
         #[arg(long)]
         cancel: bool,
         /// Check whether other disks can take the copies, without changing anything

@@ -15,6 +15,8 @@ use std::time::Duration;
 /// reboot, including its firmware. Waiting is cheaper than rebuilding, because a returning copy needs only
 /// the writes that it missed.
 const REPLACE_AFTER_SECONDS: u64 = 600;
+/// Default time for which a disk must be slow before it is evacuated. It outlasts a burst of load.
+const EVACUATE_AFTER_SECONDS: u64 = 3600;
 const SCRUB_EVERY_SECONDS: u64 = 7 * 24 * 3600;
 
 /// Run, stop, remove and inspect nodes
@@ -37,6 +39,10 @@ sockets.")]
         /// the value on the control plane's leader is used
         #[arg(long, value_name = "SECONDS", default_value_t = REPLACE_AFTER_SECONDS, env = "HOLDFAST_REPLACE_AFTER")]
         replace_after: u64,
+        /// Seconds for which a disk must be slow before it is evacuated; 0 disables all automatic evacuations;
+        /// only the value on the control plane's leader is used
+        #[arg(long, value_name = "SECONDS", default_value_t = EVACUATE_AFTER_SECONDS, env = "HOLDFAST_EVACUATE_AFTER")]
+        evacuate_after: u64,
         /// Seconds between scrubs, which read and compare all copies of each segment that this node owns; 0
         /// disables scrubbing
         #[arg(long, value_name = "SECONDS", default_value_t = SCRUB_EVERY_SECONDS, env = "HOLDFAST_SCRUB_EVERY")]
@@ -122,11 +128,12 @@ The host still has the API's admin token. Replace it with `holdfast token rotate
 impl Node {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Node::Run { log_format, replace_after, scrub_every } => {
+            Node::Run { log_format, replace_after, evacuate_after, scrub_every } => {
                 let _log = log::start(log_format)?;
                 let options = RunOptions {
                     dir: context.dir().path().to_owned(),
                     replace_after: Duration::from_secs(replace_after),
+                    evacuate_after: Duration::from_secs(evacuate_after),
                     scrub_every: Duration::from_secs(scrub_every),
                 };
                 holdfast_node::run(&options).map_err(Failure::Daemon)

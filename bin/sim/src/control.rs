@@ -291,6 +291,8 @@ impl World {
         self.watch.replaced += replaced.len() as u64;
         self.watch.evacuated +=
             replaced.iter().filter(|r| r.reason == ReplacementReason::Evacuating).count() as u64;
+        self.watch.balanced +=
+            replaced.iter().filter(|r| r.reason == ReplacementReason::Balancing).count() as u64;
         self.watch.moved_for_room +=
             replaced.iter().filter(|r| r.reason == ReplacementReason::NoRoom).count() as u64;
     }

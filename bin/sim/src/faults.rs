@@ -188,6 +188,10 @@ impl World {
             FaultKind::Fail => self.fail_some_disk(),
             FaultKind::Add => self.add_disk()?,
             FaultKind::Evacuate => self.evacuate(),
+            FaultKind::Balance => {
+                let paused = self.rng.one_in(4);
+                self.pause_balancing(paused);
+            }
             FaultKind::Vms => self.reassign_vm(),
             FaultKind::Away => self.leave_during_burst(lasts),
             FaultKind::NoSpace => self.fill_file_systems(lasts),
@@ -311,6 +315,10 @@ impl World {
         self.faults.active = false;
         self.heal(Healing::Control);
         self.net.restore_all_paths(&mut self.queue);
+        if self.options.faults.contains(&FaultKind::Balance) {
+            // The final checks need copies that stay where they are.
+            self.pause_balancing(true);
+        }
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for node in nodes {
             self.resume(node);

@@ -121,6 +121,15 @@ impl World {
         self.note(|| format!("operator: {command:?} -> {result:?}"));
     }
 
+    pub(crate) fn pause_balancing(&mut self, paused: bool) {
+        if self.control.unavailable {
+            return;
+        }
+        let command = Command::PauseBalancing { pool: POOL.into(), paused };
+        let result = self.control.apply(command.clone());
+        self.note(|| format!("operator: {command:?} -> {result:?}"));
+    }
+
     /// Creates a volume if there is enough space.
     fn make_volume(&mut self) {
         // Use the maximum number of copies if the enabled faults can destroy a disk or a block, which a

@@ -55,10 +55,12 @@ pub enum FaultKind {
     LastCopy,
     /// An operator evacuates disks, and sometimes cancels an evacuation.
     Evacuate,
+    /// The leader balances the pool and evacuates slow disks. An operator sometimes pauses the balancing.
+    Balance,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 23] = [
+    pub const ALL: [FaultKind; 24] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -82,6 +84,7 @@ impl FaultKind {
         FaultKind::Blackout,
         FaultKind::LastCopy,
         FaultKind::Evacuate,
+        FaultKind::Balance,
     ];
 
     /// Returns the name used in `--faults`.
@@ -110,6 +113,7 @@ impl FaultKind {
             FaultKind::Blackout => "blackout",
             FaultKind::LastCopy => "lastcopy",
             FaultKind::Evacuate => "evacuate",
+            FaultKind::Balance => "balance",
         }
     }
 }
@@ -160,7 +164,7 @@ impl Options {
             [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
         let mut rng = Rng(seed);
         let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
-        let harmless = harmless.filter(|kind| *kind != FaultKind::Evacuate);
+        let harmless = harmless.filter(|kind| ![FaultKind::Evacuate, FaultKind::Balance].contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[FaultKind::Crash]));
         // Decide this without a draw, so that the seeds in failed_seeds.txt keep their runs.

@@ -55,6 +55,8 @@ pub struct Summary {
     pub replaced: u64,
     /// The part of `replaced` that was caused by an evacuation.
     pub evacuated: u64,
+    /// The part of `replaced` that was caused by balancing.
+    pub balanced: u64,
     /// The part of `replaced` that was caused by a lack of space.
     pub moved_for_room: u64,
     /// Copies that fit on no disk at the end of the run.
@@ -139,6 +141,7 @@ impl World {
             volumes: self.watch.volumes,
             replaced: self.watch.replaced,
             evacuated: self.watch.evacuated,
+            balanced: self.watch.balanced,
             moved_for_room: self.watch.moved_for_room,
             without_room: self.count_unplaceable_copies() as u64,
             simulated_ms: self.queue.now().0 / 1_000_000,

@@ -48,6 +48,8 @@ pub struct Watch {
     pub replaced: u64,
     /// The part of `replaced` that was caused by an evacuation.
     pub evacuated: u64,
+    /// The part of `replaced` that was caused by balancing.
+    pub balanced: u64,
     /// The part of `replaced` that was caused by a lack of space.
     pub moved_for_room: u64,
     /// Volumes created by the operator during the run.

@@ -111,7 +111,13 @@ impl World {
         // Choose a random delay before an absent node's copies are replaced. It can be shorter than a fault,
         // so some runs replace the copies of a node that later returns.
         let replace_after = Duration::from_secs(2 + self.rng.below(8));
-        self.control.leader = Leader::new(LeaderTimeouts { stuck_after: ACTIVATION_TIMEOUT, replace_after });
+        let balances = self.options.faults.contains(&FaultKind::Balance);
+        self.control.leader = Leader::new(LeaderTimeouts {
+            stuck_after: ACTIVATION_TIMEOUT,
+            replace_after,
+            balance_pause: balances.then_some(Duration::from_millis(200)),
+            evacuate_after: balances.then_some(Duration::from_secs(1)),
+        });
         // Choose a random timeout for declaring a node down. It can be shorter than a read lease, so some
         // runs have a node that is declared down but still serves reads.
         self.control.down_after = Duration::from_millis(200 + self.rng.below(1000));

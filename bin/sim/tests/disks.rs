@@ -82,3 +82,25 @@ fn disks_are_evacuated_under_random_faults() {
         assert_happened("a copy was moved", moved, 30);
     }
 }
+
+/// The pool begins uneven, because there are more disks than copies.
+#[test]
+fn disks_are_balanced_under_random_faults() {
+    use FaultKind::{Balance, Control, Crash, Evacuate, Fail, Hang, Partition, Pause, Slow, Stop, Volumes};
+    let others = [
+        [Fail, Crash],
+        [Volumes, Crash],
+        [Partition, Control],
+        [Hang, Stop],
+        [Pause, Evacuate],
+        [Slow, Volumes],
+    ];
+    for (nodes, disks) in [(3, 3), (5, 2)] {
+        let mut moved = 0;
+        for (seed, [a, b]) in seeds(10_500..10_548).zip(others.into_iter().cycle()) {
+            let options = Options { seed, nodes, disks, steps: 500, discards: true, ..Options::default() };
+            moved += run(&options, &[Balance, a, b]).balanced;
+        }
+        assert_happened("a copy was moved", moved, 30);
+    }
+}

@@ -22,8 +22,11 @@ fn play(seeds: Range<u64>, options: Options, scenario: impl Fn(&mut World) -> Re
         let mut world = World::new(&Options { seed, ..options.clone() }).expect("a cluster starts");
         world.watch.think_us = 20_000;
         // Keep the copies of a node that is down, so that they are resynced and not replaced.
-        world.control.leader =
-            Leader::new(LeaderTimeouts { stuck_after: ACTIVATION_TIMEOUT, replace_after: LIMIT });
+        world.control.leader = Leader::new(LeaderTimeouts {
+            stuck_after: ACTIVATION_TIMEOUT,
+            replace_after: LIMIT,
+            ..Default::default()
+        });
         if let Err(failure) = drive(&mut world, |world| scenario(world).and_then(|()| world.finish())) {
             panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
         }

@@ -57,6 +57,7 @@ pub enum Code {
     NotificationsFailing,
     CopiesDamaged,
     BlocksUnreadable,
+    DiskFailing,
 }
 
 /// The description and defaults of a problem code.
@@ -78,7 +79,7 @@ pub struct CodeInfo {
 }
 
 impl Code {
-    pub const ALL: [Code; 34] = [
+    pub const ALL: [Code; 35] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -113,6 +114,7 @@ impl Code {
         Code::NotificationsFailing,
         Code::CopiesDamaged,
         Code::BlocksUnreadable,
+        Code::DiskFailing,
     ];
 
     /// Looks up a code by its text form.
@@ -385,6 +387,13 @@ impl Code {
                  affected.",
                 "`holdfast volume check VOLUME` lists the blocks; restore the affected files from a backup",
             ),
+            Code::DiskFailing => (
+                "disk-failing",
+                Warning,
+                "A disk seems about to fail",
+                "The disk is evacuated automatically when that is safe. It serves its copies until then.",
+                "replace the disk, or keep using it with `holdfast disk evacuate DISK --cancel`",
+            ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
@@ -399,6 +408,7 @@ impl Code {
             | Code::HaDisarmed
             | Code::CertificateExpiring
             | Code::DiskFilling
+            | Code::DiskFailing
             | Code::NotificationsFailing => 0,
             Code::WritesInDoubt
             | Code::DataLost

@@ -12,7 +12,7 @@ use crate::{
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{
-    ClusterId, DiskId, DiskIncarnation, Epoch, GatewayId, Growing, KeyHash, NodeId, ProcessId,
+    ClusterId, DiskId, DiskIncarnation, Epoch, ExtentIndex, GatewayId, Growing, KeyHash, NodeId, ProcessId,
     ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey, SessionId,
     VmId, VolumeId,
 };
@@ -425,7 +425,8 @@ pub enum CommandOf<B> {
         segment: SegmentId,
         unreadable: bool,
     },
-    /// Starts or cancels the evacuation of a disk.
+    /// Starts or cancels the evacuation of a disk. After a cancellation, a failing disk is never evacuated
+    /// automatically.
     EvacuateDisk {
         disk: DiskId,
         on: bool,
@@ -444,6 +445,31 @@ pub enum CommandOf<B> {
         segment: SegmentKey,
         expect: Epoch,
         copy: ReplicaRef,
+    },
+    /// Works like `MoveCopy` for a copy on a disk that is not evacuating. All members must be in sync, and the
+    /// pool must not be paused. Returns `Segment`.
+    BalanceCopy {
+        segment: SegmentKey,
+        expect: Epoch,
+        from: ReplicaRef,
+        to: ReplicaRef,
+    },
+    /// Pauses or resumes the balancing of a pool. Moves in progress continue.
+    PauseBalancing {
+        pool: String,
+        paused: bool,
+    },
+    /// Reports that a disk has returned damaged data from an extent.
+    ReportDamage {
+        disk: DiskId,
+        segment: SegmentId,
+        extent: ExtentIndex,
+        now: UnixSeconds,
+    },
+    /// Starts the evacuation of a damaged or slow disk. Ignored if an operator keeps the disk, or if another
+    /// failing disk of its pool is evacuating.
+    EvacuateFailingDisk {
+        disk: DiskId,
     },
 }
 
@@ -519,6 +545,10 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             | CommandOf::EvacuateDisk { .. }
             | CommandOf::MoveCopy { .. }
             | CommandOf::RemoveCopy { .. } => Format::REPAIR,
+            CommandOf::BalanceCopy { .. }
+            | CommandOf::PauseBalancing { .. }
+            | CommandOf::ReportDamage { .. }
+            | CommandOf::EvacuateFailingDisk { .. } => Format::BALANCE,
             CommandOf::Batch(commands) => {
                 commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
             }

@@ -5,10 +5,10 @@
 //! one's place in a single grant. On another node, it is added first, and a second grant drops the old copy.
 //! S therefore never shrinks below the volume's number of copies, and never lists a node twice.
 //!
-//! The map records only which disks are evacuating. Every step follows from the segment's current state, so
-//! a move survives faults, a new leader and a cancellation.
+//! The map records only which disks are evacuating, and which copies move for balance. Every step follows from
+//! the segment's current state, so a move survives faults, a new leader and a cancellation.
 
-use crate::{ClusterMap, NodeState, SingleCommand};
+use crate::{ClusterMap, DiskState, NodeState, SingleCommand};
 use alloc::vec::Vec;
 use holdfast_types::{GrantReason, ReplicaRef, SegmentCommand, SegmentInfo};
 
@@ -21,11 +21,15 @@ pub(crate) fn has_extra_member(map: &ClusterMap, info: &SegmentInfo) -> bool {
     info.members.len() > wanted_copies(map, info)
 }
 
-/// Returns true if the in-sync set lacks a copy, or if `learner` relieves an evacuating disk in the set.
+/// Returns true if the copy is on an evacuating disk, or is moving to balance its pool.
+fn is_leaving(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
+    map.evacuating.contains(&copy.disk) || map.balancing.get(&info.key.segment) == Some(&copy.disk)
+}
+
+/// Returns true if the in-sync set lacks a copy, or if `learner` relieves a copy that is leaving the set.
 pub(crate) fn may_join(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> bool {
     let set = &info.active.set;
-    let relieves =
-        |copy: &ReplicaRef| map.evacuating.contains(&copy.disk) && !map.evacuating.contains(&learner.disk);
+    let relieves = |copy: &ReplicaRef| is_leaving(map, info, copy) && !is_leaving(map, info, learner);
     match set.iter().find(|copy| copy.node == learner.node) {
         Some(on_same_node) => relieves(on_same_node),
         None => set.len() < wanted_copies(map, info) || set.iter().any(relieves),
@@ -51,9 +55,16 @@ pub(crate) fn finish_move(
     if !has_extra_member(map, info) {
         return None;
     }
+    // A move for balance is optional, so it does not wait for a target that is away or has filled up.
+    let is_abandoned = |m: &ReplicaRef| {
+        let has_space = map.disks.get(&m.disk).is_some_and(|d| d.state == DiskState::Ok);
+        map.balancing.contains_key(&info.key.segment)
+            && info.active.set.len() >= wanted_copies(map, info)
+            && !(has_space && map.reachable(m))
+    };
     // Try the newest member first, because it is likely to hold the least data.
     let mut dispensable = info.members.iter().rev().filter(|m| is_dispensable(map, info, m));
-    match dispensable.find(|m| is_lost(m) || !may_join(map, info, m)) {
+    match dispensable.find(|m| is_lost(m) || is_abandoned(m) || !may_join(map, info, m)) {
         Some(copy) => {
             Some(SingleCommand::RemoveCopy { segment: info.key, expect: info.granted.epoch, copy: *copy })
         }
@@ -62,10 +73,10 @@ pub(crate) fn finish_move(
 }
 
 /// Returns a grant that shrinks an oversized in-sync set, provided that all remaining copies are available.
-/// It drops the copy on the evacuating disk or, after a cancellation, the copy that was added last.
+/// It drops the copy that is leaving or, after a cancellation, the copy that was added last.
 fn drop_extra_copy(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleCommand> {
     let active = &info.active.set;
-    let leaving = active.iter().find(|r| map.evacuating.contains(&r.disk)).or(active.last())?;
+    let leaving = active.iter().find(|r| is_leaving(map, info, r)).or(active.last())?;
     let set: Vec<ReplicaRef> = active.iter().filter(|r| *r != leaving).copied().collect();
     let is_up = |r: &ReplicaRef| map.nodes.get(&r.node).is_some_and(|n| n.state == NodeState::Up);
     if set.len() < wanted_copies(map, info) || !set.iter().all(|r| is_up(r) && map.reachable(r)) {

@@ -29,13 +29,18 @@ impl Format {
     pub const REPAIR: Format = Format(6);
     /// Adds the writer generation of a task that fills volumes, and the mark on volumes that outlive their VM.
     pub const TASK_WRITERS: Format = Format(7);
+    /// Adds the balancing of pools, and the automatic evacuation of failing disks.
+    pub const BALANCE: Format = Format(8);
     /// The latest format that this build supports.
-    pub const KNOWN: Format = Format::TASK_WRITERS;
+    pub const KNOWN: Format = Format::BALANCE;
 
     /// Returns the first format that has an alarm code. Builds with an older format cannot decode the code.
     pub fn of_alarm(code: Code) -> Format {
-        let last_codes =
-            [(Code::NotificationsFailing, Format::ACCESS), (Code::BlocksUnreadable, Format::REPAIR)];
+        let last_codes = [
+            (Code::NotificationsFailing, Format::ACCESS),
+            (Code::BlocksUnreadable, Format::REPAIR),
+            (Code::DiskFailing, Format::BALANCE),
+        ];
         // A code that is not listed yet must not reach the map at all.
         last_codes.into_iter().find(|(last, _)| code <= *last).map_or(Format(u16::MAX), |(_, format)| format)
     }

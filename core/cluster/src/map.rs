@@ -2,7 +2,7 @@
 //! [`crate::apply`] changes.
 
 use crate::{
-    ApiToken, CopyReport, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities,
+    ApiToken, CopyReport, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities,
     IdempotentRequest, Image, Network, RequestKey, Segments, Task, TaskId, Vm, VolumeWriter,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -91,6 +91,12 @@ pub struct ClusterMap {
     pub unreadable_segments: BTreeSet<SegmentId>,
     /// Disks that receive no new copies, and whose copies move to other disks.
     pub evacuating: BTreeSet<DiskId>,
+    /// Segments with a copy that is moving to balance its pool, each with the disk that the copy leaves.
+    pub balancing: BTreeMap<SegmentId, DiskId>,
+    /// Pools in which an operator has paused balancing.
+    pub paused_pools: BTreeSet<String>,
+    /// Evidence against the disks that have shown signs of failing.
+    pub wear: BTreeMap<DiskId, Growing<DiskWear>>,
 }
 
 /// A member of the cluster.
@@ -161,6 +167,10 @@ impl Disk {
     /// Returns true if the disk serves reads and writes.
     pub fn serves(&self) -> bool {
         matches!(self.state, DiskState::Ok | DiskState::Full)
+    }
+    /// Returns the bytes that new data cannot use, including the journal and metadata.
+    pub fn used(&self) -> u64 {
+        self.size.saturating_sub(self.free)
     }
     /// Returns true if `free` bytes are too few for this disk to accept new segments.
     pub const fn is_nearly_full(&self, free: u64) -> bool {

@@ -10,8 +10,8 @@
 //!
 //! A copy outside S also counts as lost if it cannot be rebuilt because its disk stays full. It moves only to
 //! a disk with space for a whole segment, so that it does not fill one disk after another. Only one copy
-//! leaves a disk at a time, because the freed space may suffice for the next. Copies in S are never moved to
-//! free space.
+//! leaves a disk at a time, because the freed space may suffice for the next. Copies in S move to free
+//! space only through [`crate::balance`].
 //!
 //! Copies on evacuating disks move with the capacity that lost copies leave unused. See [`crate::evacuate`].
 //!
@@ -44,7 +44,7 @@ pub struct ReplacementPlan {
     pub unplaced: Vec<Unplaced>,
 }
 
-/// The planned replacement of a copy that is lost or on an evacuating disk.
+/// The planned replacement of a copy that is lost or moves to another disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replacement {
     /// The command to propose, which is a compare-and-set.
@@ -83,6 +83,8 @@ pub enum ReplacementReason {
     NoRoom,
     /// The copy is on an evacuating disk, and serves until its successor is in sync.
     Evacuating,
+    /// The copy moves to an emptier disk, and serves until its successor is in sync.
+    Balancing,
 }
 
 /// Plans drops and replacements of lost copies, for all activated segments whose owner is up.

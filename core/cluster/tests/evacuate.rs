@@ -27,18 +27,6 @@ fn lead(map: &mut ClusterMap) -> bool {
     !commands.is_empty()
 }
 
-/// Proposes what the owner proposes when a learner is complete.
-fn add(map: &mut ClusterMap, info: &SegmentInfo, copy: ReplicaRef) -> SegmentCommandResult {
-    let Grant { epoch: expect, owner, owner_incarnation, set } = info.granted.clone();
-    let set = set.into_iter().filter(|r| r.node != copy.node).chain([copy]).collect();
-    let reason = GrantReason::Add;
-    segment(map, SegmentCommand::Grant { segment: info.key, expect, owner, owner_incarnation, set, reason })
-}
-
-fn learner(info: &SegmentInfo) -> Option<ReplicaRef> {
-    info.members.iter().find(|m| !info.active.set.contains(m)).copied()
-}
-
 /// Lets the leader and the owners work until nothing changes. Asserts that no in-sync set shrinks below
 /// `least` copies, and that the leader does not interrupt an activation.
 fn settle(map: &mut ClusterMap, least: usize) {

@@ -49,6 +49,10 @@ enum Step {
     Evacuate(u16, bool),
     /// Proposes to add a learner, as its owner would.
     Resynced(u8),
+    /// Proposes to move a copy to any disk for balance.
+    Balance(u8, u16),
+    /// Proposes the automatic evacuation of a disk.
+    Failing(u16),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -82,6 +86,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => node.clone().prop_map(Step::Spare),
         2 => (node.clone(), prop::bool::weighted(0.7)).prop_map(|(n, on)| Step::Evacuate(n, on)),
         4 => any::<u8>().prop_map(Step::Resynced),
+        6 => (any::<u8>(), any::<u16>()).prop_map(|(s, d)| Step::Balance(s, d)),
+        1 => node.clone().prop_map(Step::Failing),
         1 => (node, any::<bool>()).prop_map(|(n, accept)| Step::LostDisk(n, accept)),
         1 => (0..8u8).prop_map(Step::Salvage),
     ]
@@ -189,6 +195,14 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             })
         }
         Step::Evacuate(n, on) => SingleCommand::EvacuateDisk { disk: disk(n), on },
+        Step::Failing(n) => SingleCommand::EvacuateFailingDisk { disk: disk(n) },
+        Step::Balance(n, target) => {
+            let target = map.disks.values().nth(usize::from(target) % map.disks.len().max(1));
+            let Some((info, d)) = pick(map, n).zip(target) else { return vec![] };
+            let from = info.members[usize::from(n) % info.members.len()];
+            let to = ReplicaRef { node: d.node, disk: d.id, incarnation: d.incarnation };
+            SingleCommand::BalanceCopy { segment: info.key, expect: info.granted.epoch, from, to }
+        }
         Step::Resynced(n) => {
             let Some(SegmentInfo { key, granted, members, .. }) = pick(map, n) else { return vec![] };
             let Some(copy) = members.into_iter().rfind(|m| !granted.set.contains(m)) else { return vec![] };

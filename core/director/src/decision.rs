@@ -16,7 +16,7 @@ pub struct Decision {
     pub down: Vec<NodeId>,
     /// Nodes that the batch marks as up.
     pub up: Vec<NodeId>,
-    /// Lost copies that the batch replaces.
+    /// Copies that the batch replaces or starts to move.
     pub replacements: Vec<Replacement>,
     /// Segments with too few reachable copies.
     pub waiting: Vec<BlockedSegment>,

@@ -2,6 +2,7 @@
 //! long a node has been down. A daemon restart resets all timers.
 
 use crate::Decision;
+use crate::disks::{Balancer, FailingDisks};
 use crate::vms::VmScheduler;
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,10 @@ pub struct LeaderTimeouts {
     pub stuck_after: Duration,
     /// Grace period before replacing copies that are on a down node or silent disk, or that lack space.
     pub replace_after: Duration,
+    /// Pause between two rounds of balancing, normally [`crate::BALANCE_PAUSE`]. `None` disables balancing.
+    pub balance_pause: Option<Duration>,
+    /// Time for which a disk must be slow before it is evacuated. `None` disables all automatic evacuations.
+    pub evacuate_after: Option<Duration>,
 }
 
 /// The leader's local view of a node, which may be the leader itself.
@@ -40,6 +45,8 @@ pub struct Leader {
     /// The epoch of each unactivated grant, and the time when it was first seen.
     unactivated: BTreeMap<SegmentId, (Epoch, Time)>,
     outages: OutageTracker,
+    balancer: Balancer,
+    failing: FailingDisks,
     hosts: VmScheduler,
 }
 
@@ -51,6 +58,8 @@ impl Leader {
     /// Updates the timers from `map`. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         self.outages.observe_map(now, map);
+        self.balancer.observe_map(now, map);
+        self.failing.observe_map(now, map);
         self.hosts.observe_map(now, map);
     }
 
@@ -84,6 +93,9 @@ impl Leader {
         decision.commands.extend(lost.drops);
         decision.commands.extend(lost.replacements.iter().map(|r| r.command.clone()));
         decision.replacements = lost.replacements;
+        if decision.commands.is_empty() {
+            self.plan_optional_moves(now, &next, &mut decision);
+        }
         decision.commands.extend(self.hosts.lost_tasks(now, clock, &next));
         decision.commands.extend(self.hosts.ended_with_their_host(now, clock, &next));
         decision.commands.extend(self.hosts.lost_migrations(now, clock, &next));
@@ -95,6 +107,17 @@ impl Leader {
             decision.commands.push(SingleCommand::RaiseFormat { to: known });
         }
         decision
+    }
+
+    /// Adds the evacuation of a failing disk or, if there is none, a round of balancing.
+    fn plan_optional_moves(&mut self, now: Time, map: &ClusterMap, decision: &mut Decision) {
+        if let Some(command) = self.terms.evacuate_after.and_then(|after| self.failing.plan(now, map, after))
+        {
+            decision.commands.push(command);
+        } else if let Some(pause) = self.terms.balance_pause {
+            decision.replacements = self.balancer.plan(now, map, pause);
+            decision.commands.extend(decision.replacements.iter().map(|r| r.command.clone()));
+        }
     }
 
     /// Returns the segments whose activation has timed out.

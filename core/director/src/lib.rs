@@ -1,5 +1,6 @@
 //! The decision logic of the control plane's leader. It marks nodes down or up, reassigns segments that lost
-//! their owner or write quorum, and replaces lost copies. It also places VMs and raises the cluster's format.
+//! their owner or write quorum, and replaces lost copies. It also balances disks, places VMs and raises the
+//! cluster's format.
 //!
 //! Promise: the same input yields the same commands, and each command is a compare-and-set. Two simultaneous
 //! leaders, or a leader with a stale map, therefore do no harm.
@@ -11,6 +12,7 @@
 extern crate alloc;
 
 mod decision;
+mod disks;
 pub mod ha;
 mod hearing;
 mod hosts;
@@ -20,6 +22,7 @@ pub mod outage;
 pub mod vms;
 
 pub use decision::{Decision, DecisionOutcome};
+pub use disks::BALANCE_PAUSE;
 pub use hearing::{DeafnessTracker, LeaderSearch};
 pub use hosts::{HostIndex, usable_mib};
 pub use leader::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts, NodeObservation};

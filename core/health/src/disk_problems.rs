@@ -6,8 +6,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
-    ClusterMap, Disk, DiskState, ExpiredOutages, NodeState, ReplacementReason, Unplaced, plan_replacements,
-    segments_to_salvage, unmovable_copies,
+    ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, NodeState,
+    ReplacementReason, Symptom, Unplaced, plan_replacements, segments_to_salvage, unmovable_copies,
 };
 
 pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
@@ -40,7 +40,28 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
                 .advice("check whether the disks are overloaded or share an overloaded device")
         }
     });
-    state.chain(slow)
+    state.chain(slow).chain(map.wear.keys().filter_map(|disk| failing(map, map.disks.get(disk)?)))
+}
+
+/// Returns the problem of a disk that still serves, but seems about to fail.
+fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
+    let why = match map.symptom(disk.id).filter(|_| disk.serves())? {
+        Symptom::Damage => format!("had damage in {FAILING_EXTENTS} places within {DAMAGE_MEMORY_DAYS} days"),
+        Symptom::Slowness => "was slow for a long time".into(),
+    };
+    let id = disk.id;
+    let (state, next) = match (map.evacuating.contains(&id), map.copies_on_disk(disk)) {
+        (true, 0) => ("is evacuated", format!("remove it with `holdfast disk rm {id}` and replace it")),
+        (true, _) => {
+            ("is being evacuated", "replace it when `holdfast disk ls` shows it as evacuated".into())
+        }
+        (false, _) => (
+            "is not being evacuated yet",
+            format!("`holdfast disk evacuate {id} --dry-run` shows whether other disks can take its copies"),
+        ),
+    };
+    let advice = format!("{next}; to keep using it, run `holdfast disk evacuate {id} --cancel`");
+    Some(problem(Code::DiskFailing, disk, format!("{why}, and {state}")).advice(advice))
 }
 
 /// Returns the problems for damage that no copy can repair. They need operator action.

@@ -43,6 +43,8 @@ pub struct RunOptions {
     pub dir: PathBuf,
     /// Time for which a node may be down before its copies are rebuilt on other nodes.
     pub replace_after: Duration,
+    /// Time for which a disk must be slow before it is evacuated. Zero disables all automatic evacuations.
+    pub evacuate_after: Duration,
     /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
     /// scrubbing.
     pub scrub_every: Duration,
@@ -136,8 +138,10 @@ async fn run_node(
         adding: Mutex::default(),
         disk_health_changed: Notify::new(),
         unreadable: Mutex::default(),
+        damage: Mutex::default(),
         stop: Notify::new(),
         replace_after: options.replace_after,
+        evacuate_after: options.evacuate_after,
         scrub_every: options.scrub_every,
         scrubbed: ScrubCounters::default(),
         accepted,

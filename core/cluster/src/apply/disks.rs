@@ -4,7 +4,7 @@
 //! are not in the in-sync set S until a grant lists them (replication.md H5, H20, H21).
 
 use super::nodes::{count_segments_with_copy, forget_tombstones};
-use super::{Changed, Outcome, check_limit, check_path};
+use super::{Changed, Outcome, check_limit, check_path, wear};
 use crate::{ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, SingleResult};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, NodeId};
@@ -138,7 +138,8 @@ pub(super) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome 
     if !map.disks.contains_key(&disk) {
         return Err(CommandError::NoSuchDisk(disk));
     }
-    let changed = if on { map.evacuating.insert(disk) } else { map.evacuating.remove(&disk) };
+    let is_kept = !on && wear::keep(map, disk);
+    let changed = if on { map.evacuating.insert(disk) } else { map.evacuating.remove(&disk) || is_kept };
     Ok((SingleResult::Done, if changed { Changed::Yes } else { Changed::No }))
 }
 
@@ -156,6 +157,7 @@ pub(super) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     }
     map.disks.remove(&disk);
     map.evacuating.remove(&disk);
+    map.wear.remove(&disk);
     forget_tombstones(map, |copy| copy.disk == disk);
     Ok((SingleResult::Done, Changed::Yes))
 }

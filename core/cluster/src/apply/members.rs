@@ -7,6 +7,7 @@
 //! copy of the segment is placed on that disk.
 
 use super::Changed;
+use crate::balance::may_balance;
 use crate::evacuate::{has_extra_member, is_dispensable};
 use crate::{ClusterMap, DiskState, NodeState, SingleResult, Tombstone};
 use alloc::vec::Vec;
@@ -63,6 +64,30 @@ pub(super) fn start_move(
     DONE
 }
 
+pub(super) fn start_balancing(
+    map: &mut ClusterMap,
+    segment: SegmentKey,
+    expect: Epoch,
+    from: ReplicaRef,
+    to: ReplicaRef,
+) -> (SingleResult, Changed) {
+    let info = match at_epoch(map, segment, expect) {
+        Ok(info) => info,
+        Err(result) => return (SingleResult::Segment(result), Changed::No),
+    };
+    if map.balancing.get(&segment.segment) == Some(&from.disk) && info.members.contains(&to) {
+        return REPEATED;
+    }
+    let is_paused = map.disks.get(&from.disk).is_some_and(|d| map.paused_pools.contains(&d.pool));
+    let may_move = !is_paused && info.members.contains(&from) && may_balance(map, info);
+    if !may_move || !may_enter(map, info, &from, &to) {
+        return REFUSED;
+    }
+    map.segments.update(segment.segment, |info| info.members.push(to));
+    map.balancing.insert(segment.segment, from.disk);
+    DONE
+}
+
 pub(super) fn remove(
     map: &mut ClusterMap,
     segment: SegmentKey,
@@ -83,6 +108,10 @@ pub(super) fn remove(
 /// Removes a copy from the members of an existing segment, and lists it in a tombstone.
 pub(super) fn release(map: &mut ClusterMap, segment: SegmentKey, copy: ReplicaRef) {
     map.segments.update(segment.segment, |info| info.members.retain(|m| *m != copy));
+    let id = segment.segment;
+    if map.balancing.get(&id) == Some(&copy.disk) || !has_extra_member(map, &map.segments[&id]) {
+        map.balancing.remove(&id);
+    }
     map.tombstones.entry(segment).or_insert_with(|| Tombstone { copies: Vec::new() }).copies.push(copy);
 }
 

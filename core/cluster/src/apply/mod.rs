@@ -21,6 +21,7 @@ mod tasks;
 mod tokens;
 mod vms;
 mod volumes;
+mod wear;
 
 use crate::{
     ClusterMap, CommandError, CommandOf, CommandResult, FenceTarget, MAX_BATCH, MAX_NAME_CHARS,
@@ -179,6 +180,14 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
             Ok(members::start_move(map, segment, expect, from, to))
         }
         CommandOf::RemoveCopy { segment, expect, copy } => Ok(members::remove(map, segment, expect, copy)),
+        CommandOf::BalanceCopy { segment, expect, from, to } => {
+            Ok(members::start_balancing(map, segment, expect, from, to))
+        }
+        CommandOf::PauseBalancing { pool, paused } => volumes::pause_balancing(map, pool, paused),
+        CommandOf::ReportDamage { disk, segment, extent, now } => {
+            wear::report_damage(map, disk, (segment, extent), now)
+        }
+        CommandOf::EvacuateFailingDisk { disk } => wear::evacuate(map, disk),
     }
 }
 

@@ -151,6 +151,7 @@ pub(super) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
     map.nodes.remove(&node);
     map.disks.retain(|_, d| d.node != node);
     map.evacuating.retain(|disk| map.disks.contains_key(disk));
+    map.wear.retain(|disk, _| map.disks.contains_key(disk));
     map.hosts.remove(&node);
     map.maintenance.remove(&node);
     forget_tombstones(map, |copy| copy.node == node);

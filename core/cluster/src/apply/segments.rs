@@ -80,7 +80,7 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
 ///
 /// The set must contain a copy on the owner's node and must not list a node or disk twice. Only the active
 /// owner may add copies, and only resynced members on intact disks. An added copy displaces a copy on the same
-/// node, which must be on an evacuating disk.
+/// node, which must be moving.
 fn set_allowed(
     map: &ClusterMap,
     info: &SegmentInfo,

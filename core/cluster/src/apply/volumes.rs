@@ -33,6 +33,14 @@ pub(super) fn create_pool(map: &mut ClusterMap, name: String) -> Outcome {
     Ok((SingleResult::Done, Changed::Yes))
 }
 
+pub(super) fn pause_balancing(map: &mut ClusterMap, pool: String, paused: bool) -> Outcome {
+    if !map.pools.contains_key(&pool) {
+        return Err(CommandError::NoSuchName { what: "pool".into(), name: pool });
+    }
+    let changed = if paused { map.paused_pools.insert(pool) } else { map.paused_pools.remove(&pool) };
+    Ok((SingleResult::Done, if changed { Changed::Yes } else { Changed::No }))
+}
+
 pub(super) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     check_name("volume", &new.name)?;
     check_blocks(new.size)?;
@@ -91,6 +99,7 @@ pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     for info in map.segments.remove_volume(volume) {
         map.copy_reports.remove(&info.key.segment);
         map.unreadable_segments.remove(&info.key.segment);
+        map.balancing.remove(&info.key.segment);
         // List only the segment's members in the tombstone, because no other live copy exists. A copy that
         // appears only in the in-sync set S was lost with an earlier incarnation of its disk.
         let copies = &info.members;

@@ -85,3 +85,51 @@ pub fn down(map: &mut ClusterMap, node: u16) {
     let command = Command::NodeDown { node: NodeId(node), incarnation: ProcessIncarnation(1) };
     apply(map, command).expect("it is down");
 }
+
+/// Proposes what the owner proposes when a learner is complete.
+pub fn add(map: &mut ClusterMap, info: &SegmentInfo, copy: ReplicaRef) -> SegmentCommandResult {
+    let Grant { epoch: expect, owner, owner_incarnation, set } = info.granted.clone();
+    let set = set.into_iter().filter(|r| r.node != copy.node).chain([copy]).collect();
+    let reason = GrantReason::Add;
+    segment(map, SegmentCommand::Grant { segment: info.key, expect, owner, owner_incarnation, set, reason })
+}
+
+pub fn learner(info: &SegmentInfo) -> Option<ReplicaRef> {
+    info.members.iter().find(|m| !info.active.set.contains(m)).copied()
+}
+
+/// Reports that the disk uses this many bytes.
+pub fn set_used(map: &mut ClusterMap, disk: DiskId, used: u64) {
+    let size = map.disks[&disk].size;
+    apply(map, Command::DiskFree { disk, size, free: size - used }).expect("the disk exists");
+}
+
+/// Completes the moves in progress, as the owners and the leader would. Asserts that no in-sync set shrinks
+/// below the volume's number of copies.
+pub fn finish_moves(map: &mut ClusterMap) {
+    let check = |map: &ClusterMap| {
+        for info in map.unsettled_segments() {
+            let copies = usize::from(map.volumes[&info.key.segment.volume].copies);
+            assert!(info.active.set.len() >= copies && info.granted.set.len() >= copies, "{info:?}");
+        }
+    };
+    for info in map.clone().unsettled_segments() {
+        assert_eq!(add(map, info, learner(info).expect("a copy is moving")), DONE);
+    }
+    check(map);
+    activate(map);
+    for command in plan_replacements(map, &ExpiredOutages::default()).drops {
+        assert_eq!(propose(map, command), DONE);
+    }
+    check(map);
+    activate(map);
+    assert_eq!(map.unsettled_segments().count(), 0);
+}
+
+pub fn free_tombstones(map: &mut ClusterMap) {
+    for (segment, tombstone) in map.tombstones.clone() {
+        for copy in tombstone.copies {
+            apply(map, Command::SegmentFreed { segment, disk: copy.disk }).expect("it is freed");
+        }
+    }
+}

@@ -4,14 +4,20 @@
 #[path = "../../../cluster/tests/common/mod.rs"]
 mod clusters;
 
-pub use clusters::{cluster, new_node};
+pub use clusters::{add_disk, cluster, disk_of, finish_moves, free_tombstones, new_node, set_used};
 use holdfast_cluster::*;
-use holdfast_director::{ACTIVATION_TIMEOUT, Decision, DecisionOutcome, LeaderTimeouts, NodeObservation};
+use holdfast_director::{
+    ACTIVATION_TIMEOUT, BALANCE_PAUSE, Decision, DecisionOutcome, LeaderTimeouts, NodeObservation,
+};
 use holdfast_types::{Duration, NodeId, Time};
 use std::collections::BTreeMap;
 
-pub const TERMS: LeaderTimeouts =
-    LeaderTimeouts { stuck_after: ACTIVATION_TIMEOUT, replace_after: Duration::from_secs(600) };
+pub const TERMS: LeaderTimeouts = LeaderTimeouts {
+    stuck_after: ACTIVATION_TIMEOUT,
+    replace_after: Duration::from_secs(600),
+    balance_pause: Some(BALANCE_PAUSE),
+    evacuate_after: Some(Duration::from_secs(3600)),
+};
 
 pub const CLOCK: UnixSeconds = UnixSeconds(1000);
 

@@ -300,6 +300,7 @@ impl Cluster {
             terms: LeaderTimeouts {
                 stuck_after: holdfast_types::Duration::from_secs(2),
                 replace_after: holdfast_types::Duration::from_secs(600),
+                ..LeaderTimeouts::default()
             },
             now,
         };

@@ -3,12 +3,14 @@
 //!
 //! A disk that hangs, becomes slow or recovers is reported immediately. Free space is reported less often, to
 //! keep the Raft log small. A report is sent when a disk becomes full, stops being full, or its free space
-//! changes by 1% of its size. Damaged copies and unreadable blocks are reported too.
+//! changes by 1% of its size. Damaged copies, damaged extents and unreadable blocks are reported too.
 
-use super::Shared;
-use holdfast_cluster::{Command, Disk, DiskState, Format, MAX_BATCH};
+use super::{Shared, unix_seconds};
+use holdfast_cluster::{Command, Disk, DiskState, FAILING_EXTENTS, Format, MAX_BATCH, SingleCommand};
+use holdfast_engine::EngineEvent;
 use holdfast_engine::route::disks::DiskPhase;
-use holdfast_store::Usage;
+use holdfast_replication::ReplicationEvent;
+use holdfast_store::{StoreEvent, Usage};
 use holdfast_types::{EXTENT_BYTES, SegmentId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,9 +46,44 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
         for segment in found {
             report_unreadable(&shared, segment, true).await;
         }
+        report_damage(&shared).await;
         if !status.copy_reports.is_empty() {
             try_propose(&shared, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
                 .await;
+        }
+    }
+}
+
+/// Remembers the damaged extent that an event reveals, if any. The disk may belong to another node, because
+/// owners repair the blocks of all copies.
+pub fn note_damage(shared: &Shared, event: &EngineEvent) {
+    let (disk, segment, extent) = match event {
+        EngineEvent::Replication { segment, event: ReplicationEvent::Healed { replica, block, .. } } => {
+            (replica.disk, segment, block.extent())
+        }
+        EngineEvent::Store { disk, event: StoreEvent::DamagedContent { segment, block } } => {
+            (*disk, segment, block.extent())
+        }
+        EngineEvent::Store { disk, event: StoreEvent::PageDamaged { segment, extent, .. } } => {
+            (*disk, segment, *extent)
+        }
+        _ => return,
+    };
+    let mut damage = shared.damage.lock().unwrap_or_else(|e| e.into_inner());
+    let extents = damage.entry(disk).or_default();
+    if extents.len() < FAILING_EXTENTS {
+        extents.insert((segment.segment, extent));
+    }
+}
+
+/// Reports the remembered damage. A report that fails is dropped, because a failing disk will have more.
+async fn report_damage(shared: &Shared) {
+    let found = std::mem::take(&mut *shared.damage.lock().unwrap_or_else(|e| e.into_inner()));
+    let (map, now) = (shared.map(), unix_seconds());
+    for (disk, extents) in found {
+        if map.format >= Format::BALANCE && map.wants_damage_reports(disk) {
+            let report = |(segment, extent)| SingleCommand::ReportDamage { disk, segment, extent, now };
+            try_propose(shared, Command::Batch(extents.into_iter().map(report).collect())).await;
         }
     }
 }

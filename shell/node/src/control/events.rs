@@ -553,8 +553,10 @@ impl Events {
                         }
                         ReplacementReason::NoRoom => "its disk is full, and it was not in sync".into(),
                         ReplacementReason::Evacuating => "its disk is being evacuated".into(),
+                        ReplacementReason::Balancing => "rebalancing moves it to an emptier disk".into(),
                     };
-                    let is_planned = r.reason == ReplacementReason::Evacuating;
+                    let is_planned =
+                        matches!(r.reason, ReplacementReason::Evacuating | ReplacementReason::Balancing);
                     let level = if is_planned { EventLevel::Info } else { EventLevel::Warning };
                     self.append(level, "control", "copy-replaced", what, why);
                 }

@@ -47,12 +47,12 @@ use holdfast_cluster::{
 };
 use holdfast_consensus::{Control, Director, DirectorConfig, ProposeError, blocking};
 use holdfast_data::{DataHandle, Order, Peers, Report, boot_time};
-use holdfast_director::{ACTIVATION_TIMEOUT, LeaderTimeouts};
+use holdfast_director::{ACTIVATION_TIMEOUT, BALANCE_PAUSE, LeaderTimeouts};
 use holdfast_engine::{EngineConfig, EngineEvent, Input};
 use holdfast_net::{Identity, Listener, Purpose, Refusals};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::StoreEvent;
-use holdfast_types::{DiskId, NodeId, ProcessIncarnation, SegmentId, SegmentKey};
+use holdfast_types::{DiskId, ExtentIndex, NodeId, ProcessIncarnation, SegmentId, SegmentKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
@@ -104,10 +104,14 @@ pub struct Shared {
     pub disk_health_changed: Notify,
     /// Segments in which no copy could read a block, until they are reported to the control plane.
     pub unreadable: Mutex<BTreeSet<SegmentId>>,
+    /// Damaged extents of each disk, until they are reported to the control plane.
+    pub damage: Mutex<BTreeMap<DiskId, BTreeSet<(SegmentId, ExtentIndex)>>>,
     /// Notified when this node receives a stop request.
     pub stop: Notify,
     /// Time for which a node may be down before its copies are rebuilt elsewhere.
     pub replace_after: Duration,
+    /// Time for which a disk must be slow before it is evacuated. Zero disables all automatic evacuations.
+    pub evacuate_after: Duration,
     /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
     /// scrubbing.
     pub scrub_every: Duration,
@@ -321,6 +325,9 @@ async fn direct(shared: &Shared, liveness: Liveness, incarnation: ProcessIncarna
         terms: LeaderTimeouts {
             stuck_after: ACTIVATION_TIMEOUT,
             replace_after: holdfast_types::Duration(shared.replace_after.as_nanos() as u64),
+            balance_pause: Some(BALANCE_PAUSE),
+            evacuate_after: (!shared.evacuate_after.is_zero())
+                .then_some(holdfast_types::Duration(shared.evacuate_after.as_nanos() as u64)),
         },
         now: boot_time,
     };
@@ -531,6 +538,7 @@ async fn handle_reports(
             }
             Report::Event(event) => {
                 shared.events.engine(&event);
+                disk_reports::note_damage(&shared, &event);
                 match event {
                     EngineEvent::Store { disk, event: StoreEvent::DiskFailed { .. } } => {
                         tokio::spawn(disk_failed(shared.clone(), disk));

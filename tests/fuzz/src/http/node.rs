@@ -58,8 +58,12 @@ impl Node {
         };
         setup::init(&options, "fuzz", &mut |_, _| {}).expect("a cluster can be created");
         let socket = DataDir::new(&dir).api_socket();
-        let options =
-            RunOptions { dir, replace_after: Duration::from_secs(600), scrub_every: Duration::ZERO };
+        let options = RunOptions {
+            dir,
+            replace_after: Duration::from_secs(600),
+            evacuate_after: Duration::ZERO,
+            scrub_every: Duration::ZERO,
+        };
         std::thread::spawn(move || holdfast_node::run(&options).expect("the node runs"));
 
         let client = Client::unix(&socket);

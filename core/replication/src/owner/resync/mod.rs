@@ -520,7 +520,7 @@ impl Owner {
             return;
         }
         // A learner takes the place of an in-sync copy on its node, because S never lists a node twice. The
-        // control plane accepts this only if that copy's disk is evacuating (decision 0050).
+        // control plane accepts this only if that copy is moving (decision 0050).
         let set = self.set.iter().filter(|r| r.node != copy.node).copied().chain([copy]).collect();
         let (node, incarnation) = (self.node, self.incarnation);
         self.propose_grant(now, node, incarnation, set, GrantReason::Add, out);

@@ -1,0 +1,80 @@
+//! Paces the moves that no fault forces: balancing, and the evacuation of failing disks (docs/decisions/0057).
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use holdfast_cluster::{ClusterMap, Disk, Replacement, SingleCommand, start_balancing};
+use holdfast_types::{DiskId, Duration, SegmentKey, Time};
+
+/// Pause between two rounds of balancing. Disks report their new usage in this time.
+pub const BALANCE_PAUSE: Duration = Duration::from_secs(10);
+/// Maximum number of copies that one round moves. It leaves half of the concurrent rebuilds for faults.
+const MAX_BALANCE_MOVES: usize = 2;
+/// Interval between checks whether a failing disk can be evacuated. A check may read many segments.
+const FAILING_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The state of the rounds in which pools are balanced.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Balancer {
+    /// Segments with a copy that is moving, or whose old copy is not freed yet.
+    moving: BTreeSet<SegmentKey>,
+    /// The time when the last round ended. `None` before the first map.
+    idle_since: Option<Time>,
+    turn: u64,
+}
+
+impl Balancer {
+    pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
+        if !self.moving.is_empty() || self.idle_since.is_none() {
+            self.idle_since = Some(now);
+        }
+        let is_unfreed = |key: &SegmentKey| {
+            map.tombstones.get(key).is_some_and(|t| t.copies.iter().any(|copy| map.reachable(copy)))
+        };
+        self.moving.retain(is_unfreed);
+        self.moving.extend(map.balancing.keys().filter_map(|id| Some(map.segments.get(id)?.key)));
+    }
+
+    /// Returns the moves of the next round, if it is due. Pools take turns.
+    pub fn plan(&mut self, now: Time, map: &ClusterMap, pause: Duration) -> Vec<Replacement> {
+        if !self.moving.is_empty() || self.idle_since.is_none_or(|since| now.since(since) < pause) {
+            return Vec::new();
+        }
+        self.idle_since = Some(now);
+        self.turn += 1;
+        let first = self.turn as usize % map.pools.len().max(1);
+        let pools = map.pools.keys().cycle().skip(first).take(map.pools.len());
+        let mut plans = pools.map(|pool| start_balancing(map, pool, self.turn, MAX_BALANCE_MOVES));
+        plans.find(|moves| !moves.is_empty()).unwrap_or_default()
+    }
+}
+
+/// The timers that decide when a failing disk is evacuated.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FailingDisks {
+    slow_since: BTreeMap<DiskId, Time>,
+    next_check: Time,
+}
+
+impl FailingDisks {
+    pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
+        // A node that is down cannot report that its disk has recovered.
+        let is_reported = |d: &Disk| map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive());
+        let slow = map.disks.values().filter(|d| d.slow && is_reported(d) && map.is_slow(d.id));
+        self.slow_since = slow.map(|d| (d.id, self.slow_since.get(&d.id).copied().unwrap_or(now))).collect();
+    }
+
+    /// Returns the command that evacuates one disk which is damaged, or has been slow for `after`.
+    pub fn plan(&mut self, now: Time, map: &ClusterMap, after: Duration) -> Option<SingleCommand> {
+        if now < self.next_check {
+            return None;
+        }
+        let damaged = map.wear.keys().filter(|disk| map.symptom(**disk).is_some());
+        let slow = self.slow_since.iter().filter(|(_, since)| now.since(**since) >= after);
+        let failing = damaged.chain(slow.map(|(disk, _)| disk)).filter_map(|disk| map.disks.get(disk));
+        let mut failing = failing.peekable();
+        failing.peek()?;
+        self.next_check = now + FAILING_CHECK_INTERVAL;
+        let disk = failing.find(|disk| map.may_evacuate_failing(disk))?.id;
+        Some(SingleCommand::EvacuateFailingDisk { disk })
+    }
+}
