@@ -3,11 +3,12 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
-use clap::Subcommand;
+use clap::{ArgGroup, Subcommand};
 use holdfast_api::pools;
+use holdfast_api::rebalancing::{CopyMove, DiskFill, Rebalancing};
 use holdfast_api::size::show;
 
-/// Inspect pools, the groups of disks on which volumes are placed
+/// Inspect and rebalance pools, the groups of disks on which volumes are placed
 #[derive(Subcommand)]
 pub enum Pool {
     /// List pools
@@ -15,26 +16,97 @@ pub enum Pool {
   holdfast pool ls
   holdfast --json pool ls | jq '.[].free'")]
     Ls,
+    /// Preview, pause or resume the automatic moves from fuller disks to emptier ones
+    #[command(group = ArgGroup::new("action").required(true), after_help = "Examples:
+  holdfast pool rebalance --dry-run
+  holdfast --json pool rebalance --dry-run | jq '.moves[].volume'
+  holdfast pool rebalance default --pause
+  holdfast pool rebalance default --resume
+
+Rebalancing is automatic and slow. Each copy is rebuilt on another disk before it is dropped, so no
+volume has fewer copies meanwhile. Nothing moves while a host is down or copies are being rebuilt.")]
+    Rebalance {
+        /// Pool name
+        #[arg(default_value = "default")]
+        pool: String,
+        /// Show how full the disks are and which copies would move next, without changing anything
+        #[arg(long, group = "action")]
+        dry_run: bool,
+        /// Start no further moves; rebuilds and evacuations continue
+        #[arg(long, group = "action")]
+        pause: bool,
+        /// Let copies move again
+        #[arg(long, group = "action")]
+        resume: bool,
+    },
 }
 
 impl Pool {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let Pool::Ls = self;
-        let pools = context.call(|c| async move { c.pools().await })?;
-        if context.json() {
-            return output::json(&pools);
+        match self {
+            Pool::Ls => {
+                let pools = context.call(|c| async move { c.pools().await })?;
+                if context.json() {
+                    return output::json(&pools);
+                }
+                output::table(COLUMNS, rows(&pools), "No pools.")
+            }
+            Pool::Rebalance { pool, dry_run: true, .. } => {
+                let plan = context.call(|c| async move { c.rebalancing(&pool).await })?;
+                output::done(context.json(), &plan, &plan_text(&plan))
+            }
+            Pool::Rebalance { pool, pause, .. } => {
+                let plan = context.call(|c| async move { c.set_rebalancing(&pool, pause).await })?;
+                output::done(context.json(), &plan, &state_text(&plan))
+            }
         }
-        output::table(COLUMNS, rows(&pools), "No pools.")
     }
 }
 
-pub const COLUMNS: [&str; 6] = ["POOL", "DISKS", "SIZE", "FREE", "PROVISIONED", "VOLUMES"];
+fn state_text(plan: &Rebalancing) -> String {
+    output::printable(&format!(
+        "Balance of pool {}: {} ({}).",
+        plan.pool,
+        output::api_name(&plan.state),
+        plan.reason
+    ))
+}
 
-pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 6]> {
+fn plan_text(plan: &Rebalancing) -> String {
+    let id = |d: &DiskFill| d.id.chars().take(8).collect::<String>();
+    let used = |d: &DiskFill| format!("{:.0}%", 100.0 * d.used as f64 / d.size.max(1) as f64);
+    let disk = |d: &DiskFill| [id(d), d.node.to_string(), show(d.size), used(d), d.path.clone()];
+    let disks = plan.disks.iter().map(disk).collect();
+    let disks = output::table_text(["DISK", "NODE", "SIZE", "USED", "PATH"], disks);
+    let place = |d: &DiskFill| format!("{} on node {}", id(d), d.node);
+    let copy = |m: &CopyMove| {
+        let state = if m.running { "moving" } else { "planned" };
+        let why = format!("{} used, target {}", used(&m.from), used(&m.to));
+        let segment = m.segment.to_string();
+        [m.volume.clone(), segment, place(&m.from), place(&m.to), show(m.max_bytes), state.into(), why]
+    };
+    let moves = match plan.moves.is_empty() {
+        true => "No copy would move.".to_owned(),
+        false => {
+            let head = ["VOLUME", "SEGMENT", "FROM", "TO", "AT MOST", "STATE", "WHY"];
+            let table = output::table_text(head, plan.moves.iter().map(copy).collect());
+            format!(
+                "{table}\n\nThese are the next moves. Up to about {} would move in all.",
+                show(plan.excess)
+            )
+        }
+    };
+    format!("{}\n\n{disks}\n\n{moves} Nothing was changed.", state_text(plan))
+}
+
+pub const COLUMNS: [&str; 7] = ["POOL", "DISKS", "SIZE", "FREE", "PROVISIONED", "VOLUMES", "BALANCE"];
+
+pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 7]> {
     let row = |p: &pools::Pool| {
         let sizes = [show(p.size), show(p.free), show(p.provisioned)];
         let [size, free, promised] = sizes;
-        [p.name.clone(), p.disks.to_string(), size, free, promised, p.volumes.to_string()]
+        let balance = output::api_name(&p.balance);
+        [p.name.clone(), p.disks.to_string(), size, free, promised, p.volumes.to_string(), balance]
     };
     pools.iter().map(row).collect()
 }

@@ -135,6 +135,9 @@ fn tables_are_as_recorded() {
         "node maintenance on beta --dry-run",
         "node maintenance on beta",
         "node maintenance off beta",
+        "pool rebalance --dry-run",
+        "pool rebalance --pause",
+        "pool rebalance default --resume",
     ] {
         text.push_str(&format!("$ holdfast {line}\n{}\n", cluster.ok(line)));
     }

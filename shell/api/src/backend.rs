@@ -18,6 +18,7 @@ use crate::maintenance::Maintenances;
 use crate::networks::Networks;
 use crate::nodes::Nodes;
 use crate::pools::Pools;
+use crate::rebalancing::Rebalancings;
 use crate::stats::Statistics;
 use crate::tasks::Tasks;
 use crate::vm_devices::VmDevices;
@@ -40,6 +41,7 @@ pub trait Backend:
     + Nodes
     + Disks
     + Pools
+    + Rebalancings
     + Volumes
     + Vms
     + VmDevices

@@ -76,7 +76,8 @@ pub struct Evacuation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetEvacuation {
-    /// True to start the evacuation, false to cancel it. Copies that have already moved do not return.
+    /// True to start the evacuation, false to cancel it. After a cancellation, a failing disk is never
+    /// evacuated automatically.
     pub on: bool,
 }
 

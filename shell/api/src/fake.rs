@@ -3,6 +3,7 @@
 
 mod alarms;
 mod networks;
+mod rebalancing;
 mod vms;
 
 use crate::access::{Access, ApiToken, CreateApiToken, NewApiToken};
@@ -144,7 +145,7 @@ impl Fake {
     fn some_pools(&self) -> Vec<Pool> {
         let volumes = self.state().volumes.len() as u32;
         let (size, free) = (POOL_BYTES, POOL_BYTES / 2);
-        vec![Pool { name: "default".into(), disks: 1, size, free, provisioned: 0, volumes }]
+        vec![Pool { name: "default".into(), disks: 1, size, free, volumes, ..Pool::default() }]
     }
 
     fn a_volume(&self, name: &str) -> Result<Volume, ApiError> {

@@ -41,6 +41,7 @@ pub mod nodes;
 pub mod openapi;
 mod pages;
 pub mod pools;
+pub mod rebalancing;
 pub mod recovery;
 mod refusal;
 mod routes;

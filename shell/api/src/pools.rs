@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint};
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
+use crate::rebalancing::BalanceState;
 use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,9 @@ pub struct Pool {
     pub provisioned: u64,
     /// Number of volumes.
     pub volumes: u32,
+    /// State of the automatic rebalancing.
+    #[serde(default)]
+    pub balance: BalanceState,
 }
 
 const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =

@@ -15,7 +15,7 @@ use crate::routes::Routes;
 use crate::token::AcceptedTokens;
 use crate::{
     access, alarms, chap, cluster, disks, events, ha, images, joining, login, maintenance, networks, nodes,
-    openapi, pages, pools, session, stats, tasks, vm_devices, vms, volumes, watch, web, why,
+    openapi, pages, pools, rebalancing, session, stats, tasks, vm_devices, vms, volumes, watch, web, why,
 };
 use axum::Router;
 use axum::body::Body;
@@ -72,6 +72,7 @@ pub(crate) fn routes() -> Routes {
         nodes::routes,
         disks::routes,
         pools::routes,
+        rebalancing::routes,
         volumes::routes,
         vms::routes,
         vm_devices::routes,

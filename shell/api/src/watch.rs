@@ -163,6 +163,7 @@ mod tests {
                 free: 0,
                 provisioned: 0,
                 volumes: 0,
+                balance: Default::default(),
             })
         };
         let before: Objects = [("a", 1), ("c", 1), ("b", 1), ("e", 1)].iter().map(pool).collect();

@@ -11,6 +11,7 @@ mod joining;
 mod login;
 pub(super) mod named;
 mod nodes;
+pub(super) mod rebalancing;
 pub(super) mod stats;
 mod volumes;
 

@@ -1,6 +1,7 @@
 //! Builds the API representation of the cluster from the cluster map, the consensus state and heartbeats.
 
 use super::Shared;
+use super::api::rebalancing;
 use crate::config::Ports;
 use holdfast_alarm::Problem;
 use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
@@ -115,6 +116,7 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
             free: disks().map(|d| d.free).sum(),
             provisioned: volumes().map(|v| v.size * u64::from(v.copies)).sum(),
             volumes: volumes().count() as u32,
+            balance: rebalancing::state(map, name).0,
         }
     };
     map.pools.keys().map(pool).collect()
