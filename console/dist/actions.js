@@ -166,6 +166,20 @@ const volumeActions = [
 /** Lists the VMs that maintenance evacuates, with their destinations. */
 const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason }) => (_jsx("li", { children: to ? `${vm} migrates to ${nodeName(to)}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), !!degraded_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: ", degraded_volumes.join(", "), "."] }), !!single_copy_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " These volumes have their only copy on this host, and wait while it is stopped: ", single_copy_volumes.join(", "), "."] }), stop_loses_majority && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " The control plane has no majority while this host is stopped."] })] }));
 const diskEvacuationPlan = ({ copies, evacuation, pool }) => (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["Copies to move: ", copies, "."] }), !!evacuation?.unmovable_copies && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " No other disk can take ", evacuation.unmovable_copies, " of them. They stay until you add a disk to pool ", pool, ", on this host or on a host without a copy of their segments."] })] }));
+const rebalancingPath = (pool) => `/pools/${pathSegment(pool.name)}/rebalancing`;
+/** Says why the pool is in its state, and lists the next moves. */
+function rebalancingPlan({ reason, moves, excess }) {
+    const disk = (d) => `${d.path} of ${nodeName(d.node)} (${Math.round((100 * d.used) / d.size)} % used)`;
+    return (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["Without a pause: ", _jsx(Text, { of: reason }), ". ", moves.length ? `Up to about ${bytes(excess)} would move, beginning with:` : "No copy would move."] }), moves.length > 0 && _jsx("ul", { children: moves.slice(0, 5).map((move) => _jsxs("li", { children: [move.volume, ", segment ", move.segment, ": from ", disk(move.from), " to ", disk(move.to)] })) })] }));
+}
+const setRebalancing = (verb, paused, about) => ({
+    label: `${verb} rebalancing…`, role: "operator", fits: (pool) => (pool.balance === "paused") !== paused,
+    run: (pool) => openDialog({
+        title: `${verb} the rebalancing of pool ${pool.name}?`, about,
+        plan: async () => rebalancingPlan(await dryRun("PUT", rebalancingPath(pool), { paused: false })),
+        verb, act: async () => void (await callApi("PUT", rebalancingPath(pool), { paused })),
+    }),
+});
 const giveUp = (what, path, typed) => ({
     title: `Mark ${what} as lost?`,
     about: "Its copies are rebuilt on other disks. If it comes back, its data is discarded.",
@@ -232,6 +246,10 @@ export const actions = {
             label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing", "evacuated"].includes(disk.state),
             order: (disk) => ["DELETE", `/disks/${disk.id}`, "Disk removed"],
         },
+    ],
+    pool: [
+        setRebalancing("Pause", true, "No further copies move to emptier disks. Rebuilds and evacuations continue."),
+        setRebalancing("Resume", false, "Each copy is rebuilt on an emptier disk before it is dropped."),
     ],
     task: [
         { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },

@@ -16,6 +16,7 @@ const THINGS = [
     { type: "volume", icon: "volumes", named: (it) => [it.name, `/volumes/${it.name}`] },
     { type: "alarm", icon: "alarms", named: (it) => [it.summary, "/alarms"] },
     { type: "disk", icon: "hosts", named: (it) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
+    { type: "pool", icon: "volumes", named: (it) => [`pool ${it.name}`, "/"] },
     { type: "network", icon: "settings", named: (it) => [`network ${it.name}`, "/settings?tab=networks"] },
     { type: "image", icon: "settings", named: (it) => [`image ${it.name}`, "/settings?tab=images"] },
 ];

@@ -7,7 +7,7 @@ import { palette } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
-import type { Disk, HaStatus, Maintenance, NewApiToken, Role, Task, Token, Vm, Volume } from "./types.js";
+import type { Disk, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
 
 export interface Action<T> {
   label: string;
@@ -227,6 +227,29 @@ const diskEvacuationPlan = ({ copies, evacuation, pool }: Disk) => (
   </>
 );
 
+const rebalancingPath = (pool: Pool) => `/pools/${pathSegment(pool.name)}/rebalancing`;
+
+/** Says why the pool is in its state, and lists the next moves. */
+function rebalancingPlan({ reason, moves, excess }: Rebalancing) {
+  const disk = (d: Rebalancing["disks"][number]) => `${d.path} of ${nodeName(d.node)} (${Math.round((100 * d.used) / d.size)} % used)`;
+  return (
+    <>
+      <p>Without a pause: <Text of={reason} />. {moves.length ? `Up to about ${bytes(excess)} would move, beginning with:` : "No copy would move."}</p>
+      {moves.length > 0 && <ul>{moves.slice(0, 5).map((move) => <li>{move.volume}, segment {move.segment}: from {disk(move.from)} to {disk(move.to)}</li>)}</ul>}
+    </>
+  );
+}
+
+const setRebalancing = (verb: string, paused: boolean, about: string): Action<Pool> => ({
+  label: `${verb} rebalancing…`, role: "operator", fits: (pool) => (pool.balance === "paused") !== paused,
+  run: (pool) =>
+    openDialog({
+      title: `${verb} the rebalancing of pool ${pool.name}?`, about,
+      plan: async () => rebalancingPlan(await dryRun<Rebalancing>("PUT", rebalancingPath(pool), { paused: false })),
+      verb, act: async () => void (await callApi("PUT", rebalancingPath(pool), { paused })),
+    }),
+});
+
 const giveUp = (what: string, path: string, typed: string): Question => ({
   title: `Mark ${what} as lost?`,
   about: "Its copies are rebuilt on other disks. If it comes back, its data is discarded.",
@@ -298,6 +321,10 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
       label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing", "evacuated"].includes(disk.state),
       order: (disk) => ["DELETE", `/disks/${disk.id}`, "Disk removed"],
     },
+  ],
+  pool: [
+    setRebalancing("Pause", true, "No further copies move to emptier disks. Rebuilds and evacuations continue."),
+    setRebalancing("Resume", false, "Each copy is rebuilt on an emptier disk before it is dropped."),
   ],
   task: [
     { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },

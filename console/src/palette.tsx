@@ -28,6 +28,7 @@ const THINGS: { type: ObjectType; icon: Shape; named: (it: never) => [name: stri
   { type: "volume", icon: "volumes", named: (it: Objects["volume"]) => [it.name, `/volumes/${it.name}`] },
   { type: "alarm", icon: "alarms", named: (it: Objects["alarm"]) => [it.summary, "/alarms"] },
   { type: "disk", icon: "hosts", named: (it: Objects["disk"]) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
+  { type: "pool", icon: "volumes", named: (it: Objects["pool"]) => [`pool ${it.name}`, "/"] },
   { type: "network", icon: "settings", named: (it: Objects["network"]) => [`network ${it.name}`, "/settings?tab=networks"] },
   { type: "image", icon: "settings", named: (it: Objects["image"]) => [`image ${it.name}`, "/settings?tab=images"] },
 ];

@@ -11,6 +11,8 @@ const TONES: Record<string, Tone> = {
   up: "ok", ok: "ok", down: "critical", stopping: "busy", maintenance: "info",
   full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", slow: "warning",
   preparing: "busy", evacuating: "busy", evacuated: "off",
+  // pools
+  balanced: "ok", rebalancing: "busy", waiting: "info", uneven: "info",
   // volumes and their copies
   healthy: "ok", degraded: "warning", stalled: "critical", "in-sync": "ok", unavailable: "warning", resyncing: "busy", behind: "warning",
   // VMs and tasks

@@ -36,6 +36,9 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 /** A page of a list. */
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
+/** State of a pool's rebalancing. */
+export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
+
 /** A type of boot device. */
 export type BootDevice = "disk" | "cdrom" | "network";
 
@@ -52,7 +55,10 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing" | "copies-damaged" | "blocks-unreadable";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing";
+
+/** The move of a segment's copy to an emptier disk. */
+export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
 
 /** State of a segment's copy. */
 export type CopyState = "in-sync" | "unavailable" | "resyncing" | "behind";
@@ -89,6 +95,9 @@ export type Disk = { copies: number; evacuation?: Evacuation | null; free: numbe
 
 /** The bus through which a guest sees a disk. */
 export type DiskBus = "virtio" | "sata";
+
+/** The usage of a disk. */
+export type DiskFill = { id: string; node: number; path: string; size: number; used: number; };
 
 /** A page of a list. */
 export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
@@ -205,7 +214,7 @@ export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" 
 export type Peer = { address: string; key: string; };
 
 /** A group of disks on which volumes are placed. */
-export type Pool = { disks: number; free: number; name: string; provisioned: number; size: number; volumes: number; };
+export type Pool = { balance?: BalanceState; disks: number; free: number; name: string; provisioned: number; size: number; volumes: number; };
 
 /** A page of a list. */
 export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
@@ -215,6 +224,9 @@ export type Problem = { advice: string; code: Code; severity: Severity; since_ms
 
 /** The progress of a task. */
 export type Progress = { done_bytes: number; total_bytes: number; };
+
+/** The balance of a pool, and the next moves that improve it. */
+export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMove)[]; pool: string; reason: string; state: BalanceState; };
 
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
@@ -245,6 +257,9 @@ export type SetEvacuation = { on: boolean; };
 
 /** A request to enter or leave maintenance mode. */
 export type SetMaintenance = { on: boolean; };
+
+/** A request to pause or resume the rebalancing of a pool. */
+export type SetRebalancing = { paused: boolean; };
 
 /** A request to create or replace a notification target. */
 export type SetTarget = { min_severity?: Severity | null; via: Via; };

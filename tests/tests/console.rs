@@ -104,3 +104,25 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     browser.wait_text(&["You are not logged in"]);
     until("the session is void", LIMIT, || status(&cluster, 2, "/v1/volumes", &["-H", &ours]) == "401");
 }
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_pauses_and_resumes_rebalancing() {
+    let cluster = Cluster::start(1);
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "operator"));
+    for (before, verb) in [("balanced", "Pause"), ("paused", "Resume")] {
+        browser.wait_text(&[before]);
+        browser.evaluate("document.querySelector('[aria-label=\"Actions for default\"]').click()");
+        browser.wait_text(&[&format!("{verb} rebalancing")]);
+        browser.press("Enter", false);
+        browser.wait_text(&["the disks are about equally full", "No copy would move"]);
+        let button =
+            format!("[...document.querySelectorAll('button')].find((b) => b.innerText === '{verb}')");
+        browser.evaluate(&format!("{button}.click()"));
+        until("the dialog is closed", LIMIT, || !browser.text().contains("No copy would move"));
+    }
+    until("both changes are in the event log", LIMIT, || cluster.events("pool-rebalancing").len() == 2);
+    browser.wait_text(&["balanced"]);
+    assert_same_origin(&browser, &cluster, 1);
+}

@@ -1,5 +1,6 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The start page: overall health, then alarms, then the inventory.
+import { ActionMenu } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, urgentAlarms } from "../alarms.js";
 import { Charts } from "../charts.js";
@@ -36,11 +37,12 @@ export function Overview() {
                         { title: "State", by: (node) => node.state, show: hostState },
                         { title: "VMs", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
                         { title: "Disks", by: () => "", show: (node) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.node === node.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-                    ] }) }), _jsx(Charts, {}), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Space", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", columns: [
+                    ] }) }), _jsx(Charts, {}), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Space", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
                                 { title: "Pool", by: (pool) => pool.name },
                                 { title: "Used", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
                                 { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
-                                { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true },
+                                { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
+                                { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => _jsx(State, { of: pool.balance ?? "unknown" }) },
                                 { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
                             ] }) }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
                                 { title: "Description", by: (task) => task.description, show: (task) => _jsx(Text, { of: task.description }) },

@@ -1,4 +1,5 @@
 // The start page: overall health, then alarms, then the inventory.
+import { ActionMenu } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, urgentAlarms } from "../alarms.js";
 import { Charts } from "../charts.js";
@@ -56,11 +57,13 @@ export function Overview() {
       <div class="beside">
         <Section title="Space">
           <Table rows={all("pool")} id={(pool) => pool.name} empty="No pools." sort="pool"
+            act={(pool) => <ActionMenu of="pool" it={pool} name={pool.name} />}
             columns={[
               { title: "Pool", by: (pool) => pool.name },
               { title: "Used", by: (pool) => pool.free, show: (pool) => <UsageBar free={pool.free} size={pool.size} /> },
               { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
-              { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true },
+              { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
+              { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => <State of={pool.balance ?? "unknown"} /> },
               { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
             ]} />
         </Section>
