@@ -63,12 +63,16 @@ impl Soak {
             for list in [&["status"][..], &["vm", "ls"], &["ha", "status"]] {
                 let _ = cluster.try_cli(node, list);
             }
-            let _ = cluster.try_cli(node, &["volume", "rm", &name, "--yes"]);
+            let _ = cluster.try_cli(node, &["volume", "rm", &name, "--yes", "--now"]);
             sleep(WORK_INTERVAL);
         }
     }
 
     fn hang_under_a_restarting_vm(&self, vm: &str) {
+        // Reset the VM's crash count. Its restart delay would otherwise grow with each round, up to five minutes.
+        self.insist(1, &["vm", "stop", vm]);
+        until("the VM is stopped", LIMIT, || self.cluster.vm(vm)["state"] == "stopped");
+        self.insist(1, &["vm", "start", vm]);
         let home = self.cluster.wait_vm_runs(vm, None);
         self.flushes.hang(self.cluster.pid(home));
         self.cluster.signal_vms(home, Signal::Kill);
