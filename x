@@ -20,7 +20,7 @@ readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fi
 readonly VM_PACKAGES="qemu-system-x86 ovmf syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime"
+readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime restic rclone openssh-server"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
 fail() { printf 'x: %s\n' "$1" >&2; exit "${2:-1}"; }
@@ -51,6 +51,7 @@ Development:
   fuzz [TARGET]    fuzz the parsers that face a network, and store the corpus: iscsi, nbd, frames, http (default: all)
     --minutes N      time for each target (default: 20)
   stalls           measure how long I/O and VMs stall after failures, and check that against the goals
+  snapshots        test snapshots, clones and backups under faults, and measure their cost (about 10 minutes)
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
   soak             test that no running node is declared dead, with many daemons and killed leaders
@@ -581,7 +582,8 @@ keep_what_failed() {
     rm -rf "$kept"
     if [ -n "$(find "$at" -name '*.log' -print -quit)" ]; then
         mkdir -p "$kept"
-        tar -C "$at" --exclude='*.img' --exclude='*.sock' --exclude=lost+found -cf - . | tar -C "$kept" -xf -
+        # A file that cannot be read must not leave the clusters mounted.
+        tar -C "$at" --exclude='*.img' --exclude='*.sock' --exclude=lost+found -cf - . | tar -C "$kept" -xf - || true
         say "Directories of failed clusters, without their disks: $kept"
     fi
     while mountpoint -q "$at"; do umount -l "$at"; done
@@ -612,6 +614,7 @@ skipped_tests() {
             disasters) say "$program $name: ./x disasters" ;;
             alarm_faults) say "$program $name: ./x alarms" ;;
             console_rules) say "$program $name: ./x console" ;;
+            snapshot_figures) say "$program $name: ./x snapshots" ;;
             *) [ -n "${HOLDFAST_BROWSER:-}" ] || say "$program $name: HOLDFAST_BROWSER=PATH_OF_CHROMIUM ./x test" ;;
             esac
         done
@@ -631,7 +634,7 @@ run_tests() {
     clusters_in_memory
     log=$(mktemp)
     cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|soak|disasters|alarm_faults|console_rules)$/)' 2>&1 | tee "$log" || failed=1
+        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|soak|disasters|alarm_faults|console_rules|snapshot_figures)$/)' 2>&1 | tee "$log" || failed=1
     skipped_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
     try_new_seeds || failed=1
@@ -684,6 +687,21 @@ disasters() {
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN
     cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'binary(disasters)'
+}
+
+# Tests snapshots, clones and backups with the release build, and then prints what they cost.
+snapshots() {
+    [ $# = 0 ] || bad "snapshots takes no arguments"
+    build_tests
+    unset HOLDFAST_BIN
+    build_binary
+    HOLDFAST_BIN=$(binary)
+    export HOLDFAST_BIN HOLDFAST_SNAPSHOT_ROUNDS=8
+    cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 -E 'binary(/^(snapshots|vm_snapshots|backup)$/)'
+    # The measurements run without nextest, whose time limits are too short for them.
+    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test snapshot_figures -- --ignored --nocapture --test-threads 1 |
+        sed -un 's/.*figure: //p; /FAILED/p'
+    grep 'with snapshots' "$HOLDFAST_RECORD/figures"
 }
 
 # Checks the alarms that real faults raise, each in its own cluster.
@@ -825,7 +843,7 @@ fuzz() {
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | lint | bench | sim | stalls | scale | soak | disasters | alarms | console | upgrade) "$verb" "$@" ;;
+up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | soak | disasters | alarms | console | upgrade) "$verb" "$@" ;;
 fuzz) fuzz "$@" ;;
 diagnose-score) diagnose_score "$@" ;;
 package) make_package "$@" ;;

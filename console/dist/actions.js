@@ -4,9 +4,10 @@ import { callApi, pathSegment, dryRun } from "./api.js";
 import { showError, note, openDialog } from "./dialog.js";
 import { bytes, exactBytes } from "./format.js";
 import { Icon } from "./icons.js";
-import { palette } from "./palette.js";
+import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
+import { protections, targetCreations } from "./protection.js";
 import { all, cluster, readOnlyReason, may, nodeName } from "./store.js";
 export function startAction({ run, order }, it) {
     if (!order)
@@ -16,6 +17,9 @@ export function startAction({ run, order }, it) {
 }
 /** Navigates to `to` if the page of the deleted object is still open. */
 const leavePage = (page, to) => place.value.path === page && go(to);
+const PERMANENTLY = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };
+const binNotice = (what) => `The ${what} goes to the bin with its snapshots. You can restore it for up to 7 days, or until a disk is nearly full.`;
+const deletedNote = (name, { bin_entry }) => (bin_entry ? _jsxs(_Fragment, { children: [name, " is in the ", _jsx("a", { href: "/bin", children: "bin" })] }) : `${name} is deleted permanently`);
 const vmPath = (vm) => `/vms/${pathSegment(vm.name)}`;
 /** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
 function listDisks(vm, heading, kept) {
@@ -27,13 +31,13 @@ const openWindow = (vm, which) => void window.open(`/vms/${pathSegment(vm.name)}
 const upNodes = () => all("node").filter((node) => node.state === "up");
 const nodeChoices = (but) => upNodes().filter((node) => node.id !== but).map((node) => [String(node.id), node.name]);
 const pools = () => all("pool").map((pool) => pool.name);
-const poolField = () => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", options: pools() }] : []);
-const copies = () => ({
+export const poolField = () => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", options: pools() }] : []);
+export const copies = () => ({
     name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upNodes().length)),
     options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("node").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
 });
 /** Converts the named values to numbers: a select element yields strings. */
-const withNumbers = (values, ...names) => Object.fromEntries(Object.entries(values).map(([name, value]) => [name, names.includes(name) ? Number(value) : value]));
+export const withNumbers = (values, ...names) => Object.fromEntries(Object.entries(values).map(([name, value]) => [name, names.includes(name) ? Number(value) : value]));
 /** Returns the name of the VM or image that the volume belongs to. */
 export const ownerOf = (volume) => all("vm").find((vm) => vm.disks.some((disk) => disk.volume === volume.name))?.name ??
     all("image").find((image) => image.volume === volume.name)?.name;
@@ -99,6 +103,7 @@ const vmActions = [
             act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
         }),
     },
+    ...protections("vm", (vm) => vm.state !== "creating"),
     {
         label: "Reset…", role: "operator", isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
         run: (vm) => openDialog({
@@ -115,17 +120,24 @@ const vmActions = [
     },
     {
         label: "Delete…", role: "admin", isDangerous: true,
-        run: (vm) => openDialog({
-            title: `Delete ${vm.name}?`,
-            about: `This cannot be undone.${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
-            fields: isOff(vm) || vm.state === "pending" ? [{ name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" }] : [],
-            typed: vm.name, verb: "Delete", isDangerous: true,
-            act: async ({ force }) => {
-                await callApi("DELETE", `${vmPath(vm)}?force=${force ?? true}`);
-                leavePage(vmPath(vm), "/vms");
-                return `${vm.name} is deleted`;
-            },
-        }),
+        run: (vm) => {
+            const isIdle = isOff(vm) || vm.state === "pending";
+            // The bin takes only a VM that has data of its own.
+            const hasData = vm.state !== "creating" && vm.disks.some((disk) => !disk.outlives_vm);
+            const force = { name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" };
+            const outlook = `${isIdle ? "" : "The VM stops immediately, as if its power were cut. "}${hasData ? binNotice("VM") : "This cannot be undone."}`;
+            openDialog({
+                title: `Delete ${vm.name}?`,
+                about: `${outlook}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+                fields: [...(isIdle ? [force] : []), ...(hasData ? [PERMANENTLY] : [])],
+                typed: vm.name, typedIf: hasData ? "now" : undefined, verb: "Delete", isDangerous: true,
+                act: async ({ force = true, now }) => {
+                    const deleted = await callApi("DELETE", `${vmPath(vm)}?force=${force}${now ? "&now=true" : ""}`);
+                    leavePage(vmPath(vm), "/vms");
+                    return deletedNote(vm.name, deleted);
+                },
+            });
+        },
     },
 ];
 const volumePath = (volume) => `/volumes/${pathSegment(volume.name)}`;
@@ -139,6 +151,7 @@ const volumeActions = [
         }),
     },
     { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
+    ...protections("volume"),
     {
         label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
         run: (volume) => openDialog({
@@ -152,13 +165,13 @@ const volumeActions = [
     {
         label: "Delete…", role: "admin", isDangerous: true, fits: (volume) => !ownerOf(volume),
         run: (volume) => openDialog({
-            title: `Delete ${volume.name}?`, about: "This deletes all its data and cannot be undone.",
-            fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }],
-            typed: volume.name, verb: "Delete", isDangerous: true,
-            act: async ({ disconnect }) => {
-                await callApi("DELETE", `${volumePath(volume)}?disconnect=${disconnect}`);
+            title: `Delete ${volume.name}?`, about: binNotice("volume"),
+            fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
+            typed: volume.name, typedIf: "now", verb: "Delete", isDangerous: true,
+            act: async ({ disconnect, now }) => {
+                const deleted = await callApi("DELETE", `${volumePath(volume)}?disconnect=${disconnect}${now ? "&now=true" : ""}`);
                 leavePage(volumePath(volume), "/volumes");
-                return `${volume.name} is deleted`;
+                return deletedNote(volume.name, deleted);
             },
         }),
     },
@@ -428,6 +441,7 @@ export const creations = [
             },
         }),
     },
+    ...targetCreations,
     target("mail", "Add mail target…", [
         { name: "server", label: "Server", required: true, hint: "smtp://HOST:PORT, or smtps://HOST:PORT" },
         { name: "from", label: "From", required: true }, { name: "to", label: "To", kind: "lines", required: true, hint: "one address per line" },
@@ -445,12 +459,16 @@ export const creations = [
         }),
     },
 ];
+const allowed = (them, it) => them.filter((action) => may(action.role) && (action.fits?.(it) ?? true));
 /** Returns the actions that apply to the object and that the user's role allows. */
-export const offered = (type, it) => (actions[type] ?? []).filter((action) => may(action.role) && (action.fits?.(it) ?? true));
+export const offered = (type, it) => allowed((actions[type] ?? []), it);
 const Button = ({ label, isDangerous, run }) => (_jsx("button", { class: isDangerous ? "risky" : "", disabled: !!readOnlyReason.value, title: readOnlyReason.value && `Unavailable: ${readOnlyReason.value}`, onClick: run, children: label }));
-export const Buttons = ({ of, it, part }) => (_jsx("span", { class: "buttons", children: offered(of, it).filter((action) => action.part === part).map((action) => (_jsx(Button, { ...action, run: () => startAction(action, it) }, action.label))) }));
+const MenuButton = ({ of, it, name }) => of.length > 0 && (_jsx("button", { class: "bare", "aria-label": `Actions for ${name}`, onClick: () => openMenu(of, it, name), children: _jsx(Icon, { of: "more" }) }));
+/** Buttons for the allowed ones of the given actions. With a `name`, a menu replaces them on narrow screens. */
+export const ActionButtons = ({ of, it, name }) => (_jsxs(_Fragment, { children: [_jsx("span", { class: name ? "buttons wide" : "buttons", children: allowed(of, it).map((action) => _jsx(Button, { ...action, run: () => startAction(action, it) }, action.label)) }), name && _jsx("span", { class: "narrow", children: _jsx(MenuButton, { of: allowed(of, it), it: it, name: name }) })] }));
+export const Buttons = ({ of, it, part }) => (_jsx(ActionButtons, { of: offered(of, it).filter((action) => action.part === part), it: it }));
 /** Action menu for a table row, which has no space for buttons. */
-export const ActionMenu = ({ of, it, name }) => offered(of, it).length > 0 && (_jsx("button", { class: "bare", "aria-label": `Actions for ${name}`, onClick: () => (palette.value = { of, it, name }), children: _jsx(Icon, { of: "more" }) }));
+export const ActionMenu = ({ of, it, name }) => (_jsx(MenuButton, { of: offered(of, it), it: it, name: name }));
 const NAMED = 20;
 const listed = (names) => names.slice(0, NAMED).join(", ") + (names.length > NAMED ? ` and ${names.length - NAMED} more` : "");
 /** Builds a dialog that applies an action to each object in turn. A failure is reported and does not stop the rest. */

@@ -44,5 +44,16 @@ export async function callApi(method, path, body) {
 const DRY_RUN = "dry_run=true";
 /** Sends a request as a dry run. */
 export const dryRun = (method, path, body) => callApi(method, `${path}?${DRY_RUN}`, body);
+/** Fetches all pages of a list. */
+export async function allPages(path) {
+    const all = [];
+    for (let after = "";;) {
+        const page = await callApi("GET", `${path}${path.includes("?") ? "&" : "?"}limit=1000${after}`);
+        all.push(...page.items);
+        if (!page.next)
+            return all;
+        after = `&after=${encodeURIComponent(page.next)}`;
+    }
+}
 /** Escapes a URL path segment. */
 export const pathSegment = encodeURIComponent;

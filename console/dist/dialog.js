@@ -39,13 +39,15 @@ export function Dialog() {
     const asked = question.value;
     return asked ? _jsx(DialogForm, { ...asked }, asked.title) : null;
 }
-function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan, act }) {
+function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, isDangerous, plan, act }) {
     const box = useRef(null);
     const form = useRef(null);
     const [wrong, setWrong] = useState();
     const [planned, setPlanned] = useState();
     const [isBusy, setBusy] = useState(false);
     const [typedNow, setTyped] = useState("");
+    const [isTicked, setTicked] = useState(false);
+    const typed = typedIf && !isTicked ? undefined : wanted;
     const look = async () => {
         if (!plan || !form.current)
             return;
@@ -57,6 +59,10 @@ function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan,
             setPlanned(undefined);
             setWrong(error);
         }
+    };
+    const change = () => {
+        setTicked(!!typedIf && new FormData(form.current).has(typedIf));
+        void look();
     };
     useEffect(() => {
         box.current?.showModal();
@@ -85,7 +91,7 @@ function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan,
     const fieldOf = (refused) => fields.find(({ name }) => refused.field.split(/[.[]/)[0] === name)?.name;
     const said = wrong && (_jsxs("p", { class: "wrong", id: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsx(Text, { of: wrong.message }), wrong.hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: wrong.hint })] })] })] }));
     const input = (field) => (_jsx(Input, { field: field, wrong: wrong && fieldOf(wrong) === field.name ? said : undefined }, field.name));
-    return (_jsx("dialog", { ref: box, "aria-labelledby": "question", onClose: () => (question.value = undefined), children: _jsxs("form", { ref: form, onSubmit: submit, onChange: () => void look(), autocomplete: "off", children: [_jsx("h2", { id: "question", children: title }), about && _jsx("p", { children: about }), _jsx("div", { class: "fields", children: fields.filter((field) => !field.isRare).map(input) }), fields.some((field) => field.isRare) && (_jsxs("details", { children: [_jsx("summary", { children: "More" }), _jsx("div", { class: "fields", children: fields.filter((field) => field.isRare).map(input) })] })), planned && _jsx("div", { class: "plan", children: planned }), typed && (_jsxs("div", { class: "field", children: [_jsxs("label", { for: "typed", children: ["Type ", _jsx("b", { children: typed }), " to confirm"] }), _jsx("input", { id: "typed", value: typedNow, onInput: (event) => setTyped(event.currentTarget.value), autofocus: true })] })), wrong && !fieldOf(wrong) && said, _jsxs("footer", { children: [_jsx("button", { type: "button", onClick: () => box.current?.close(), children: "Cancel" }), _jsx("button", { class: isDangerous ? "danger" : "main", disabled: isBusy || (!!typed && typedNow !== typed), children: isBusy ? "…" : verb })] })] }) }));
+    return (_jsx("dialog", { ref: box, "aria-labelledby": "question", onClose: () => (question.value = undefined), children: _jsxs("form", { ref: form, onSubmit: submit, onChange: change, autocomplete: "off", children: [_jsx("h2", { id: "question", children: title }), about && _jsx("p", { children: about }), _jsx("div", { class: "fields", children: fields.filter((field) => !field.isRare).map(input) }), fields.some((field) => field.isRare) && (_jsxs("details", { children: [_jsx("summary", { children: "More" }), _jsx("div", { class: "fields", children: fields.filter((field) => field.isRare).map(input) })] })), planned && _jsx("div", { class: "plan", children: planned }), typed && (_jsxs("div", { class: "field", children: [_jsxs("label", { for: "typed", children: ["Type ", _jsx("b", { children: typed }), " to confirm"] }), _jsx("input", { id: "typed", value: typedNow, onInput: (event) => setTyped(event.currentTarget.value), autofocus: true })] })), wrong && !fieldOf(wrong) && said, _jsxs("footer", { children: [_jsx("button", { type: "button", onClick: () => box.current?.close(), children: "Cancel" }), _jsx("button", { class: isDangerous ? "danger" : "main", disabled: isBusy || (!!typed && typedNow !== typed), children: isBusy ? "…" : verb })] })] }) }));
 }
 function Input({ field, wrong }) {
     const { name, label, kind = "text", options = [], value, hint, required } = field;

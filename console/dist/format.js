@@ -1,5 +1,5 @@
 // Formats numbers and times for display.
-import { signal } from "@preact/signals";
+import { computed, signal } from "@preact/signals";
 import { clockOffsetMs } from "./api.js";
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 export function bytes(count) {
@@ -26,6 +26,8 @@ setInterval(() => {
     if (!document.hidden)
         now.value = Date.now() + clockOffsetMs;
 }, 1000);
+/** A value that changes once a minute while the tab is visible. It reloads data that changes without notice. */
+export const minute = computed(() => Math.floor(now.value / 60_000));
 export function span(ms) {
     const seconds = Math.max(0, Math.round(ms / 1000));
     const [minutes, hours, days] = [60, 3600, 86400].map((unit) => Math.floor(seconds / unit));
@@ -35,7 +37,7 @@ export function span(ms) {
         return `${minutes} min`;
     return days < 1 ? `${hours} h ${minutes % 60} min` : `${days} d ${hours % 24} h`;
 }
-const twoDigits = (n) => String(n).padStart(2, "0");
+export const twoDigits = (n) => String(n).padStart(2, "0");
 /** Formats a time in the browser's time zone. Omits the date if it is today. */
 export function time(ms) {
     const at = new Date(ms);

@@ -3,6 +3,8 @@ import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { render } from "preact";
 import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";
+import { Backups } from "./pages/backups.js";
+import { Bin } from "./pages/bin.js";
 import { Events } from "./pages/events.js";
 import { Host, Hosts } from "./pages/hosts.js";
 import { Overview } from "./pages/overview.js";
@@ -22,6 +24,10 @@ function Page() {
             return name ? _jsx(Machine, { name: name }) : _jsx(Machines, {});
         case "volumes":
             return name ? _jsx(Volume, { name: name }) : _jsx(Volumes, {});
+        case "backups":
+            return _jsx(Backups, {});
+        case "bin":
+            return _jsx(Bin, {});
         case "alarms":
             return _jsx(Alarms, {});
         case "tasks":

@@ -20,7 +20,9 @@ const THINGS = [
     { type: "network", icon: "settings", named: (it) => [`network ${it.name}`, "/settings?tab=networks"] },
     { type: "image", icon: "settings", named: (it) => [`image ${it.name}`, "/settings?tab=images"] },
 ];
-const doable = (type, it, name) => readOnlyReason.value ? [] : offered(type, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
+const doable = (allowed, it, name) => readOnlyReason.value ? [] : allowed.map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
+/** Opens the palette with only the given actions on one object. */
+export const openMenu = (allowed, it, name) => (palette.value = { name, items: doable(allowed, it, "") });
 function everything() {
     const items = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
     for (const action of readOnlyReason.value ? [] : creations) {
@@ -33,12 +35,12 @@ function everything() {
             const [name, page] = named(it);
             items.push({ icon, text: name, run: () => go(page) });
             if (actions[type])
-                deeds.push(...doable(type, it, `${name}: `));
+                deeds.push(...doable(offered(type, it), it, `${name}: `));
         }
     }
     return [...items, ...deeds];
 }
-/** Maximum number of results shown. */
+/** Maximum number of search results shown. An object's menu is always complete. */
 const SHOWN = 12;
 export function Palette() {
     const open = palette.value;
@@ -48,10 +50,10 @@ function Opened({ menu }) {
     const box = useRef(null);
     const [words, setWords] = useState("");
     const [at, setAt] = useState(0);
-    const [items] = useState(() => (menu === "all" ? everything() : doable(menu.of, menu.it, "")));
+    const [items] = useState(() => (menu === "all" ? everything() : menu.items));
     useEffect(() => box.current?.showModal(), []);
     const wanted = words.toLowerCase().split(/\s+/).filter(Boolean);
-    const found = items.filter(({ text }) => wanted.every((word) => text.toLowerCase().includes(word))).slice(0, SHOWN);
+    const found = items.filter(({ text }) => wanted.every((word) => text.toLowerCase().includes(word))).slice(0, menu === "all" ? SHOWN : undefined);
     const choose = (item) => {
         palette.value = undefined;
         item?.run();

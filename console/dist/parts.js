@@ -23,6 +23,8 @@ export const SeverityMark = ({ of }) => _jsx(State, { of: of });
 export const Age = ({ at }) => at ? _jsx("time", { title: time(at), children: span(now.value - at) }) : _jsx("span", { class: "dim", children: "\u2013" });
 /** Renders a text from the API, with the parts in backticks as code. */
 export const Text = ({ of }) => (_jsx(_Fragment, { children: of.split("`").map((part, at) => (at % 2 ? _jsx("code", { children: part }, at) : part)) }));
+/** Shows the outcome of a backup, a verification or a pruning. */
+export const Attempt = ({ of }) => of ? (_jsxs("div", { children: [_jsxs(State, { of: of.error ? "failed" : "done", children: [of.error ? "failed" : "succeeded", " ", time(of.ended_ms)] }), of.error && _jsx("p", { children: _jsx(Text, { of: of.error }) })] })) : (_jsx("span", { class: "dim", children: "none yet" }));
 /** A usage bar. */
 export function UsageBar({ free, size }) {
     const share = size ? 1 - free / size : 0;
@@ -34,6 +36,12 @@ export function Facts({ of }) {
 }
 /** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task) {
+    // A backup reports its bytes, and a verification whether it compared the content.
+    const { added_bytes, read_bytes = 0, compared } = (task.result ?? {});
+    if (added_bytes !== undefined)
+        return `${bytes(read_bytes)} read, ${bytes(added_bytes)} added`;
+    if (compared !== undefined)
+        return compared ? "the backup equals the cluster's snapshot" : "all checksums are right";
     // The result of a volume check is a report.
     const report = task.result;
     if (!report?.findings)
@@ -44,5 +52,7 @@ export function outcome(task) {
 }
 /** A section of a page, with a heading. */
 export const Section = ({ title, tools, children }) => (_jsxs("section", { children: [_jsxs("header", { children: [_jsx("h2", { children: title }), tools] }), children] }));
+/** The tabs of a page. `titles` replaces the names that are not shown as they are. */
+export const Tabs = ({ page, label, tabs, current, titles }) => (_jsx("nav", { class: "tabs", "aria-label": label, children: tabs.map((name) => (_jsx("a", { href: `${page}?tab=${name}`, "aria-current": name === current ? "page" : undefined, children: titles?.[name] ?? name }, name))) }));
 /** The page for an object that does not exist. */
 export const NotFound = ({ what, name, list }) => (_jsxs("div", { class: "gone", children: [_jsxs("h1", { children: ["There is no ", what, " ", name] }), _jsxs("p", { children: ["It may have been deleted. ", _jsx("a", { href: list, children: "Back to the list" })] })] }));

@@ -3,6 +3,8 @@ export const PLACES = [
     { path: "/hosts", name: "Hosts", icon: "hosts" },
     { path: "/vms", name: "VMs", icon: "vms" },
     { path: "/volumes", name: "Volumes", icon: "volumes" },
+    { path: "/backups", name: "Backups", icon: "backups" },
+    { path: "/bin", name: "Bin", icon: "bin" },
     { path: "/alarms", name: "Alarms", icon: "alarms" },
     { path: "/tasks", name: "Tasks", icon: "tasks" },
     { path: "/events", name: "Events", icon: "events" },

@@ -7,6 +7,8 @@ const tables = Object.fromEntries(names.map((type) => [type, signal(new Map())])
 export const all = (type) => [...tables[type].value.values()];
 export const one = (type, id) => tables[type].value.get(String(id));
 export const cluster = computed(() => one("cluster", ""));
+/** End time of the task that ended last. It reloads data that tasks change. */
+export const lastTaskEnd = computed(() => all("task").reduce((last, task) => Math.max(last, task.ended_ms ?? 0), 0));
 /** State of the watch stream. The displayed data is current only while it is `live`. */
 export const link = signal("connecting");
 /** Time of the node's last message, by the node's clock. */

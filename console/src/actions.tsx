@@ -3,11 +3,12 @@ import { callApi, pathSegment, dryRun } from "./api.js";
 import { type Field, type Question, type Values, showError, note, openDialog } from "./dialog.js";
 import { bytes, exactBytes } from "./format.js";
 import { Icon } from "./icons.js";
-import { palette } from "./palette.js";
+import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
+import { protections, targetCreations } from "./protection.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
-import type { Disk, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
+import type { Deleted, Disk, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
 
 export interface Action<T> {
   label: string;
@@ -37,6 +38,10 @@ export function startAction<T>({ run, order }: Action<T>, it: T) {
 /** Navigates to `to` if the page of the deleted object is still open. */
 const leavePage = (page: string, to: string) => place.value.path === page && go(to);
 
+const PERMANENTLY: Field = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };
+const binNotice = (what: string) => `The ${what} goes to the bin with its snapshots. You can restore it for up to 7 days, or until a disk is nearly full.`;
+const deletedNote = (name: string, { bin_entry }: Deleted) => (bin_entry ? <>{name} is in the <a href="/bin">bin</a></> : `${name} is deleted permanently`);
+
 const vmPath = (vm: Vm) => `/vms/${pathSegment(vm.name)}`;
 
 /** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
@@ -52,13 +57,13 @@ const upNodes = () => all("node").filter((node) => node.state === "up");
 const nodeChoices = (but?: number | null): [string, string][] =>
   upNodes().filter((node) => node.id !== but).map((node) => [String(node.id), node.name]);
 const pools = () => all("pool").map((pool) => pool.name);
-const poolField = (): Field[] => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", options: pools() }] : []);
-const copies = (): Field => ({
+export const poolField = (): Field[] => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", options: pools() }] : []);
+export const copies = (): Field => ({
   name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upNodes().length)),
   options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("node").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
 });
 /** Converts the named values to numbers: a select element yields strings. */
-const withNumbers = (values: Values, ...names: string[]): Values =>
+export const withNumbers = (values: Values, ...names: string[]): Values =>
   Object.fromEntries(Object.entries(values).map(([name, value]) => [name, names.includes(name) ? Number(value) : value]));
 
 /** Returns the name of the VM or image that the volume belongs to. */
@@ -132,6 +137,7 @@ const vmActions: Action<Vm>[] = [
         act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
       }),
   },
+  ...protections<Vm>("vm", (vm) => vm.state !== "creating"),
   {
     label: "Reset…", role: "operator", isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
     run: (vm) =>
@@ -150,18 +156,24 @@ const vmActions: Action<Vm>[] = [
   },
   {
     label: "Delete…", role: "admin", isDangerous: true,
-    run: (vm) =>
+    run: (vm) => {
+      const isIdle = isOff(vm) || vm.state === "pending";
+      // The bin takes only a VM that has data of its own.
+      const hasData = vm.state !== "creating" && vm.disks.some((disk) => !disk.outlives_vm);
+      const force: Field = { name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" };
+      const outlook = `${isIdle ? "" : "The VM stops immediately, as if its power were cut. "}${hasData ? binNotice("VM") : "This cannot be undone."}`;
       openDialog({
         title: `Delete ${vm.name}?`,
-        about: `This cannot be undone.${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
-        fields: isOff(vm) || vm.state === "pending" ? [{ name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" }] : [],
-        typed: vm.name, verb: "Delete", isDangerous: true,
-        act: async ({ force }) => {
-          await callApi("DELETE", `${vmPath(vm)}?force=${force ?? true}`);
+        about: `${outlook}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+        fields: [...(isIdle ? [force] : []), ...(hasData ? [PERMANENTLY] : [])],
+        typed: vm.name, typedIf: hasData ? "now" : undefined, verb: "Delete", isDangerous: true,
+        act: async ({ force = true, now }) => {
+          const deleted = await callApi<Deleted>("DELETE", `${vmPath(vm)}?force=${force}${now ? "&now=true" : ""}`);
           leavePage(vmPath(vm), "/vms");
-          return `${vm.name} is deleted`;
+          return deletedNote(vm.name, deleted);
         },
-      }),
+      });
+    },
   },
 ];
 
@@ -178,6 +190,7 @@ const volumeActions: Action<Volume>[] = [
       }),
   },
   { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
+  ...protections<Volume>("volume"),
   {
     label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
     run: (volume) =>
@@ -193,13 +206,13 @@ const volumeActions: Action<Volume>[] = [
     label: "Delete…", role: "admin", isDangerous: true, fits: (volume) => !ownerOf(volume),
     run: (volume) =>
       openDialog({
-        title: `Delete ${volume.name}?`, about: "This deletes all its data and cannot be undone.",
-        fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }],
-        typed: volume.name, verb: "Delete", isDangerous: true,
-        act: async ({ disconnect }) => {
-          await callApi("DELETE", `${volumePath(volume)}?disconnect=${disconnect}`);
+        title: `Delete ${volume.name}?`, about: binNotice("volume"),
+        fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
+        typed: volume.name, typedIf: "now", verb: "Delete", isDangerous: true,
+        act: async ({ disconnect, now }) => {
+          const deleted = await callApi<Deleted>("DELETE", `${volumePath(volume)}?disconnect=${disconnect}${now ? "&now=true" : ""}`);
           leavePage(volumePath(volume), "/volumes");
-          return `${volume.name} is deleted`;
+          return deletedNote(volume.name, deleted);
         },
       }),
   },
@@ -517,6 +530,7 @@ export const creations: (Action<void> & { type: string })[] = [
         },
       }),
   },
+  ...targetCreations,
   target("mail", "Add mail target…", [
     { name: "server", label: "Server", required: true, hint: "smtp://HOST:PORT, or smtps://HOST:PORT" },
     { name: "from", label: "From", required: true }, { name: "to", label: "To", kind: "lines", required: true, hint: "one address per line" },
@@ -536,9 +550,10 @@ export const creations: (Action<void> & { type: string })[] = [
   },
 ];
 
+const allowed = <T,>(them: Action<T>[], it: T) => them.filter((action) => may(action.role) && (action.fits?.(it) ?? true));
+
 /** Returns the actions that apply to the object and that the user's role allows. */
-export const offered = <N extends ObjectType>(type: N, it: Objects[N]): Action<Objects[N]>[] =>
-  (actions[type] ?? []).filter((action) => may(action.role) && (action.fits?.(it) ?? true)) as Action<Objects[N]>[];
+export const offered = <N extends ObjectType>(type: N, it: Objects[N]) => allowed((actions[type] ?? []) as Action<Objects[N]>[], it);
 
 const Button = ({ label, isDangerous, run }: { label: string; isDangerous?: boolean; run: () => void }) => (
   <button class={isDangerous ? "risky" : ""} disabled={!!readOnlyReason.value} title={readOnlyReason.value && `Unavailable: ${readOnlyReason.value}`} onClick={run}>
@@ -546,21 +561,31 @@ const Button = ({ label, isDangerous, run }: { label: string; isDangerous?: bool
   </button>
 );
 
-export const Buttons = <N extends ObjectType>({ of, it, part }: { of: N; it: Objects[N]; part?: string }) => (
-  <span class="buttons">
-    {offered(of, it).filter((action) => action.part === part).map((action) => (
-      <Button key={action.label} {...action} run={() => startAction(action, it)} />
-    ))}
-  </span>
-);
-
-/** Action menu for a table row, which has no space for buttons. */
-export const ActionMenu = <N extends ObjectType>({ of, it, name }: { of: N; it: Objects[N]; name: string }) =>
-  offered(of, it).length > 0 && (
-    <button class="bare" aria-label={`Actions for ${name}`} onClick={() => (palette.value = { of, it, name })}>
+const MenuButton = <T,>({ of, it, name }: { of: Action<T>[]; it: T; name: string }) =>
+  of.length > 0 && (
+    <button class="bare" aria-label={`Actions for ${name}`} onClick={() => openMenu(of, it, name)}>
       <Icon of="more" />
     </button>
   );
+
+/** Buttons for the allowed ones of the given actions. With a `name`, a menu replaces them on narrow screens. */
+export const ActionButtons = <T,>({ of, it, name }: { of: Action<T>[]; it: T; name?: string }) => (
+  <>
+    <span class={name ? "buttons wide" : "buttons"}>
+      {allowed(of, it).map((action) => <Button key={action.label} {...action} run={() => startAction(action, it)} />)}
+    </span>
+    {name && <span class="narrow"><MenuButton of={allowed(of, it)} it={it} name={name} /></span>}
+  </>
+);
+
+export const Buttons = <N extends ObjectType>({ of, it, part }: { of: N; it: Objects[N]; part?: string }) => (
+  <ActionButtons of={offered(of, it).filter((action) => action.part === part)} it={it} />
+);
+
+/** Action menu for a table row, which has no space for buttons. */
+export const ActionMenu = <N extends ObjectType>({ of, it, name }: { of: N; it: Objects[N]; name: string }) => (
+  <MenuButton of={offered(of, it)} it={it} name={name} />
+);
 
 const NAMED = 20;
 const listed = (names: string[]) => names.slice(0, NAMED).join(", ") + (names.length > NAMED ? ` and ${names.length - NAMED} more` : "");

@@ -16,11 +16,12 @@ export const AlarmList = ({ of }: { of: Alarm[] }) => (
 function AlarmItem({ of: alarm }: { of: Alarm }) {
   const { severity, summary, advice, subject, acknowledged, muted_until_ms, since_ms, code } = alarm;
   const meaning = impact(alarm);
+  const page = code === "backup-unverified" ? "/backups?tab=targets" : pageOf(subject);
   return (
     <li class={isMuted(alarm) ? "muted" : severity}>
       <SeverityMark of={severity} />
       <div>
-        <h2><a href={pageOf(subject)}><Text of={summary} /></a></h2>
+        <h2><a href={page}><Text of={summary} /></a></h2>
         {meaning && <p>{meaning}</p>}
         {advice && <p class="advice"><b>To do</b> <Text of={advice} /></p>}
         {acknowledged && <p class="dim">{acknowledged.actor} acknowledged this at {time(acknowledged.at_ms)}</p>}
@@ -30,7 +31,7 @@ function AlarmItem({ of: alarm }: { of: Alarm }) {
         <Age at={since_ms} />
         <a class="dim" href={`/docs/problems/${code}`} target="_blank" rel="noreferrer">{code}</a>
         <span class="buttons">
-          {subject.type !== "cluster" && <a class="button" href={pageOf(subject)}>Open</a>}
+          {(subject.type !== "cluster" || page !== "/") && <a class="button" href={page}>Open</a>}
           <Buttons of="alarm" it={alarm} />
         </span>
       </span>

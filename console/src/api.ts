@@ -50,5 +50,16 @@ const DRY_RUN = "dry_run=true";
 /** Sends a request as a dry run. */
 export const dryRun = <T,>(method: Method, path: string, body?: object) => callApi<T>(method, `${path}?${DRY_RUN}`, body);
 
+/** Fetches all pages of a list. */
+export async function allPages<T>(path: string): Promise<T[]> {
+  const all: T[] = [];
+  for (let after = ""; ; ) {
+    const page = await callApi<{ items: T[]; next?: string | null }>("GET", `${path}${path.includes("?") ? "&" : "?"}limit=1000${after}`);
+    all.push(...page.items);
+    if (!page.next) return all;
+    after = `&after=${encodeURIComponent(page.next)}`;
+  }
+}
+
 /** Escapes a URL path segment. */
 export const pathSegment = encodeURIComponent;

@@ -29,6 +29,8 @@ export interface Question {
   fields?: Field[];
   /** Text that the user must type to confirm an irreversible action. */
   typed?: string;
+  /** The checkbox that makes the action irreversible. If set, `typed` is required only while it is ticked. */
+  typedIf?: string;
   verb: string;
   isDangerous?: boolean;
   /** Returns a preview of the action, from a dry run. */
@@ -65,13 +67,15 @@ export function Dialog() {
   return asked ? <DialogForm key={asked.title} {...asked} /> : null;
 }
 
-function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan, act }: Question) {
+function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, isDangerous, plan, act }: Question) {
   const box = useRef<HTMLDialogElement>(null);
   const form = useRef<HTMLFormElement>(null);
   const [wrong, setWrong] = useState<Refused>();
   const [planned, setPlanned] = useState<ComponentChildren>();
   const [isBusy, setBusy] = useState(false);
   const [typedNow, setTyped] = useState("");
+  const [isTicked, setTicked] = useState(false);
+  const typed = typedIf && !isTicked ? undefined : wanted;
 
   const look = async () => {
     if (!plan || !form.current) return;
@@ -82,6 +86,10 @@ function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan,
       setPlanned(undefined);
       setWrong(error as Refused);
     }
+  };
+  const change = () => {
+    setTicked(!!typedIf && new FormData(form.current!).has(typedIf));
+    void look();
   };
   useEffect(() => {
     box.current?.showModal();
@@ -116,7 +124,7 @@ function DialogForm({ title, about, fields = [], typed, verb, isDangerous, plan,
   );
   return (
     <dialog ref={box} aria-labelledby="question" onClose={() => (question.value = undefined)}>
-      <form ref={form} onSubmit={submit} onChange={() => void look()} autocomplete="off">
+      <form ref={form} onSubmit={submit} onChange={change} autocomplete="off">
         <h2 id="question">{title}</h2>
         {about && <p>{about}</p>}
         <div class="fields">{fields.filter((field) => !field.isRare).map(input)}</div>

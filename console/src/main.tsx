@@ -2,6 +2,8 @@
 import { render } from "preact";
 import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";
+import { Backups } from "./pages/backups.js";
+import { Bin } from "./pages/bin.js";
 import { Events } from "./pages/events.js";
 import { Host, Hosts } from "./pages/hosts.js";
 import { Overview } from "./pages/overview.js";
@@ -22,6 +24,10 @@ function Page() {
       return name ? <Machine name={name} /> : <Machines />;
     case "volumes":
       return name ? <Volume name={name} /> : <Volumes />;
+    case "backups":
+      return <Backups />;
+    case "bin":
+      return <Bin />;
     case "alarms":
       return <Alarms />;
     case "tasks":

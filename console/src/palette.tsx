@@ -1,16 +1,15 @@
 // The command palette, which finds any page, object or action by a few letters. An object's menu is the palette limited to that object.
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { actions, startAction, creations, offered } from "./actions.js";
+import { type Action, actions, startAction, creations, offered } from "./actions.js";
 import { Icon, type Shape } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
 import { type ObjectType, type Objects, all, readOnlyReason, may, nodeName } from "./store.js";
 
-interface Menu<N extends ObjectType = ObjectType> {
-  of: N;
-  it: Objects[N];
+interface Menu {
   name: string;
+  items: Item[];
 }
 /** The palette's scope: everything or one object. Undefined while it is closed. */
 export const palette = signal<"all" | Menu | undefined>(undefined);
@@ -33,8 +32,11 @@ const THINGS: { type: ObjectType; icon: Shape; named: (it: never) => [name: stri
   { type: "image", icon: "settings", named: (it: Objects["image"]) => [`image ${it.name}`, "/settings?tab=images"] },
 ];
 
-const doable = <N extends ObjectType>(type: N, it: Objects[N], name: string): Item[] =>
-  readOnlyReason.value ? [] : offered(type, it).map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
+const doable = <T,>(allowed: Action<T>[], it: T, name: string): Item[] =>
+  readOnlyReason.value ? [] : allowed.map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
+
+/** Opens the palette with only the given actions on one object. */
+export const openMenu = <T,>(allowed: Action<T>[], it: T, name: string) => (palette.value = { name, items: doable(allowed, it, "") });
 
 function everything(): Item[] {
   const items: Item[] = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
@@ -46,13 +48,13 @@ function everything(): Item[] {
     for (const it of all(type)) {
       const [name, page] = named(it as never);
       items.push({ icon, text: name, run: () => go(page) });
-      if (actions[type]) deeds.push(...doable(type, it, `${name}: `));
+      if (actions[type]) deeds.push(...doable(offered(type, it), it, `${name}: `));
     }
   }
   return [...items, ...deeds];
 }
 
-/** Maximum number of results shown. */
+/** Maximum number of search results shown. An object's menu is always complete. */
 const SHOWN = 12;
 
 export function Palette() {
@@ -64,10 +66,10 @@ function Opened({ menu }: { menu: "all" | Menu }) {
   const box = useRef<HTMLDialogElement>(null);
   const [words, setWords] = useState("");
   const [at, setAt] = useState(0);
-  const [items] = useState(() => (menu === "all" ? everything() : doable(menu.of, menu.it, "")));
+  const [items] = useState(() => (menu === "all" ? everything() : menu.items));
   useEffect(() => box.current?.showModal(), []);
   const wanted = words.toLowerCase().split(/\s+/).filter(Boolean);
-  const found = items.filter(({ text }) => wanted.every((word) => text.toLowerCase().includes(word))).slice(0, SHOWN);
+  const found = items.filter(({ text }) => wanted.every((word) => text.toLowerCase().includes(word))).slice(0, menu === "all" ? SHOWN : undefined);
   const choose = (item?: Item) => {
     palette.value = undefined;
     item?.run();

@@ -1,6 +1,6 @@
 // Small components that many pages use.
 import type { ComponentChildren } from "preact";
-import type { Severity, Task } from "./types.js";
+import type { BackupAttempt, Severity, Task } from "./types.js";
 import { bytes, count, now, span, time } from "./format.js";
 import { Icon } from "./icons.js";
 
@@ -41,6 +41,17 @@ export const Text = ({ of }: { of: string }) => (
   <>{of.split("`").map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</>
 );
 
+/** Shows the outcome of a backup, a verification or a pruning. */
+export const Attempt = ({ of }: { of?: BackupAttempt | null }) =>
+  of ? (
+    <div>
+      <State of={of.error ? "failed" : "done"}>{of.error ? "failed" : "succeeded"} {time(of.ended_ms)}</State>
+      {of.error && <p><Text of={of.error} /></p>}
+    </div>
+  ) : (
+    <span class="dim">none yet</span>
+  );
+
 /** A usage bar. */
 export function UsageBar({ free, size }: { free: number; size: number }) {
   const share = size ? 1 - free / size : 0;
@@ -68,6 +79,10 @@ export function Facts({ of }: { of: [string, ComponentChildren][] }) {
 
 /** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task: Task): string {
+  // A backup reports its bytes, and a verification whether it compared the content.
+  const { added_bytes, read_bytes = 0, compared } = (task.result ?? {}) as { added_bytes?: number; read_bytes?: number; compared?: boolean };
+  if (added_bytes !== undefined) return `${bytes(read_bytes)} read, ${bytes(added_bytes)} added`;
+  if (compared !== undefined) return compared ? "the backup equals the cluster's snapshot" : "all checksums are right";
   // The result of a volume check is a report.
   const report = task.result as { findings?: object[]; omitted_blocks?: number; skipped?: object[] } | null | undefined;
   if (!report?.findings) return "";
@@ -85,6 +100,15 @@ export const Section = ({ title, tools, children }: { title: string; tools?: Com
     </header>
     {children}
   </section>
+);
+
+/** The tabs of a page. `titles` replaces the names that are not shown as they are. */
+export const Tabs = ({ page, label, tabs, current, titles }: { page: string; label: string; tabs: string[]; current: string; titles?: Record<string, string> }) => (
+  <nav class="tabs" aria-label={label}>
+    {tabs.map((name) => (
+      <a key={name} href={`${page}?tab=${name}`} aria-current={name === current ? "page" : undefined}>{titles?.[name] ?? name}</a>
+    ))}
+  </nav>
 );
 
 /** The page for an object that does not exist. */

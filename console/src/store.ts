@@ -30,6 +30,9 @@ export const one = <N extends ObjectType>(type: N, id: string | number): Objects
   tables[type].value.get(String(id));
 export const cluster = computed(() => one("cluster", ""));
 
+/** End time of the task that ended last. It reloads data that tasks change. */
+export const lastTaskEnd = computed(() => all("task").reduce((last, task) => Math.max(last, task.ended_ms ?? 0), 0));
+
 /** State of the watch stream. The displayed data is current only while it is `live`. */
 export const link = signal<"connecting" | "live" | "lost" | "logged-out">("connecting");
 /** Time of the node's last message, by the node's clock. */

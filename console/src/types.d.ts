@@ -3,6 +3,9 @@
 /** The acknowledgement of an alarm. */
 export type Acknowledged = { actor: string; at_ms: number; };
 
+/** A request to add a backup target. */
+export type AddBackupTarget = { credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
+
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
 
@@ -36,8 +39,38 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 /** A page of a list. */
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
+/** A complete backup of a volume or a virtual machine. */
+export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; size: number; target: string; type: SubjectType; };
+
+/** The outcome of a backup, a verification or a pruning. */
+export type BackupAttempt = { ended_ms: number; error?: string | null; };
+
+/** A page of a list. */
+export type BackupList = { items: (Backup)[]; next?: string | null; revision: number; total: number; };
+
+/** A schedule of backups. */
+export type BackupSchedule = { schedule: Schedule; target: string; };
+
+/** The state of the backups of a volume or a virtual machine. */
+export type BackupStatus = { attempt?: BackupAttempt | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
+
+/** A page of a list. */
+export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
+
+/** A repository in restic's format, outside the cluster. */
+export type BackupTarget = { location: string; name: string; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
+
+/** A page of a list. */
+export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
+
 /** State of a pool's rebalancing. */
 export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
+
+/** A deleted volume or virtual machine that can be restored. */
+export type BinEntry = { deleted_ms: number; expires_ms: number; id: number; name: string; size: number; type: SubjectType; };
+
+/** A page of a list. */
+export type BinEntryList = { items: (BinEntry)[]; next?: string | null; revision: number; total: number; };
 
 /** A type of boot device. */
 export type BootDevice = "disk" | "cdrom" | "network";
@@ -55,7 +88,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -65,6 +98,12 @@ export type CopyState = "in-sync" | "unavailable" | "resyncing" | "behind";
 
 /** A request to create an API token. */
 export type CreateApiToken = { days?: number | null; name: string; role?: Role; };
+
+/** A request to store a backup. */
+export type CreateBackup = { name: string; };
+
+/** A request to create a clone, which shares all blocks with its origin until it writes them. */
+export type CreateClone = { name: string; snapshot?: string | null; };
 
 /** A disk of a new virtual machine. */
 export type CreateDisk = { bus?: DiskBus; size?: number | null; source?: string | null; };
@@ -78,14 +117,20 @@ export type CreateLoginLink = { role?: Role | null; };
 /** A request to suppress notifications for matching alarms temporarily. */
 export type CreateMute = { code?: Code | null; reason: string; seconds: number; subject?: Subject | null; };
 
+/** A request to take a snapshot. */
+export type CreateSnapshot = { name?: string | null; };
+
 /** A request to create a virtual machine. */
-export type CreateVm = { boot?: (BootDevice)[]; cdroms?: (string)[]; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_size?: number | null; disks?: (CreateDisk)[]; image?: string; interfaces?: (CreateInterface)[]; memory?: number | null; name: string; networks?: (string)[]; no_ha?: boolean; overcommit?: boolean; pool?: string | null; priority?: number; stopped?: boolean; uefi?: boolean; uuid?: string | null; };
+export type CreateVm = { boot?: (BootDevice)[]; cdroms?: (string)[]; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; image?: string; interfaces?: (CreateInterface)[]; memory?: number | null; name: string; networks?: (string)[]; no_ha?: boolean; overcommit?: boolean; pool?: string | null; priority?: number; stopped?: boolean; uefi?: boolean; uuid?: string | null; };
 
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
 
 /** A request to declare a node or disk permanently lost. */
 export type DeclareLost = { accept_loss?: boolean; };
+
+/** The result of deleting a volume or a virtual machine. */
+export type Deleted = { bin_entry?: number | null; };
 
 /** A request to disarm high availability, or to arm it again. */
 export type Disarm = { seconds: number; };
@@ -195,6 +240,9 @@ export type NetworkList = { items: (Network)[]; next?: string | null; revision: 
 /** A newly created API token. The secret is returned only once. */
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
+/** A new backup target. */
+export type NewBackupTarget = { location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
+
 /** A member of the cluster. */
 export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance?: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
 
@@ -214,7 +262,7 @@ export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" 
 export type Peer = { address: string; key: string; };
 
 /** A group of disks on which volumes are placed. */
-export type Pool = { balance?: BalanceState; disks: number; free: number; name: string; provisioned: number; size: number; volumes: number; };
+export type Pool = { balance?: BalanceState; disks: number; free: number; full_ms?: number | null; name: string; provisioned: number; size: number; used?: number; volumes: number; };
 
 /** A page of a list. */
 export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
@@ -231,11 +279,23 @@ export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMov
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
 
+/** A request to restore a backup as a new object. */
+export type RestoreBackup = { copies?: number | null; name: string; network?: string | null; pool?: string | null; };
+
+/** A request to take an entry out of the bin. */
+export type RestoreFromBin = { name?: string | null; };
+
 /** The progress of a resync. */
 export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: number; };
 
 /** The permissions of a token. Each role includes the permissions of the roles listed before it. */
 export type Role = "viewer" | "operator" | "admin";
+
+/** A request to return to a snapshot. The current state is kept as a new snapshot. */
+export type Rollback = { force?: boolean; restart?: boolean; };
+
+/** A schedule of snapshots or backups. A result is kept if any rule keeps it. Days and weeks are in UTC. */
+export type Schedule = { every_seconds: number; keep?: number; keep_daily?: number; keep_weekly?: number; offset_seconds?: number; };
 
 /** A segment: a 1 GiB part of a volume, replicated as a unit. */
 export type Segment = { active_epoch: number; copies: (SegmentCopy)[]; granted_epoch: number; index: number; owner: number; };
@@ -267,8 +327,20 @@ export type SetTarget = { min_severity?: Severity | null; via: Via; };
 /** The severity of a problem, based on its impact. */
 export type Severity = "info" | "warning" | "critical";
 
+/** A read-only state of a volume, or of all disks of a virtual machine at one instant. */
+export type Snapshot = { clones: (string)[]; created_ms: number; doubtful: boolean; frozen: boolean; kind: SnapshotKind; name: string; usage?: SpaceUsage | null; volumes: (string)[]; };
+
+/** The reason why a snapshot was taken. */
+export type SnapshotKind = "manual" | "scheduled" | "rollback" | "backup";
+
+/** The snapshots of a volume or a virtual machine. */
+export type SnapshotList = { current?: SpaceUsage | null; items: (Snapshot)[]; schedule?: Schedule | null; };
+
 /** The source of a piece of evidence. */
 export type Source = "event" | "recorder" | "kernel" | "map";
+
+/** The space that a state of a volume takes, for one copy. Blocks that a clone inherits count only for its origin. */
+export type SpaceUsage = { exclusive: number; shared: number; total: number; };
 
 /** Load charts for the cluster, a node, a virtual machine or a volume. All charts share a time axis. */
 export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_nodes: (number)[]; };
@@ -278,6 +350,9 @@ export type Status = { answered_by: number; cluster: string; control_quorum: boo
 
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };
+
+/** The kind of object that has snapshots or backups. */
+export type SubjectType = "volume" | "vm";
 
 /** A long-running operation. */
 export type Task = { actor?: string | null; description: string; ended_ms?: number | null; error?: string | null; id: number; node: number; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };
@@ -296,6 +371,9 @@ export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" 
 
 /** Whether a cause is known. */
 export type Verdict = "cause-found" | "nothing-conclusive";
+
+/** A request to read a backup back. */
+export type VerifyBackup = { backup?: string | null; };
 
 /** Delivery method for alarm notifications. */
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
@@ -325,10 +403,10 @@ export type VmRelocation = { reason?: string | null; task?: number | null; to?: 
 export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "shutting-down" | "unknown";
 
 /** A volume. */
-export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; pool: string; revision?: string; size: number; };
+export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision?: string; size: number; snapshots?: number; };
 
 /** A volume with details of its segments and sessions. */
-export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; pool: string; revision?: string; segments: (Segment)[]; sessions: (Session)[]; size: number; urls: (VolumeUrls)[]; };
+export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision?: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots?: number; urls: (VolumeUrls)[]; };
 
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };

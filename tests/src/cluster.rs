@@ -483,8 +483,7 @@ impl Cluster {
     pub fn wait_event(&self, kind: &str, what: &str, why: &str) {
         until(&format!("an event {kind}: {what}: {why}"), LIMIT, || {
             self.events(kind).iter().any(|e| {
-                let says =
-                    |field: &str, words: &str| e[field].as_str().is_some_and(|said| said.contains(words));
+                let says = |field: &str, words: &str| e[field].as_str().unwrap_or_default().contains(words);
                 says("message", what) && says("reason", why)
             })
         });

@@ -22,6 +22,7 @@ pub mod process;
 pub mod qemu_io;
 pub mod record;
 pub mod small_fs;
+pub mod snapshots;
 mod socket;
 pub mod systemd;
 pub mod vms;

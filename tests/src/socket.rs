@@ -29,6 +29,6 @@ pub(crate) fn request(dir: &Path, method: &str, path: &str, body: &str) -> Optio
     socket.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).ok()?;
     let mut answer = String::new();
     socket.read_to_string(&mut answer).ok()?;
-    let (_, body) = answer.strip_prefix("HTTP/1.0 200 ")?.split_once("\r\n\r\n")?;
+    let (_, body) = answer.strip_prefix("HTTP/1.0 20")?.split_once("\r\n\r\n")?;
     serde_json::from_str(body).ok()
 }

@@ -321,7 +321,7 @@ fn normal_operation_sends_no_notifications() {
             cluster.wait_healthy();
             cluster.cli(node, &["volume", "create", "scratch", "--size", "64M"]);
             cluster.cli(node, &["volume", "check", "scratch"]);
-            cluster.cli(node, &["volume", "rm", "scratch", "--yes"]);
+            cluster.cli(node, &["volume", "rm", "scratch", "--yes", "--now"]);
             restarts += 1;
         }
     }

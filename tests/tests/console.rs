@@ -126,3 +126,51 @@ fn the_console_pauses_and_resumes_rebalancing() {
     browser.wait_text(&["balanced"]);
     assert_same_origin(&browser, &cluster, 1);
 }
+
+/// Waits for an enabled button with this text below the element `within`, and clicks it.
+fn click(browser: &mut Browser, within: &str, text: &str) {
+    let script = format!(
+        "[...document.querySelectorAll('{within} button:enabled')]
+            .filter((button) => button.innerText === '{text}').map((button) => button.click()).length"
+    );
+    until(&format!("{text} is clicked"), LIMIT, || browser.evaluate(&script) == 1);
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_undoes_writes_and_a_deletion() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    cluster.fill(VOLUME, 0..8, 1);
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "admin"));
+    browser.wait_text(&["All is well"]);
+    browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
+    click(&mut browser, "main", "Take snapshot…");
+    click(&mut browser, "dialog[open]", "Take snapshot");
+    browser.wait_text(&["is taken", "manual"]);
+
+    cluster.fill(VOLUME, 0..8, 2);
+    click(&mut browser, "main", "Roll back…");
+    browser.wait_text(&["The current data is kept"]);
+    // The node may not have noticed yet that the test's client has disconnected.
+    browser.evaluate("document.querySelector('dialog [name=force]').click()");
+    click(&mut browser, "dialog[open]", "Roll back");
+    browser.wait_text(&["before-rollback-"]);
+    until("the rollback is done", LIMIT, || {
+        let tasks = "fetch('/v1/tasks?q=roll&state=done').then((answer) => answer.json())";
+        browser.evaluate(tasks)["total"] == 1
+    });
+
+    click(&mut browser, "header.page", "Delete…");
+    browser.wait_text(&["up to 7 days"]);
+    click(&mut browser, "dialog[open]", "Delete");
+    browser.wait_text(&["is in the bin"]);
+    browser.open(&format!("https://{}:7402/bin", cluster.address(1)));
+    click(&mut browser, "main", "Restore…");
+    click(&mut browser, "dialog[open]", "Restore");
+    browser.wait_text(&["is restored", "The bin is empty"]);
+    cluster.assert_content(1, VOLUME, &[(0..8, 1)]);
+    assert_eq!(cluster.snapshots(VOLUME).len(), 2);
+    assert_same_origin(&browser, &cluster, 1);
+}

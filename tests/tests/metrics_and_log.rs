@@ -57,7 +57,7 @@ fn a_deleted_volume_leaves_nothing_behind_in_its_daemon() {
     (0..3).for_each(|gib| client.write(gib << 30, &[7; 4096]).expect("a write"));
     drop(client);
     until("the volume's extents are in use", LIMIT, || (owned(), free()) == (before.0 + 3.0, before.1 - 3.0));
-    cluster.cli(1, &["volume", "rm", "second", "--yes"]);
+    cluster.cli(1, &["volume", "rm", "second", "--yes", "--now"]);
     until("nothing of it is left", LIMIT, || (owned(), free()) == before);
 }
 

@@ -99,7 +99,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
         // Tolerate a failed command, because there is briefly no leader while leadership moves.
         let made = cluster.try_cli(asked, &["volume", "create", "other", "--size", "64M"]);
         let took = moment.elapsed();
-        let _ = cluster.try_cli(asked, &["volume", "rm", "other", "--yes"]);
+        let _ = cluster.try_cli(asked, &["volume", "rm", "other", "--yes", "--now"]);
         (made.is_ok(), took)
     };
     let (mut changes, moment) = (0, Instant::now());

@@ -33,6 +33,7 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-data",
         "holdfast-qemu",
         "holdfast-api",
+        "holdfast-backup",
         "holdfast-diagnose",
         "holdfast-recorder",
     ],
@@ -598,7 +599,8 @@ fn every_dependency_may_be_shipped_and_comes_from_the_registry() {
     let mut broken = Vec::new();
     for package in packages {
         let text = |field: &str| package[field].as_str().unwrap_or_default().to_owned();
-        if !is_allowed(&text("license"), &allowed) {
+        let exception = format!("{{ crate = {:?}, allow = [{:?}] }}", text("name"), text("license"));
+        if !is_allowed(&text("license"), &allowed) && !deny.contains(&exception) {
             broken.push(format!("{}: the licence {:?}", text("name"), text("license")));
         }
         if text("source").starts_with("git") {

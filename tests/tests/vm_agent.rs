@@ -50,6 +50,16 @@ fn the_agent_says_the_guests_address_and_holds_its_file_systems_and_shuts_it_dow
         addresses.as_array().is_some_and(|all| all.iter().any(|address| address == "10.0.2.15"))
     });
 
+    // A snapshot contains data that was only in the guest's cache, and the guest can write afterwards.
+    cluster.type_into("web", 1, "echo \"only\" cached >/mnt/note\n");
+    until("a snapshot is taken of a frozen guest", LIMIT, || {
+        cluster.json(1, &["vm", "snapshot", "web"])["frozen"] == true
+    });
+    let name = cluster.snapshots("files").pop().expect("the snapshot includes every disk");
+    let files = cluster.open(1, &format!("files@{name}")).read(0, 16 << 20).expect("a read");
+    assert!(files.windows(11).any(|bytes| bytes == b"only cached"));
+    cluster.type_into("web", 1, "echo thawed >/mnt/note; sync\n");
+
     let said = cluster.json(1, &["vm", "freeze", "web", "--for", "60s"]);
     assert_eq!(said["file_systems"], 1);
     // While the guest's file systems are frozen, the agent rejects another freeze. A restarted daemon must

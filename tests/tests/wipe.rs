@@ -71,7 +71,7 @@ fn the_disk_of_a_stopped_node_is_wiped_only_after_it_was_given_up_and_no_volume_
     assert_refused(join(&cluster, disk), disk, "holdfast disk lost");
     cluster.cli(1, &["disk", "lost", &disk.to_string_lossy(), "--accept-loss"]);
     assert_refused(add(&cluster, disk), disk, "only copy");
-    cluster.cli(1, &["volume", "rm", "single", "--yes", "--disconnect"]);
+    cluster.cli(1, &["volume", "rm", "single", "--yes", "--now", "--disconnect"]);
     join(&cluster, disk).expect("the disk is free");
     assert!(!is_formatted(disk));
 }

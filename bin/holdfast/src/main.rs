@@ -8,6 +8,8 @@
 mod alarm;
 mod analyser;
 mod api_token;
+mod backup;
+mod bin;
 mod chap;
 mod config;
 mod console;
@@ -27,6 +29,8 @@ mod output;
 mod pool;
 mod recording;
 mod recover;
+mod schedule;
+mod snapshot;
 mod start_advice;
 mod stats;
 mod status;
@@ -93,6 +97,10 @@ enum Command {
     #[command(subcommand)]
     Vm(vm::Vm),
     #[command(subcommand)]
+    Backup(backup::Backup),
+    #[command(subcommand)]
+    Bin(bin::Bin),
+    #[command(subcommand)]
     Ha(ha::Ha),
     #[command(subcommand)]
     Image(image::Image),
@@ -123,6 +131,9 @@ enum Command {
         /// Output directory
         folder: PathBuf,
     },
+    /// Move the data of one backup, restore or rollback; the daemon runs this
+    #[command(hide = true, after_help = "Examples:\n  holdfast worker < job.json")]
+    Worker,
 }
 
 fn main() -> ExitCode {
@@ -164,6 +175,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Pool(c) => c.run(&context),
         Command::Volume(c) => c.run(&context),
         Command::Vm(c) => c.run(&context),
+        Command::Backup(c) => c.run(&context),
+        Command::Bin(c) => c.run(&context),
         Command::Ha(c) => c.run(&context),
         Command::Image(c) => c.run(&context),
         Command::Network(c) => c.run(&context),
@@ -176,6 +189,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Chap(c) => c.run(&context),
         Command::Config(c) => c.run(&context),
         Command::Recover(c) => c.run(&context),
+        Command::Worker => holdfast_node::worker::run().map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut grammar(), "holdfast", &mut text);

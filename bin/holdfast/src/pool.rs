@@ -99,14 +99,16 @@ fn plan_text(plan: &Rebalancing) -> String {
     format!("{}\n\n{disks}\n\n{moves} Nothing was changed.", state_text(plan))
 }
 
-pub const COLUMNS: [&str; 7] = ["POOL", "DISKS", "SIZE", "FREE", "PROVISIONED", "VOLUMES", "BALANCE"];
+pub const COLUMNS: [&str; 9] =
+    ["POOL", "DISKS", "SIZE", "USED", "FREE", "PROVISIONED", "VOLUMES", "BALANCE", "FULL ON"];
 
-pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 7]> {
+pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 9]> {
     let row = |p: &pools::Pool| {
-        let sizes = [show(p.size), show(p.free), show(p.provisioned)];
-        let [size, free, promised] = sizes;
-        let balance = output::api_name(&p.balance);
-        [p.name.clone(), p.disks.to_string(), size, free, promised, p.volumes.to_string(), balance]
+        let [size, used, free, provisioned] = [p.size, p.used, p.free, p.provisioned].map(show);
+        let (disks, volumes, balance) =
+            (p.disks.to_string(), p.volumes.to_string(), output::api_name(&p.balance));
+        let full = output::or_dash(p.full_ms.map(|ms| format!("{:.10}", output::time(ms))));
+        [p.name.clone(), disks, size, used, free, provisioned, volumes, balance, full]
     };
     pools.iter().map(row).collect()
 }

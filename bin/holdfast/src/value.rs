@@ -11,7 +11,7 @@ const BLOCK: u64 = 4096;
 /// Granularity of VM memory sizes, in bytes.
 const MEBIBYTE: u64 = 1 << 20;
 /// Units of time, in seconds.
-const TIME_UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
+pub const TIME_UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
 
 /// Validates the name of a volume, pool, node or cluster.
 pub fn name(text: &str) -> Result<String, String> {
@@ -23,6 +23,13 @@ pub fn name(text: &str) -> Result<String, String> {
         )),
         false => Err(format!("use 1 to {MAX_NAME} characters from a-z, 0-9 and inner hyphens")),
     }
+}
+
+/// Validates the name of a volume, which is `NAME~ID` for a deleted one whose data is still stored.
+pub fn stored_volume(text: &str) -> Result<String, String> {
+    let plain =
+        text.split_once('~').filter(|(_, id)| id.parse::<u64>().is_ok()).map_or(text, |(plain, _)| plain);
+    name(plain).map(|_| text.to_owned())
 }
 
 /// Parses a UTC time into milliseconds since 1970. Accepts `2026-12-20T03:12:07Z`, `2026-12-20 03:12` or

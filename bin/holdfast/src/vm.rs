@@ -6,10 +6,11 @@ mod screen;
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::{output, task, terminal, value};
+use crate::{output, snapshot, task, terminal, value};
 use clap::{Args, Subcommand};
 use holdfast_api::images::AddImage;
 use holdfast_api::size::show;
+use holdfast_api::snapshots::SubjectType;
 use holdfast_api::vms::{
     self, BootDevice, CloudInit, CreateDisk, CreateInterface, CreateVm, DiskBus, FreezeVm, InterfaceModel,
     MigrateVm, VmAction, VmState,
@@ -26,7 +27,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time after which these commands stop waiting for a blocked VM. Some obstacles clear quickly, such as a new
 /// network that the nodes have not reported yet.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Manage virtual machines, which restart on another node when their node fails
 #[derive(Subcommand)]
@@ -142,6 +143,41 @@ the migration.")]
     /// Attach or detach network interfaces, even while the virtual machine is running
     #[command(subcommand)]
     Interface(devices::Interface),
+    /// Take a snapshot of all disks of a virtual machine at one instant, or delete one
+    #[command(after_help = "Examples:
+  holdfast vm snapshot web before-update
+  holdfast vm snapshot web before-update --rm
+
+If the guest runs qemu-guest-agent, its file systems are frozen for at most 2 s. The snapshot
+includes neither the memory nor the settings of the machine.")]
+    Snapshot(snapshot::Take),
+    /// List the snapshots of a virtual machine, and the space that each takes
+    #[command(after_help = "Examples:
+  holdfast vm snapshots web")]
+    Snapshots(snapshot::List),
+    /// Return the disks of a virtual machine to a snapshot; their current state is kept as a new snapshot
+    #[command(after_help = "Examples:
+  holdfast vm rollback web before-update
+  holdfast vm rollback web before-update --restart")]
+    Rollback {
+        #[command(flatten)]
+        rollback: snapshot::Rollback,
+        /// If the machine is running, stop it like cutting the power, and start it afterwards
+        #[arg(long)]
+        restart: bool,
+    },
+    /// Create a stopped copy of a virtual machine that shares the blocks of its disks
+    #[command(after_help = "Examples:
+  holdfast vm clone web web2
+  holdfast vm clone web@before-update web-test
+
+The clone gets new MAC addresses, a new UUID and a new cloud-init ID.")]
+    Clone(snapshot::Clone),
+    /// Take snapshots of a virtual machine regularly, and delete the old ones
+    #[command(after_help = "Examples:
+  holdfast vm schedule web --every 4h --keep 12 --keep-daily 7
+  holdfast vm schedule web --off")]
+    Schedule(snapshot::Schedule),
     /// Briefly freeze the guest's file systems, so that its disks can be copied consistently
     #[command(after_help = "Examples:
   holdfast vm freeze db --for 10s && copy-its-disk; holdfast vm thaw db
@@ -200,6 +236,9 @@ Volumes that existed before they were attached to the virtual machine are kept."
         /// answer
         #[arg(long)]
         force: bool,
+        /// Delete permanently and free the space, instead of keeping it in the bin for 7 days
+        #[arg(long)]
+        now: bool,
     },
 }
 
@@ -255,6 +294,9 @@ pub struct Run {
     /// Disk size [default: the size of the image]
     #[arg(long, value_parser = value::volume_size)]
     disk: Option<u64>,
+    /// Copy the image instead of sharing its blocks
+    #[arg(long)]
+    full_copy: bool,
     /// Login user to create at first boot; requires cloud-init, which cloud images include
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
@@ -345,13 +387,22 @@ impl Vm {
                 print_state(&until_running(&client, &name).await?, context.json())
             }),
             Vm::Console { name } => context.block_on(open_console(&client, &name)),
-            Vm::Rm { name, yes, force } => remove(context, &name, yes, force),
+            Vm::Snapshot(take) => take.run(context, SubjectType::Vm),
+            Vm::Snapshots(list) => list.run(context, SubjectType::Vm),
+            Vm::Rollback { rollback, restart } => rollback.run(context, SubjectType::Vm, restart),
+            Vm::Schedule(schedule) => schedule.run(context, SubjectType::Vm),
+            Vm::Clone(clone) => context.block_on(async {
+                let (name, request) = clone.into_request();
+                task::follow(&client, client.clone_vm(&name, &request).await?.id, context.json()).await?;
+                print_state(&client.vm(&request.name).await?, context.json())
+            }),
+            Vm::Rm { name, yes, force, now } => remove(context, &name, yes, vms::DeleteVm { force, now }),
         }
     }
 }
 
 /// Deletes a VM. Names the volumes that are deleted with it, and those that are kept.
-fn remove(context: &Context, name: &str, yes: bool, force: bool) -> Result<(), Failure> {
+fn remove(context: &Context, name: &str, yes: bool, request: vms::DeleteVm) -> Result<(), Failure> {
     let asked = name.to_owned();
     let disks = context.call(|c| async move { c.vm(&asked).await })?.disks;
     let volumes = |heading: &str, kept: bool| {
@@ -364,9 +415,10 @@ fn remove(context: &Context, name: &str, yes: bool, force: bool) -> Result<(), F
     let what = format!("This deletes virtual machine {name}.{doomed}{kept}");
     crate::volume::require_confirmation(yes, name, &what)?;
     let asked = name.to_owned();
-    let done = context.call(|c| async move { c.delete_vm(&asked, force).await })?;
+    let done = context.call(|c| async move { c.delete_vm(&asked, request).await })?;
     let deleted = volumes("Volumes deleted", false);
-    output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{deleted}{kept}"))
+    let undo = crate::bin::undo_text(done);
+    output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}"))
 }
 
 impl Run {
@@ -388,13 +440,13 @@ impl Run {
 
     async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
         let cloud_init = self.cloud_init()?;
-        let Self { image, name, disk, like, .. } = self;
+        let Self { image, name, disk, full_copy, like, .. } = self;
         if !client.images().await?.iter().any(|known| known.name == image) {
             // The cluster has no image of this name, so try to download a distribution image with that name.
             let image = AddImage { name: image.clone(), ..AddImage::default() };
             task::follow(&client, client.add_image(&image).await?.id, json).await?;
         }
-        let request = CreateVm { name, image, disk_size: disk, cloud_init, ..like.request() };
+        let request = CreateVm { name, image, disk_size: disk, full_copy, cloud_init, ..like.request() };
         like.create(&client, &request, json).await
     }
 }

@@ -4,13 +4,14 @@ mod check;
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::{node, output, value};
+use crate::{bin, node, output, snapshot, value};
 use clap::Subcommand;
 use holdfast_api::size::show;
-use holdfast_api::volumes::{self, CreateVolume};
+use holdfast_api::snapshots::SubjectType;
+use holdfast_api::volumes::{self, CreateVolume, DeleteVolume};
 use std::io::{self, BufRead, IsTerminal, Write};
 
-/// Create, resize, check and delete volumes
+/// Create, resize, snapshot, check and delete volumes
 #[derive(Subcommand)]
 pub enum Volume {
     /// Create a thin volume; every node immediately serves it over iSCSI and NBD
@@ -42,7 +43,7 @@ pub enum Volume {
   holdfast --json volume show demo | jq '.segments[].owner'")]
     Show {
         /// Volume name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::stored_volume)]
         name: String,
     },
     /// Change the size of a volume
@@ -56,6 +57,34 @@ pub enum Volume {
         #[arg(long, value_parser = value::volume_size)]
         size: u64,
     },
+    /// Take a snapshot of a volume without stopping its writes, or delete one
+    #[command(after_help = "Examples:
+  holdfast volume snapshot demo before-update
+  holdfast volume snapshot demo before-update --rm
+
+Every node serves the snapshot read-only, as demo@before-update over NBD and as demo.before-update
+over iSCSI.")]
+    Snapshot(snapshot::Take),
+    /// List the snapshots of a volume, and the space that each takes
+    #[command(after_help = "Examples:
+  holdfast volume snapshots demo
+
+Deleting a snapshot frees its EXCLUSIVE bytes. Sizes are for one copy.")]
+    Snapshots(snapshot::List),
+    /// Return a volume to a snapshot; its current state is kept as a new snapshot
+    #[command(after_help = "Examples:
+  holdfast volume rollback demo before-update")]
+    Rollback(snapshot::Rollback),
+    /// Create a volume that shares its blocks with another one until it writes them
+    #[command(after_help = "Examples:
+  holdfast volume clone demo@before-update test
+  holdfast volume clone demo test")]
+    Clone(snapshot::Clone),
+    /// Take snapshots of a volume regularly, and delete the old ones
+    #[command(after_help = "Examples:
+  holdfast volume schedule demo --every 4h --keep 12 --keep-daily 7
+  holdfast volume schedule demo --off")]
+    Schedule(snapshot::Schedule),
     /// Read all copies of a volume from disk and compare them; the volume may be in use
     #[command(after_help = "Examples:
   holdfast volume check demo
@@ -64,7 +93,7 @@ pub enum Volume {
 Exit code 1 when copies differ or a checksum is wrong.")]
     Check {
         /// Volume name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::stored_volume)]
         name: String,
     },
     /// Resume I/O on a volume that lost too many in-sync copies, using the remaining copies; recent writes
@@ -81,22 +110,22 @@ If a segment has only copies with damaged metadata, it continues with the most r
 damaged parts (1 MiB each) may then read as zeros.")]
     Salvage {
         /// Volume name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::stored_volume)]
         name: String,
         /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
     },
-    /// Delete a volume and its data
+    /// Delete a volume and its snapshots; its clones stay
     #[command(after_help = "Examples:
   holdfast volume rm scratch
-  holdfast volume rm scratch --yes
+  holdfast volume rm scratch --now --yes
 
 The command refuses while initiators are connected, and lists them, as `holdfast volume show`
 does. It also refuses while a node is down or does not answer, because that node may have clients.")]
     Rm {
         /// Volume name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::stored_volume)]
         name: String,
         /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
@@ -105,6 +134,9 @@ does. It also refuses while a node is down or does not answer, because that node
         /// are closed
         #[arg(long)]
         disconnect: bool,
+        /// Delete permanently and free the space, instead of keeping it in the bin for 7 days
+        #[arg(long)]
+        now: bool,
     },
 }
 
@@ -135,6 +167,15 @@ impl Volume {
                 let volume = context.call(|c| async move { c.resize_volume(&name, size).await })?;
                 changed(context, &volume, "is resized")
             }
+            Volume::Snapshot(take) => take.run(context, SubjectType::Volume),
+            Volume::Snapshots(list) => list.run(context, SubjectType::Volume),
+            Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, false),
+            Volume::Schedule(schedule) => schedule.run(context, SubjectType::Volume),
+            Volume::Clone(clone) => {
+                let (name, request) = clone.into_request();
+                let volume = context.call(|c| async move { c.clone_volume(&name, &request).await })?;
+                changed(context, &volume, "is created")
+            }
             Volume::Check { name } => check::run(context, &name),
             Volume::Salvage { name, yes } => {
                 require_confirmation(
@@ -147,11 +188,17 @@ impl Volume {
                 let text = format!("Volume {name} continues with its remaining copies.");
                 output::done(context.json(), &done, &text)
             }
-            Volume::Rm { name, yes, disconnect } => {
+            Volume::Rm { name, yes, disconnect, now } => {
                 require_confirmation(yes, &name, &format!("This deletes volume {name} and all its data."))?;
                 let asked = name.clone();
-                let done = context.call(|c| async move { c.delete_volume(&asked, disconnect).await })?;
-                output::done(context.json(), &done, &format!("Volume {name} is deleted."))
+                let done = context.call(|c| async move {
+                    c.delete_volume(&asked, DeleteVolume { disconnect, now }).await
+                })?;
+                output::done(
+                    context.json(),
+                    &done,
+                    &format!("Volume {name} is deleted.{}", bin::undo_text(done)),
+                )
             }
         }
     }
@@ -197,7 +244,7 @@ pub fn rows(volumes: &[volumes::Volume]) -> Vec<[String; 5]> {
 fn text(detail: &volumes::VolumeDetail) -> String {
     let v = &detail.volume;
     let mut text = format!(
-        "volume   {} (ID {})\nsize     {}\ncopies   {} in pool {}\nhealth   {}\ncreated  {}\niqn      {}\n\n",
+        "volume   {} (ID {})\nsize     {}\ncopies   {} in pool {}\nhealth   {}\ncreated  {}\niqn      {}\n",
         v.name,
         v.id,
         show(v.size),
@@ -207,6 +254,8 @@ fn text(detail: &volumes::VolumeDetail) -> String {
         output::time(v.created_ms),
         v.iqn
     );
+    text.extend(v.origin.iter().map(|origin| format!("clone of {origin}\n")));
+    text.push('\n');
     let urls = detail.urls.iter().map(|u| [u.node.to_string(), u.iscsi.clone(), u.nbd.clone()]).collect();
     text.push_str(&format!("{}\n\n", output::table_text(["NODE", "ISCSI", "NBD"], urls)));
     let segments = detail.segments.iter().map(segment_row).collect();

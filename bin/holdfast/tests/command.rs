@@ -107,6 +107,22 @@ fn tables_are_as_recorded() {
         "volume salvage demo --yes",
         "pool ls",
         "volume rm demo --yes",
+        "volume snapshot demo before-update",
+        "volume snapshots demo",
+        "volume snapshot demo before-update --rm --yes",
+        "vm rollback web before-update --restart",
+        "vm schedule web --every 4h --keep 12 --keep-daily 7",
+        "vm schedule web --off",
+        "bin ls",
+        "bin restore scratch --as found",
+        "bin rm scratch --yes",
+        "backup target add /mnt/backup",
+        "backup target ls",
+        "backup schedule web --every 24h --at 02:30 --keep-daily 14",
+        "backup status",
+        "backup ls",
+        "backup restore web --as web-restored",
+        "backup rm 4f2a9c1e --yes",
         "vm ls",
         "vm show web",
         "why web --at 2026-12-20T03:12:07Z",
@@ -181,9 +197,9 @@ fn json_is_what_the_api_says() {
     assert_eq!(value("node ls --json")[1]["state"], "down");
     assert_eq!(value("volume show demo --json")["segments"][0]["copies"][1]["state"], "resyncing");
     assert_eq!(value("volume check demo --json")["findings"], serde_json::json!([]));
-    assert_eq!(value("volume rm demo --yes --json"), serde_json::json!({}));
+    assert_eq!(value("volume rm demo --yes --json"), serde_json::json!({ "bin_entry": 41 }));
     cluster.ok("volume create busy --size 4G");
-    assert_eq!(value("volume rm busy --yes --disconnect --json"), serde_json::json!({}));
+    assert_eq!(value("volume rm busy --yes --disconnect --json"), serde_json::json!({ "bin_entry": 41 }));
     let output = run(&cluster.dir(), "volume show demo --json");
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
     assert_eq!((output.status.code(), &error["kind"]), (Some(1), &"not-found".into()));

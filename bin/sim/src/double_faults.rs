@@ -117,7 +117,14 @@ impl World {
     /// Returns true if the cell may lie in a block that [`World::damage_last_copy`] destroyed.
     pub(crate) fn is_destroyed(&self, cell: usize) -> bool {
         let block = self.layout.cell(cell % self.layout.len()).0 / BLOCK_BYTES as u64;
-        self.faults.destroyed.contains(&(block as u32 % EXTENT_BLOCKS))
+        self.may_have_lost(block as u32 % EXTENT_BLOCKS)
+    }
+
+    /// Returns true if a block at this position of an extent may have been destroyed. The old version of any block
+    /// may lie at any position.
+    pub(crate) fn may_have_lost(&self, position: u32) -> bool {
+        let has_versions = self.options.faults.contains(&crate::FaultKind::Snapshots);
+        self.faults.destroyed.iter().any(|destroyed| has_versions || *destroyed == position)
     }
 
     pub fn layout_of(&mut self, disk: DiskId) -> Layout {

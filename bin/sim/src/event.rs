@@ -92,6 +92,8 @@ pub enum Event {
     ClientGone(ConnectionId),
     /// A client performs its next action.
     ClientTurn { client: usize },
+    /// The operator continues to take or read a snapshot, or begins something new.
+    SnapshotTurn,
     /// A planned stop checks its progress.
     Stopping(Stop),
     /// A node's stores write back their dirty data.

@@ -26,6 +26,8 @@ pub enum Checker {
     OneProcess,
     /// No request fails and no error is reported, unless an injected fault explains it.
     NoError,
+    /// A snapshot never changes, and its space is freed when it is deleted.
+    Snapshots,
     /// The engine does not panic.
     NoPanic,
 }
@@ -36,6 +38,7 @@ impl fmt::Display for Checker {
             Checker::Linearizability => "linearizability",
             Checker::Durability => "durability",
             Checker::Progress => "progress",
+            Checker::Snapshots => "snapshots",
             Checker::EqualCopies => "equal copies",
             Checker::BoundedMemory => "bounded memory",
             Checker::OneOwner => "one owner",

@@ -192,6 +192,7 @@ impl World {
                 let paused = self.rng.one_in(4);
                 self.pause_balancing(paused);
             }
+            FaultKind::Snapshots => self.clone_some_snapshot(),
             FaultKind::Vms => self.reassign_vm(),
             FaultKind::Away => self.leave_during_burst(lasts),
             FaultKind::NoSpace => self.fill_file_systems(lasts),

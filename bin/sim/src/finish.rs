@@ -42,6 +42,11 @@ impl World {
         let idle =
             |w: &World| w.clients.iter().all(|c| c.is_ready() && c.outstanding() == 0 || !w.has_volume(c));
         self.run_until(ANSWERED_WITHIN, "every request is answered", idle)?;
+        if self.options.wide && self.options.faults.contains(&crate::FaultKind::Snapshots) {
+            // A disk that snapshots have filled accepts no changes, so its copies lag until they are deleted.
+            self.read_every_snapshot()?;
+            self.delete_every_snapshot();
+        }
         // Wait until recent discards have freed their space. Only then is it clear which copies lack space.
         self.run_for(WRITTEN_BACK_WITHIN)?;
         let complete = |w: &World| w.all_placeable_copies_in_set() && w.all_replaced_freed();
@@ -53,10 +58,12 @@ impl World {
             self.run_until(COMPLETE_WITHIN, COMPLETE, complete)?;
         }
         self.read_everything()?;
+        self.read_every_snapshot()?;
         self.check_history()?;
         self.compare_copies()?;
         // The reads and the comparison may have found more damage.
-        self.run_until_healthy()
+        self.run_until_healthy()?;
+        self.check_that_deleted_snapshots_are_freed()
     }
 
     /// Waits until every segment is healthy according to the copies themselves, not only the cluster map.

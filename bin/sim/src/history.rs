@@ -10,6 +10,7 @@
 //! (Wing and Gong 1993). Completed operations are dropped to keep the state small.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// A cell's content: zero, or the number of the write that filled it.
 pub type Value = u64;
@@ -20,6 +21,9 @@ const MAX_EXPLANATIONS: usize = 1_000_000;
 /// Placeholder for every written value that no read returned and no COMPARE AND WRITE expected. No reply
 /// distinguishes these values, so merging them shrinks the search.
 const UNOBSERVED: Value = Value::MAX;
+
+/// The client number under which snapshots and clones appear.
+const OPERATOR: usize = 9999;
 
 /// The kind of an operation, with its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +118,7 @@ impl History {
     }
 
     /// Advances the logical clock and returns the new time.
-    fn moment(&mut self) -> u64 {
+    pub(crate) fn moment(&mut self) -> u64 {
         self.moments += 1;
         self.moments
     }
@@ -131,6 +135,39 @@ impl History {
             if let Action::Read(value) = &mut operation.action {
                 *value = read;
             }
+        }
+    }
+
+    /// Gives a cell of a new clone the value that it inherits.
+    pub(crate) fn starts_with(&mut self, cell: usize, value: Value) {
+        let ticket = self.sent(OPERATOR, cell, Action::Write(value), false);
+        self.answered(ticket, None);
+    }
+
+    /// Records a snapshot as one read of all cells from `first_cell`, made within `period`.
+    ///
+    /// The snapshot must show one instant. That instant follows the request of every write that it contains, so
+    /// the reads of the other cells begin only then.
+    pub(crate) fn snapshot(&mut self, first_cell: usize, values: &[Value], period: Range<u64>) {
+        let cells = || (first_cell..).zip(values.iter().copied());
+        let sent = |(cell, value): (usize, Value)| {
+            let writes = |o: &&Operation| match o.action {
+                Action::Write(write) | Action::CompareAndWrite { write, .. } => value != 0 && write == value,
+                Action::Read(_) => false,
+            };
+            Some((self.cells.get(&cell)?.iter().find(writes)?.sent, cell))
+        };
+        let latest = cells().filter_map(sent).filter(|(sent, _)| period.contains(sent)).max();
+        for (cell, value) in cells() {
+            self.cells.entry(cell).or_default().push(Operation {
+                client: OPERATOR,
+                action: Action::Read(Some(value)),
+                sent: latest.filter(|(_, of)| *of != cell).map_or(period.start, |(sent, _)| sent),
+                answered: Some(period.end),
+                superseded: None,
+                refused: false,
+                last: false,
+            });
         }
     }
 

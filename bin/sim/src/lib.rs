@@ -32,6 +32,7 @@ pub mod node;
 mod operator;
 pub mod options;
 pub mod run;
+mod snapshots;
 pub mod space;
 pub mod step;
 pub mod stopping;

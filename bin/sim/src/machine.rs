@@ -31,7 +31,7 @@ use std::ops::RangeInclusive;
 const DISK: &str = "root";
 /// The simulator's volume ID for the VM's disk. It is higher than the ID of any volume that the simulated
 /// operator creates.
-const DISK_NUMBER: u64 = 1 << 20;
+pub(crate) const DISK_NUMBER: u64 = 1 << 20;
 /// Number of anonymous clients of the VM's disk.
 const BYSTANDERS: usize = 2;
 /// Odds that the VM's old process exits, and is reported to the control plane, before a new one starts: one
@@ -43,7 +43,7 @@ const MAX_LAG_MS: u64 = 600;
 /// State of the simulated VM.
 #[derive(Debug, Default)]
 pub(crate) struct SimVm {
-    vm: Option<(VmId, VolumeId)>,
+    pub(crate) vm: Option<(VmId, VolumeId)>,
     /// All writer generations of the VM's disk, oldest first. A generation begins whenever a VM process
     /// starts or is reported to have ended.
     generations: Vec<Generation>,
@@ -233,7 +233,7 @@ impl World {
             .machine
             .vm
             .and_then(|(_, volume)| self.control.map.writers.get(&volume).map(|writer| **writer));
-        self.machine.generations.extend(writer.map(|writer| writer.generation));
+        self.machine.generations.extend(writer.map(|writer| Generation(writer.generation.version())));
     }
 
     /// Describes a client's next request, so that `served` can check whether it should have been fenced.

@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::failure::Failure;
 use crate::options::FaultKind;
 use crate::world::{POOL, VOLUME, VOLUME_BYTES, World};
-use holdfast_cluster::{Command, CommandResult, UnixSeconds};
+use holdfast_cluster::{Command, CommandResult, SnapshotCommand, UnixSeconds};
 use holdfast_types::{DiskId, Duration, NodeId, VolumeId};
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(crate) struct Operator {
     /// True once the operator has added a disk.
     pub(crate) added: bool,
     /// The operator's current volume, if any.
-    current: Option<(u64, VolumeId)>,
+    pub(crate) current: Option<(u64, VolumeId)>,
 }
 
 impl Operator {
@@ -157,6 +157,29 @@ impl World {
         }
     }
 
+    /// Replaces the operator's volume by a clone of a snapshot, which may be one of that volume.
+    pub(crate) fn clone_some_snapshot(&mut self) {
+        let Some((origin, values)) = self.any_known_snapshot().filter(|_| !self.control.unavailable) else {
+            return;
+        };
+        let number = self.operator.created + 1;
+        let command = SnapshotCommand::Clone { origin, name: name(number), now: UnixSeconds(0) };
+        let Some(CommandResult::Volume(clone)) = self.apply_snapshot_command(command) else { return };
+        for (cell, value) in values.into_iter().enumerate() {
+            self.history.starts_with(number as usize * self.layout.len() + cell, value);
+        }
+        self.delete_operators_volume();
+        self.watch.clones += 1;
+        (self.operator.created, self.operator.current) = (number, Some((number, clone)));
+    }
+
+    pub(crate) fn delete_operators_volume(&mut self) {
+        if let Some((_, volume)) = self.operator.current.take() {
+            let result = self.control.apply(Command::DeleteVolume { volume });
+            self.note(|| format!("operator: volume {volume} is deleted -> {result:?}"));
+        }
+    }
+
     /// Returns true if the client has a usable volume and can therefore expect replies.
     pub(crate) fn has_volume(&self, client: &Client) -> bool {
         match client.role() {
@@ -175,9 +198,9 @@ impl World {
             && self.operator.volume() != Some(this.volume())
     }
 
-    /// Adds the clients for the operator's volumes, if the `volumes` fault is enabled.
+    /// Adds the clients for the operator's volumes, if the `volumes` or `snapshots` fault is enabled.
     pub(crate) fn add_operators_clients(&mut self) {
-        if self.options.faults.contains(&FaultKind::Volumes) {
+        if self.options.has_any(&[FaultKind::Volumes, FaultKind::Snapshots]) {
             for _ in 0..CLIENTS {
                 let client = self.add_client();
                 self.clients[client].assign(ClientRole::OfOperator, 0);

@@ -57,10 +57,12 @@ pub enum FaultKind {
     Evacuate,
     /// The leader balances the pool and evacuates slow disks. An operator sometimes pauses the balancing.
     Balance,
+    /// An operator takes, reads, clones and deletes snapshots.
+    Snapshots,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 24] = [
+    pub const ALL: [FaultKind; 25] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -85,6 +87,7 @@ impl FaultKind {
         FaultKind::LastCopy,
         FaultKind::Evacuate,
         FaultKind::Balance,
+        FaultKind::Snapshots,
     ];
 
     /// Returns the name used in `--faults`.
@@ -114,6 +117,7 @@ impl FaultKind {
             FaultKind::LastCopy => "lastcopy",
             FaultKind::Evacuate => "evacuate",
             FaultKind::Balance => "balance",
+            FaultKind::Snapshots => "snapshots",
         }
     }
 }
@@ -164,19 +168,21 @@ impl Options {
             [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
         let mut rng = Rng(seed);
         let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
-        let harmless = harmless.filter(|kind| ![FaultKind::Evacuate, FaultKind::Balance].contains(kind));
+        let undrawn = [FaultKind::Evacuate, FaultKind::Balance, FaultKind::Snapshots];
+        let harmless = harmless.filter(|kind| !undrawn.contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[FaultKind::Crash]));
         // Decide this without a draw, so that the seeds in failed_seeds.txt keep their runs.
         faults.extend(seed.is_multiple_of(4).then_some(FaultKind::Evacuate));
         let wide = rng.one_in(3);
+        faults.extend(seed.is_multiple_of(8).then_some(FaultKind::Snapshots));
         Self {
             seed,
             steps: 300 + rng.below(600),
             nodes: if rng.one_in(3) { 5 } else { 3 },
             disks: if rng.one_in(4) { 2 } else { 1 },
             faults,
-            small_disks: !wide && rng.one_in(5),
+            small_disks: !wide && rng.one_in(5) && !seed.is_multiple_of(8),
             discards: wide || rng.one_in(2),
             wide,
             ..Self::default()

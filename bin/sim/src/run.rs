@@ -36,6 +36,10 @@ pub struct Summary {
     pub added: u64,
     /// Volumes created during the fault phase.
     pub volumes: u64,
+    /// Snapshots that were read completely.
+    pub snapshots_read: u64,
+    /// Clones created during the fault phase.
+    pub clones: u64,
     /// Completed planned stops.
     pub stopped: u64,
     /// Operations that were still unanswered when a newer session or VM process superseded them.
@@ -80,12 +84,14 @@ impl fmt::Display for Summary {
             without_room,
             vms_taken_over,
             kept_out,
+            snapshots_read,
+            clones,
             ..
         } = self;
         write!(
             f,
             "{answered} answers, {refused} refused, {activations} activations, {resyncs} resyncs, {swapped} compared and \
-             written, {checks} checks, {superseded} superseded, {aborted} aborted, {stopped} stopped, {vms_taken_over} machines taken over, {kept_out} writes kept out of them, {volumes} volumes, {said_lost} taken for \
+             written, {checks} checks, {superseded} superseded, {aborted} aborted, {stopped} stopped, {vms_taken_over} machines taken over, {kept_out} writes kept out of them, {volumes} volumes, {snapshots_read} snapshots read, {clones} clones, {said_lost} taken for \
              lost, {damaged} blocks damaged, {added} disks added, {replaced} placed anew, {moved_for_room} of them for room, \
              {without_room} without room in {} ms",
             self.simulated_ms
@@ -139,6 +145,8 @@ impl World {
             added: self.operator.added.into(),
             stopped: self.watch.stopped,
             volumes: self.watch.volumes,
+            snapshots_read: self.watch.snapshots_read,
+            clones: self.watch.clones,
             replaced: self.watch.replaced,
             evacuated: self.watch.evacuated,
             balanced: self.watch.balanced,

@@ -149,7 +149,7 @@ impl World {
     }
 
     /// Returns the number of extents that a copy occupies on its disk.
-    fn extents_of(&self, segment: SegmentKey, copy: &ReplicaRef) -> u64 {
+    pub(crate) fn extents_of(&self, segment: SegmentKey, copy: &ReplicaRef) -> u64 {
         let process = self.nodes[&copy.node].process.as_ref();
         process.map_or(0, |p| p.engine.extents_of(segment, copy.disk))
     }

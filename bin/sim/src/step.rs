@@ -5,6 +5,7 @@ use crate::disk::node_of;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::finish::BACKGROUND_CHECK;
+use crate::snapshots::FIRST_SNAPSHOT_FENCE;
 use crate::stopping::Stop;
 use crate::world::World;
 use bytes::Bytes;
@@ -75,6 +76,9 @@ impl World {
                 }
                 None => Ok(()),
             },
+            Event::ToClient { connection, bytes } if self.snapshots.is_reading_from(connection) => {
+                self.snapshot_bytes(&bytes)
+            }
             Event::ToClient { connection, bytes } => self.client_bytes(connection, &bytes),
             Event::Hangup(connection) => {
                 self.client_hangup(connection);
@@ -85,6 +89,7 @@ impl World {
                 None => Ok(()),
             },
             Event::ClientTurn { client } => self.step_client(client),
+            Event::SnapshotTurn => self.step_snapshots(),
             Event::Fault => self.inject(),
             Event::Heal(healing) => {
                 self.heal(healing);
@@ -247,6 +252,10 @@ impl World {
                 let Registration { nexus, volume, gateway, session, .. } = registration;
                 self.call(node, Command::EndSession { nexus, gateway, session, volume }, OnReply::Nothing);
             }
+            Output::SessionFenced { number, done } if number >= FIRST_SNAPSHOT_FENCE => {
+                self.snapshots.fenced(number, done)
+            }
+            Output::SnapshotsQueried { .. } => {}
             Output::SessionFenced { number, done } => self.fence_answered(node, number, done),
         }
         Ok(())

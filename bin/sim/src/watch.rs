@@ -54,6 +54,10 @@ pub struct Watch {
     pub moved_for_room: u64,
     /// Volumes created by the operator during the run.
     pub volumes: u64,
+    /// Snapshots that were read completely.
+    pub snapshots_read: u64,
+    /// Clones created by the operator.
+    pub clones: u64,
     /// Completed planned stops.
     pub stopped: u64,
     /// Operations that were still unanswered when a newer session or VM process superseded them.
@@ -113,8 +117,7 @@ impl World {
                     ReplicationEvent::Diverged { .. } | ReplicationEvent::Regressed { .. } if !damaged => {
                         return fail(Checker::NoError, event.to_string());
                     }
-                    ReplicationEvent::Unreadable { block }
-                        if self.faults.destroyed.contains(&block.in_extent()) => {}
+                    ReplicationEvent::Unreadable { block } if self.may_have_lost(block.in_extent()) => {}
                     ReplicationEvent::Unreadable { .. } => return fail(Checker::NoError, event.to_string()),
                     ReplicationEvent::StoreRefused { .. } if !self.faults.declared_lost.is_empty() => {}
                     ReplicationEvent::BadBlock { .. } | ReplicationEvent::StoreRefused { .. } if !damaged => {

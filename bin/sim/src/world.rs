@@ -14,6 +14,7 @@ use crate::net::Net;
 use crate::node::{Clock, MAX_DRIFT_PPM, Node, Process};
 use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
+use crate::snapshots::Snapshots;
 use crate::watch::Watch;
 use holdfast_cluster::{ClusterMap, Command, NewNode, UnixSeconds};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
@@ -29,6 +30,8 @@ use std::sync::Arc;
 pub const VOLUME: &str = "vol";
 const CLUSTER: ClusterId = ClusterId(0x51);
 const DISK_BYTES: u64 = 64 << 20;
+/// Size of a disk that also has room for snapshots and for chains of clones.
+const SNAPSHOT_DISK_BYTES: u64 = 256 << 20;
 pub(crate) const POOL: &str = "default";
 /// Share of iSCSI clients: one in this many. With the `move` fault, all of the ordinary clients use iSCSI.
 const ISCSI_ONE_IN: usize = 4;
@@ -66,6 +69,7 @@ pub struct World {
     /// The simulated operator, who creates and deletes volumes.
     pub(crate) operator: Operator,
     pub(crate) machine: SimVm,
+    pub(crate) snapshots: Snapshots,
     pub(crate) next_connection: u64,
     pub(crate) timers: u64,
 }
@@ -91,6 +95,7 @@ impl World {
             fencing: Fencing::default(),
             operator: Operator::default(),
             machine: SimVm::default(),
+            snapshots: Snapshots::default(),
             next_connection: 1,
             timers: 0,
             options: options.clone(),
@@ -128,7 +133,8 @@ impl World {
         for n in 1..=self.options.nodes {
             let node = NodeId(n);
             let small = self.extents_of_small_disk(n).and_then(holding);
-            let disk_bytes = small.unwrap_or(DISK_BYTES);
+            let has_clones = self.options.has_any(&[FaultKind::Snapshots]) && !self.options.wide;
+            let disk_bytes = small.unwrap_or(if has_clones { SNAPSHOT_DISK_BYTES } else { DISK_BYTES });
             let size = u64::from(extents(&disk_bytes)) * self.claimed_extent_bytes();
             let (name, address) = (format!("node{n}"), format!("10.0.0.{n}:1"));
             let admitted = NewNode { name, address, key: KeyHash::default() };
@@ -228,6 +234,9 @@ impl World {
         }
         self.add_operators_clients();
         self.create_vm();
+        if self.options.faults.contains(&FaultKind::Snapshots) {
+            self.queue.after(Duration::ZERO, Event::SnapshotTurn);
+        }
         self.run_until(SET_UP_WITHIN, "every segment is active", World::all_copies_in_set)
     }
 

@@ -3,8 +3,9 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 import { ActionMenu } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, urgentAlarms } from "../alarms.js";
+import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
-import { bytes, count, now, span } from "../format.js";
+import { bytes, count, minute, now, span } from "../format.js";
 import { Progress } from "../frame.js";
 import { Icon } from "../icons.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
@@ -31,22 +32,27 @@ export function Overview() {
     const share = (part, of) => (part === of ? `${of}` : `${part} of ${of}`);
     const running = vms.filter((vm) => vm.state === "running").length;
     const wanted = vms.filter((vm) => vm.state !== "stopped").length;
+    // The watch stream does not contain the forecasts.
+    const forecasts = useList("/pools", minute.value).is;
+    const fullAt = (pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(nodes.filter((node) => node.state === "up").length, nodes.length), " hosts up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted), " VMs running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length), " volumes healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: nodes, id: (node) => node.id, empty: "", sort: "host", columns: [
                         { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
                         { title: "State", by: (node) => node.state, show: hostState },
                         { title: "VMs", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
                         { title: "Disks", by: () => "", show: (node) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.node === node.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-                    ] }) }), _jsx(Charts, {}), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Space", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
-                                { title: "Pool", by: (pool) => pool.name },
-                                { title: "Used", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
-                                { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
-                                { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
-                                { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => _jsx(State, { of: pool.balance ?? "unknown" }) },
-                                { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
-                            ] }) }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
-                                { title: "Description", by: (task) => task.description, show: (task) => _jsx(Text, { of: task.description }) },
-                                { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? _jsx(Progress, { of: task }) : _jsx(State, { of: task.state })) },
-                                { title: "Started", by: (task) => task.started_ms, show: (task) => _jsx(Age, { at: task.started_ms }), right: true },
-                            ] }) })] })] }));
+                    ] }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
+                        { title: "Pool", by: (pool) => pool.name },
+                        { title: "Usage", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
+                        { title: "Used", by: (pool) => pool.used ?? 0, show: (pool) => bytes(pool.used ?? 0), right: true, wide: true },
+                        { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
+                        { title: "Full in", by: fullAt, show: (pool) => fullAt(pool) > 0 && span(fullAt(pool) - now.value), right: true, wide: true, rare: true },
+                        { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
+                        { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => _jsx(State, { of: pool.balance ?? "unknown" }) },
+                        { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
+                    ] }) }), _jsx(Section, { title: "Tasks", tools: _jsx("a", { href: "/tasks", children: "all" }), children: _jsx(Table, { rows: tasks, id: (task) => task.id, empty: "No tasks yet.", sort: "-started", texts: true, columns: [
+                        { title: "Description", by: (task) => task.description, show: (task) => _jsx(Text, { of: task.description }) },
+                        { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? _jsx(Progress, { of: task }) : _jsx(State, { of: task.state })) },
+                        { title: "Started", by: (task) => task.started_ms, show: (task) => _jsx(Age, { at: task.started_ms }), right: true },
+                    ] }) })] }));
 }

@@ -5,14 +5,14 @@ import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
 import { showError, note, openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
-import { Age, SeverityMark, State, Text } from "../parts.js";
+import { Age, SeverityMark, State, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
 import { all, may, nodeName } from "../store.js";
 import { Table } from "../table.js";
 export function Settings() {
     const tabs = ["images", "networks", "alarms", ...(may("admin") ? ["tokens"] : [])];
     const tab = tabs.includes(param("tab")) ? param("tab") : "images";
-    return (_jsxs(_Fragment, { children: [_jsx("nav", { class: "tabs", "aria-label": "Settings", children: tabs.map((name) => (_jsx("a", { href: `/settings?tab=${name}`, "aria-current": name === tab ? "page" : undefined, children: { tokens: "API tokens", alarms: "Notification targets" }[name] ?? name }, name))) }), tab === "images" ? _jsx(Images, {}) : tab === "networks" ? _jsx(Networks, {}) : tab === "alarms" ? _jsx(Targets, {}) : _jsx(Tokens, {})] }));
+    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/settings", label: "Settings", tabs: tabs, current: tab, titles: { tokens: "API tokens", alarms: "Notification targets" } }), tab === "images" ? _jsx(Images, {}) : tab === "networks" ? _jsx(Networks, {}) : tab === "alarms" ? _jsx(Targets, {}) : _jsx(Tokens, {})] }));
 }
 const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (image) => image.name, sort: "image", tools: _jsx(Creations, { of: "image" }), empty: "No images yet. Add one to create VMs from it.", act: (image) => _jsx(ActionMenu, { of: "image", it: image, name: image.name }), columns: [
         { title: "Image", by: (image) => image.name, show: (image) => _jsxs(_Fragment, { children: [image.name, " ", image.task && _jsx(State, { of: "creating" })] }) },

@@ -8,6 +8,7 @@ import { bytes, time } from "../format.js";
 import { History } from "../history.js";
 import { Icon } from "../icons.js";
 import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
+import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, readOnlyReason, may, nodeName, one } from "../store.js";
 import { Table } from "../table.js";
 const diskSize = (vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
@@ -35,6 +36,7 @@ export function Machine({ name }) {
     if (!vm)
         return _jsx(NotFound, { what: "VM", name: name, list: "/vms" });
     const { pending_config: next, ended } = vm;
+    const origins = vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []);
     const changes = next && [next.cpus !== vm.cpus && `${next.cpus} CPUs`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
                     ["Host", vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) })],
@@ -42,6 +44,7 @@ export function Machine({ name }) {
                     ["CPUs", vm.cpus], ["Memory", bytes(vm.memory)], ["At next start", changes || (next && "device changes")],
                     ["If its host fails", vm.high_availability ? "restarts on another host" : "waits for the host"],
                     ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Image", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
+                    ["Clone of", origins.length > 0 && origins.map((origin) => _jsx("div", { children: _jsx(Origin, { of: origin }) }, origin))],
                     ["Created", _jsx(Age, { at: vm.created_ms })],
                     ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
                 ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "No disks.", act: (disk) => _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` }), columns: [
@@ -53,5 +56,5 @@ export function Machine({ name }) {
                                 { title: "Network", by: (one) => one.network },
                                 { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: "not reported by a guest agent" }) },
                                 { title: "MAC address", by: (one) => one.mac, show: (one) => _jsx("code", { children: one.mac }), wide: true },
-                            ] }) })] }), _jsx(Charts, { of: `vm:${vm.name}` }), _jsx(History, { type: "vm", id: vm.name, again: `${vm.state} ${vm.node}` })] }));
+                            ] }) })] }), _jsx(Snapshots, { of: { type: "vm", name }, volumes: vm.disks.map((disk) => disk.volume), tools: _jsx(Buttons, { of: "vm", it: vm, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "vm", name }, tools: _jsx(Buttons, { of: "vm", it: vm, part: "backups" }) }), _jsx(Charts, { of: `vm:${vm.name}` }), _jsx(History, { type: "vm", id: vm.name, again: `${vm.state} ${vm.node}` })] }));
 }

@@ -6,6 +6,7 @@ import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, State } from "../parts.js";
+import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, cluster, nodeName, one } from "../store.js";
 import { Table } from "../table.js";
 /** Maps each volume to its VM or image, so that a list needs only one pass. */
@@ -23,6 +24,7 @@ export function Volumes() {
             { title: "State", by: (volume) => volume.health, show: (volume) => _jsx(State, { of: volume.health }), pick: true },
             { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
             { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
+            { title: "Snapshots", by: (volume) => volume.snapshots ?? 0, right: true, wide: true, rare: true },
             { title: "Used by", by: (volume) => of.get(volume.name) ?? "", wide: true },
             { title: "Pool", by: (volume) => volume.pool, wide: true },
             { title: "Created", by: (volume) => volume.created_ms, show: (volume) => _jsx(Age, { at: volume.created_ms }), right: true, wide: true },
@@ -41,8 +43,9 @@ export function Volume({ name }) {
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: volume.name }), _jsx(State, { of: volume.health }), _jsx(Buttons, { of: "volume", it: volume })] }), _jsx(Facts, { of: [
                     ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
                     ["Used by", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
+                    ["Clone of", volume.origin && _jsx(Origin, { of: volume.origin })],
                     ["Created", _jsx(Age, { at: volume.created_ms })],
-                ] }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
+                ] }), _jsx(Snapshots, { of: { type: "volume", name }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
                         { title: "Segment", by: (segment) => segment.index },
                         { title: "Owner", by: (segment) => nodeName(segment.owner) },
                         { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },

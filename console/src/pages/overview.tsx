@@ -2,13 +2,15 @@
 import { ActionMenu } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, urgentAlarms } from "../alarms.js";
+import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
-import { bytes, count, now, span } from "../format.js";
+import { bytes, count, minute, now, span } from "../format.js";
 import { Progress } from "../frame.js";
 import { Icon, type Shape } from "../icons.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, lastMessageAt, link } from "../store.js";
 import { Table } from "../table.js";
+import type { Pool } from "../types.js";
 import { DiskMark, hostState } from "./hosts.js";
 
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
@@ -29,6 +31,9 @@ export function Overview() {
   const share = (part: number, of: number) => (part === of ? `${of}` : `${part} of ${of}`);
   const running = vms.filter((vm) => vm.state === "running").length;
   const wanted = vms.filter((vm) => vm.state !== "stopped").length;
+  // The watch stream does not contain the forecasts.
+  const forecasts = useList<Pool>("/pools", minute.value).is;
+  const fullAt = (pool: Pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
   const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
   return (
     <>
@@ -54,28 +59,28 @@ export function Overview() {
           ]} />
       </Section>
       <Charts />
-      <div class="beside">
-        <Section title="Space">
-          <Table rows={all("pool")} id={(pool) => pool.name} empty="No pools." sort="pool"
-            act={(pool) => <ActionMenu of="pool" it={pool} name={pool.name} />}
-            columns={[
-              { title: "Pool", by: (pool) => pool.name },
-              { title: "Used", by: (pool) => pool.free, show: (pool) => <UsageBar free={pool.free} size={pool.size} /> },
-              { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
-              { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
-              { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => <State of={pool.balance ?? "unknown"} /> },
-              { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
-            ]} />
-        </Section>
-        <Section title="Tasks" tools={<a href="/tasks">all</a>}>
-          <Table rows={tasks} id={(task) => task.id} empty="No tasks yet." sort="-started" texts
-            columns={[
-              { title: "Description", by: (task) => task.description, show: (task) => <Text of={task.description} /> },
-              { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? <Progress of={task} /> : <State of={task.state} />) },
-              { title: "Started", by: (task) => task.started_ms, show: (task) => <Age at={task.started_ms} />, right: true },
-            ]} />
-        </Section>
-      </div>
+      <Section title="Space">
+        <Table rows={all("pool")} id={(pool) => pool.name} empty="No pools." sort="pool" texts
+          act={(pool) => <ActionMenu of="pool" it={pool} name={pool.name} />}
+          columns={[
+            { title: "Pool", by: (pool) => pool.name },
+            { title: "Usage", by: (pool) => pool.free, show: (pool) => <UsageBar free={pool.free} size={pool.size} /> },
+            { title: "Used", by: (pool) => pool.used ?? 0, show: (pool) => bytes(pool.used ?? 0), right: true, wide: true },
+            { title: "Free", by: (pool) => pool.free, show: (pool) => bytes(pool.free), right: true },
+            { title: "Full in", by: fullAt, show: (pool) => fullAt(pool) > 0 && span(fullAt(pool) - now.value), right: true, wide: true, rare: true },
+            { title: "Size", by: (pool) => pool.size, show: (pool) => bytes(pool.size), right: true, wide: true },
+            { title: "Balance", by: (pool) => pool.balance ?? "", show: (pool) => <State of={pool.balance ?? "unknown"} /> },
+            { title: "Provisioned", by: (pool) => pool.provisioned, show: (pool) => bytes(pool.provisioned), right: true, wide: true },
+          ]} />
+      </Section>
+      <Section title="Tasks" tools={<a href="/tasks">all</a>}>
+        <Table rows={tasks} id={(task) => task.id} empty="No tasks yet." sort="-started" texts
+          columns={[
+            { title: "Description", by: (task) => task.description, show: (task) => <Text of={task.description} /> },
+            { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? <Progress of={task} /> : <State of={task.state} />) },
+            { title: "Started", by: (task) => task.started_ms, show: (task) => <Age at={task.started_ms} />, right: true },
+          ]} />
+      </Section>
     </>
   );
 }

@@ -4,7 +4,7 @@ import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
 import { showError, note, openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
-import { Age, SeverityMark, State, Text } from "../parts.js";
+import { Age, SeverityMark, State, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
 import { all, may, nodeName } from "../store.js";
 import { Table } from "../table.js";
@@ -15,13 +15,7 @@ export function Settings() {
   const tab = tabs.includes(param("tab")) ? param("tab") : "images";
   return (
     <>
-      <nav class="tabs" aria-label="Settings">
-        {tabs.map((name) => (
-          <a key={name} href={`/settings?tab=${name}`} aria-current={name === tab ? "page" : undefined}>
-            {{ tokens: "API tokens", alarms: "Notification targets" }[name] ?? name}
-          </a>
-        ))}
-      </nav>
+      <Tabs page="/settings" label="Settings" tabs={tabs} current={tab} titles={{ tokens: "API tokens", alarms: "Notification targets" }} />
       {tab === "images" ? <Images /> : tab === "networks" ? <Networks /> : tab === "alarms" ? <Targets /> : <Tokens />}
     </>
   );

@@ -7,6 +7,7 @@ import { bytes, time } from "../format.js";
 import { History } from "../history.js";
 import { Icon } from "../icons.js";
 import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
+import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, readOnlyReason, may, nodeName, one } from "../store.js";
 import { type Column, Table } from "../table.js";
 import type { Vm } from "../types.js";
@@ -52,6 +53,7 @@ export function Machine({ name }: { name: string }) {
   const vm = one("vm", name);
   if (!vm) return <NotFound what="VM" name={name} list="/vms" />;
   const { pending_config: next, ended } = vm;
+  const origins = vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []);
   const changes = next && [next.cpus !== vm.cpus && `${next.cpus} CPUs`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
   return (
     <>
@@ -67,6 +69,7 @@ export function Machine({ name }: { name: string }) {
         ["CPUs", vm.cpus], ["Memory", bytes(vm.memory)], ["At next start", changes || (next && "device changes")],
         ["If its host fails", vm.high_availability ? "restarts on another host" : "waits for the host"],
         ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Image", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
+        ["Clone of", origins.length > 0 && origins.map((origin) => <div key={origin}><Origin of={origin} /></div>)],
         ["Created", <Age at={vm.created_ms} />],
         ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
       ]} />
@@ -91,6 +94,8 @@ export function Machine({ name }: { name: string }) {
             ]} />
         </Section>
       </div>
+      <Snapshots of={{ type: "vm", name }} volumes={vm.disks.map((disk) => disk.volume)} tools={<Buttons of="vm" it={vm} part="snapshots" />} />
+      <BackupSummary of={{ type: "vm", name }} tools={<Buttons of="vm" it={vm} part="backups" />} />
       <Charts of={`vm:${vm.name}`} />
       <History type="vm" id={vm.name} again={`${vm.state} ${vm.node}`} />
     </>

@@ -5,6 +5,7 @@ import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, State } from "../parts.js";
+import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, cluster, nodeName, one } from "../store.js";
 import { Table } from "../table.js";
 import type { SegmentCopy, VolumeDetail } from "../types.js";
@@ -27,6 +28,7 @@ export function Volumes() {
         { title: "State", by: (volume) => volume.health, show: (volume) => <State of={volume.health} />, pick: true },
         { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
         { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
+        { title: "Snapshots", by: (volume) => volume.snapshots ?? 0, right: true, wide: true, rare: true },
         { title: "Used by", by: (volume) => of.get(volume.name) ?? "", wide: true },
         { title: "Pool", by: (volume) => volume.pool, wide: true },
         { title: "Created", by: (volume) => volume.created_ms, show: (volume) => <Age at={volume.created_ms} />, right: true, wide: true },
@@ -60,8 +62,11 @@ export function Volume({ name }: { name: string }) {
       <Facts of={[
         ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
         ["Used by", owner && (one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`)],
+        ["Clone of", volume.origin && <Origin of={volume.origin} />],
         ["Created", <Age at={volume.created_ms} />],
       ]} />
+      <Snapshots of={{ type: "volume", name }} volumes={[name]} tools={<Buttons of="volume" it={volume} part="snapshots" />} />
+      <BackupSummary of={{ type: "volume", name }} tools={<Buttons of="volume" it={volume} part="backups" />} />
       <Section title="Segments">
         <Table rows={segments} id={(segment) => segment.index} empty="Loading…"
           columns={[

@@ -58,6 +58,10 @@ pub enum Code {
     CopiesDamaged,
     BlocksUnreadable,
     DiskFailing,
+    SnapshotOverdue,
+    RollbackUnfinished,
+    BackupOverdue,
+    BackupUnverified,
 }
 
 /// The description and defaults of a problem code.
@@ -79,7 +83,7 @@ pub struct CodeInfo {
 }
 
 impl Code {
-    pub const ALL: [Code; 35] = [
+    pub const ALL: [Code; 39] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -115,6 +119,10 @@ impl Code {
         Code::CopiesDamaged,
         Code::BlocksUnreadable,
         Code::DiskFailing,
+        Code::SnapshotOverdue,
+        Code::RollbackUnfinished,
+        Code::BackupOverdue,
+        Code::BackupUnverified,
     ];
 
     /// Looks up a code by its text form.
@@ -394,6 +402,34 @@ impl Code {
                 "The disk is evacuated automatically when that is safe. It serves its copies until then.",
                 "replace the disk, or keep using it with `holdfast disk evacuate DISK --cancel`",
             ),
+            Code::SnapshotOverdue => (
+                "snapshot-overdue",
+                Warning,
+                "A scheduled snapshot is overdue",
+                "Recent changes cannot be undone by a rollback.",
+                "`holdfast events` shows why the snapshot failed",
+            ),
+            Code::RollbackUnfinished => (
+                "rollback-unfinished",
+                Critical,
+                "A rollback was interrupted",
+                "The volume mixes two states. It is read-only, and its VM does not start.",
+                "run the rollback again",
+            ),
+            Code::BackupOverdue => (
+                "backup-overdue",
+                Warning,
+                "A scheduled backup is overdue",
+                "Recent changes exist only in this cluster.",
+                "`holdfast backup status` shows why the last attempt failed",
+            ),
+            Code::BackupUnverified => (
+                "backup-unverified",
+                Critical,
+                "A backup could not be read back",
+                "The backups of this target may be impossible to restore.",
+                "remove the cause, then run `holdfast backup verify`",
+            ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
@@ -409,6 +445,9 @@ impl Code {
             | Code::CertificateExpiring
             | Code::DiskFilling
             | Code::DiskFailing
+            | Code::RollbackUnfinished
+            | Code::BackupOverdue
+            | Code::BackupUnverified
             | Code::NotificationsFailing => 0,
             Code::WritesInDoubt
             | Code::DataLost
@@ -427,6 +466,7 @@ impl Code {
             | Code::PacketsLost
             | Code::PathBroken
             | Code::VmPending
+            | Code::SnapshotOverdue
             | Code::ClockSkew => 60,
             // Allow time for the resync that follows every restart.
             Code::CopiesMissing | Code::ControlWritesSlow | Code::HaNoCapacity => 120,

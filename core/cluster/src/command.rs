@@ -6,15 +6,15 @@
 //! The order of variants is part of the log format: append, never insert.
 
 use crate::{
-    AddedDisk, ApiToken, Chap, CopyReport, DesiredState, Format, HostCapabilities, IdempotentRequest,
-    Interface, Network, NewImage, NewTask, NewVm, RequestKey, TaskId, TokenHash, UnixSeconds, VmChange,
-    VmDevice, VmExit,
+    AddedDisk, ApiToken, BackupCommand, Chap, CopyReport, DesiredState, Format, HostCapabilities,
+    IdempotentRequest, Interface, Network, NewImage, NewTask, NewVm, RequestKey, SnapshotCommand, TaskId,
+    TokenHash, UnixSeconds, VmChange, VmDevice, VmExit,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{
     ClusterId, DiskId, DiskIncarnation, Epoch, ExtentIndex, GatewayId, Growing, KeyHash, NodeId, ProcessId,
     ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey, SessionId,
-    VmId, VolumeId,
+    SnapshotId, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -471,6 +471,10 @@ pub enum CommandOf<B> {
     EvacuateFailingDisk {
         disk: DiskId,
     },
+    /// Changes snapshots, clones, schedules or the bin.
+    Snapshot(SnapshotCommand),
+    /// Changes the records of backups.
+    Backup(BackupCommand),
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
@@ -496,6 +500,8 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             | CommandOf::CreatePool { .. }
             | CommandOf::CreateVolume { .. }
             | CommandOf::DeleteVolume { .. } => false,
+            CommandOf::Snapshot(command) => command.is_idempotent(),
+            CommandOf::Backup(command) => command.is_idempotent(),
             CommandOf::Batch(commands) => commands.as_ref().iter().all(SingleCommand::is_idempotent),
             _ => true,
         }
@@ -505,6 +511,10 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
     pub fn format(&self) -> Format {
         match self {
             CommandOf::RaiseFormat { .. } => Format::AGREED,
+            CommandOf::Snapshot(_) | CommandOf::Backup(_) => Format::SNAPSHOTS,
+            CommandOf::CreateVm(new) if !new.origins.is_empty() || !new.places.is_empty() => {
+                Format::SNAPSHOTS
+            }
             CommandOf::CreateVm(new) if new.needs_devices_format() => Format::DEVICES,
             CommandOf::CreateVm(new) if new.priority > 0 => Format::MIGRATION,
             CommandOf::SetHostCapabilities { .. }
@@ -586,6 +596,8 @@ pub enum ResultOf<B> {
     Vm(VmId),
     /// ID of the started task.
     Task(TaskId),
+    /// The snapshots that were begun, one for each volume.
+    Snapshots(Vec<SnapshotId>),
 }
 
 impl From<SingleResult> for CommandResult {
@@ -600,6 +612,7 @@ impl From<SingleResult> for CommandResult {
             SingleResult::Fence(targets) => Self::Fence(targets),
             SingleResult::Vm(vm) => Self::Vm(vm),
             SingleResult::Task(task) => Self::Task(task),
+            SingleResult::Snapshots(snapshots) => Self::Snapshots(snapshots),
             SingleResult::Batch(never) => match never {},
         }
     }

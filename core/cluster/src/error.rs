@@ -117,6 +117,22 @@ pub enum CommandError {
     RequestKnown,
     #[error("the cluster has changed meanwhile")]
     MapChanged,
+    #[error("a snapshot of volume {name} is being taken")]
+    SnapshotPending { name: String },
+    #[error("the snapshot was deleted, or took too long")]
+    SnapshotGone,
+    #[error("volume {name} is being rolled back")]
+    RollbackRuns { name: String },
+    #[error("the rollback of volume {name} was interrupted")]
+    RollbackUnfinished { name: String },
+    #[error("a chain of clones can have at most {max} links")]
+    ChainTooLong { max: usize },
+    #[error("a schedule {0}")]
+    BadSchedule(String),
+    #[error("backup target {name} is used by {used_by}")]
+    BackupTargetUsed { name: String, used_by: String },
+    #[error("task {} is doing the same already", .0.0)]
+    BackupRuns(crate::TaskId),
 }
 
 fn copies_text(copies: u8) -> String {

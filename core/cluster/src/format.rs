@@ -31,8 +31,10 @@ impl Format {
     pub const TASK_WRITERS: Format = Format(7);
     /// Adds the balancing of pools, and the automatic evacuation of failing disks.
     pub const BALANCE: Format = Format(8);
+    /// Adds snapshots, clones, schedules, the bin and backups.
+    pub const SNAPSHOTS: Format = Format(9);
     /// The latest format that this build supports.
-    pub const KNOWN: Format = Format::BALANCE;
+    pub const KNOWN: Format = Format::SNAPSHOTS;
 
     /// Returns the first format that has an alarm code. Builds with an older format cannot decode the code.
     pub fn of_alarm(code: Code) -> Format {
@@ -40,6 +42,7 @@ impl Format {
             (Code::NotificationsFailing, Format::ACCESS),
             (Code::BlocksUnreadable, Format::REPAIR),
             (Code::DiskFailing, Format::BALANCE),
+            (Code::BackupUnverified, Format::SNAPSHOTS),
         ];
         // A code that is not listed yet must not reach the map at all.
         last_codes.into_iter().find(|(last, _)| code <= *last).map_or(Format(u16::MAX), |(_, format)| format)

@@ -16,7 +16,9 @@ mod abandoned;
 mod access;
 mod apply;
 mod attention;
+mod backups;
 mod balance;
+mod bin;
 mod candidates;
 mod command;
 mod damage;
@@ -36,15 +38,21 @@ mod paths;
 mod plan;
 mod recover;
 mod replace;
+mod schedule;
 mod scrub;
 mod segments;
 mod siblings;
+mod snapshots;
 mod vm;
 
 pub use abandoned::abandoned_sessions;
 pub use access::{ApiToken, IdempotentRequest, RequestKey, Role};
 pub use apply::apply;
+pub use backups::{
+    Attempt, BackupCommand, BackupJob, BackupState, BackupTarget, BackupWork, Restored, StoredBackup,
+};
 pub use balance::{MoveObstacle, plan_balance, start_balancing};
+pub use bin::{BIN_SECONDS, BinEntry};
 pub use command::{
     Command, CommandOf, CommandResult, FenceTarget, NewNode, NoBatch, ResultOf, SingleCommand, SingleResult,
 };
@@ -66,7 +74,9 @@ pub use recover::recover;
 pub use replace::{
     Replacement, ReplacementPlan, ReplacementReason, Unplaced, plan_replacements, unmovable_copies,
 };
+pub use schedule::{Retention, Schedule};
 pub use scrub::due_for_scrub;
 pub use segments::Segments;
 pub use siblings::SiblingSessions;
+pub use snapshots::{NewSnapshot, Rollback, SnapshotCommand, Subject};
 pub use vm::*;

@@ -71,3 +71,9 @@ pub const ENDED_TASKS: usize = 200;
 pub const RESTART_WINDOW_SECONDS: u64 = 120;
 /// Uptime after which a VM's crash count resets, so that it restarts immediately after the next crash.
 pub const CRASH_RESET_SECONDS: u64 = 600;
+/// Maximum number of snapshots of a volume, including deleted ones that clones still need.
+pub const MAX_SNAPSHOTS: usize = 1024;
+/// Maximum length of a chain of clones. A read may have to ask every volume in the chain.
+pub const MAX_CLONE_DEPTH: usize = 16;
+/// Minimum interval of a schedule.
+pub const MIN_SCHEDULE_SECONDS: u64 = 5;

@@ -2,17 +2,18 @@
 //! [`crate::apply`] changes.
 
 use crate::{
-    ApiToken, CopyReport, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities,
-    IdempotentRequest, Image, Network, RequestKey, Segments, Task, TaskId, Vm, VolumeWriter,
+    ApiToken, BackupJob, BackupState, BackupTarget, BinEntry, CopyReport, DiskWear,
+    FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Format, HostCapabilities, IdempotentRequest, Image, Network,
+    RequestKey, Rollback, Schedule, Segments, Subject, Task, TaskId, Vm, VolumeWriter,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::fmt;
 use holdfast_alarm::AlarmRegistry;
 use holdfast_types::{
-    ChapSecret, ClusterId, DiskId, DiskIncarnation, Export, Exports, GatewayId, Growing, KeyHash, NodeId,
-    ProcessId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, SegmentKey, SessionId, UnixSeconds,
-    VmId, VolumeId, write_quorum,
+    ChapSecret, ClusterId, DiskId, DiskIncarnation, Export, Exports, GatewayId, Growing, KeyHash, Lineage,
+    NodeId, ProcessId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, SegmentKey, SessionId,
+    UnixSeconds, VmId, VolumeId, write_quorum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +98,18 @@ pub struct ClusterMap {
     pub paused_pools: BTreeSet<String>,
     /// Evidence against the disks that have shown signs of failing.
     pub wear: BTreeMap<DiskId, Growing<DiskWear>>,
+    /// The origin and the snapshots of each volume that is a clone or has had a snapshot.
+    pub lineages: BTreeMap<VolumeId, Growing<Lineage>>,
+    /// Rollbacks that are in progress or were interrupted.
+    pub rollbacks: BTreeMap<VolumeId, Growing<Rollback>>,
+    pub snapshot_schedules: BTreeMap<Subject, Growing<Schedule>>,
+    /// Deleted volumes and VMs that can be restored, by the map version of their deletion.
+    pub bin: BTreeMap<u64, Growing<BinEntry>>,
+    /// Backup targets by name.
+    pub backup_targets: BTreeMap<String, Growing<BackupTarget>>,
+    pub backups: BTreeMap<Subject, Growing<BackupState>>,
+    /// The work of the running tasks that use a backup target.
+    pub backup_jobs: BTreeMap<TaskId, BackupJob>,
 }
 
 /// A member of the cluster.
@@ -213,7 +226,7 @@ pub struct Pool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     pub id: VolumeId,
-    /// The volume's name, unique in the cluster.
+    /// The volume's name, unique in the cluster. See [`Volume::is_hidden`].
     pub name: String,
     /// Size in bytes, a multiple of the block size.
     pub size: u64,
@@ -226,6 +239,17 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Returns true if the volume was deleted, but is in the bin or is the origin of clones. Its name is then
+    /// `NAME~ID`, which no other volume can have.
+    pub fn is_hidden(&self) -> bool {
+        self.name.contains('~')
+    }
+
+    /// Returns the name that the volume has, or had before it was deleted.
+    pub fn plain_name(&self) -> &str {
+        self.name.split_once('~').map_or(&self.name, |(name, _)| name)
+    }
+
     fn export(&self) -> (String, Export) {
         (self.name.clone(), Export { volume: self.id, size: self.size, unique_id: self.unique_id })
     }
@@ -303,7 +327,7 @@ impl fmt::Debug for Chap {
 
 impl ClusterMap {
     pub fn volume_named(&self, name: &str) -> Option<&Volume> {
-        self.volumes.values().find(|v| v.name == name)
+        self.volumes.values().find(|v| v.name == name && !v.is_hidden())
     }
     pub fn node_named(&self, name: &str) -> Option<&Node> {
         self.nodes.values().find(|n| n.name == name)
@@ -317,7 +341,8 @@ impl ClusterMap {
         let is_disk = |vm: &&Growing<Vm>| vm.definition.volumes().any(|its| its == volume);
         let vm = self.vms.values().find(is_disk).map(|vm| format!("the disk of virtual machine {}", vm.name));
         let image = self.images.values().find(|image| image.volume == volume);
-        vm.or_else(|| image.map(|image| format!("the image {}", image.name)))
+        let restore = || self.restoring(volume).map(|task| format!("being restored by task {}", task.0));
+        vm.or_else(|| image.map(|image| format!("the image {}", image.name))).or_else(restore)
     }
     /// Returns the volume's segments in index order.
     pub fn segments_of(&self, volume: VolumeId) -> impl Iterator<Item = &Arc<SegmentInfo>> {
@@ -374,7 +399,8 @@ impl ClusterMap {
     /// Returns the volumes and the CHAP account that every gateway serves.
     pub fn exports(&self) -> Exports {
         Exports {
-            volumes: self.volumes.values().map(Volume::export).collect(),
+            volumes: self.volumes.values().filter(|v| !v.is_hidden()).map(Volume::export).collect(),
+            lineages: self.lineages.clone(),
             chap: self.chap.as_ref().map(|c| ChapSecret { user: c.user.clone(), secret: c.secret.clone() }),
             not_joined: false,
         }

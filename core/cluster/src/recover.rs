@@ -13,10 +13,11 @@
 //! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
 //! not in sync.
 
+use crate::apply::snapshots::mark_doubtful;
 use crate::loss::{continue_with, disown, is_exchanging, too_few_survivors};
-use crate::{ClusterMap, DiskState, NodeState};
+use crate::{ClusterMap, DiskState, Format, NodeState};
 use alloc::{collections::BTreeSet, vec::Vec};
-use holdfast_types::{NodeId, ProcessIncarnation};
+use holdfast_types::{Generation, NodeId, ProcessIncarnation, SnapshotNumber};
 
 /// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
 /// many values, so none from the lost part of the log is reused.
@@ -26,6 +27,8 @@ const VOLUME_LEAP: u64 = 1 << 20;
 /// Number of node IDs that recovery skips, for nodes that joined in the lost part of the log. It is small
 /// because node IDs are scarce.
 const NODE_LEAP: u16 = 16;
+/// Number of snapshot numbers that recovery skips in each volume.
+const SNAPSHOT_LEAP: u32 = 4096;
 
 /// Rewrites the map so that the cluster continues without the `lost` nodes and reuses no epoch, incarnation,
 /// node ID or volume ID.
@@ -45,6 +48,9 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
         }
         disown(map, segment, LEAP);
     }
+    if map.format >= Format::SNAPSHOTS {
+        skip_snapshots(map);
+    }
     for node in map.nodes.values_mut().filter(|n| n.incarnation != ProcessIncarnation(0)) {
         node.highest_incarnation += LEAP;
         node.incarnation = ProcessIncarnation(node.highest_incarnation);
@@ -52,4 +58,19 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
     }
     #[cfg(debug_assertions)]
     crate::apply::invariants::check(map);
+}
+
+/// Skips the numbers and generations of snapshots that the lost part of the log may have taken. It may also have
+/// deleted snapshots, whose blocks are then gone.
+fn skip_snapshots(map: &mut ClusterMap) {
+    for volume in map.volumes.keys().copied().collect::<Vec<_>>() {
+        mark_doubtful(map, volume);
+        let lineage = map.lineages.entry(volume).or_default().make_mut();
+        lineage.last = SnapshotNumber((lineage.last.0 + SNAPSHOT_LEAP).min(SnapshotNumber::LIVE.0 - 1));
+        // A VM's process keeps its generation, because the lost part of the log may have replaced that process.
+        let writer = map.writers.entry(volume).or_default().make_mut();
+        if writer.process.is_none() {
+            writer.generation = Generation::new(map.version, lineage.last);
+        }
+    }
 }

@@ -3,7 +3,9 @@
 
 use crate::UnixSeconds;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
-use holdfast_types::{Generation, Growing, NodeId, ProcessId, ProcessIncarnation, VmId, VolumeId};
+use holdfast_types::{
+    Generation, Growing, NodeId, ProcessId, ProcessIncarnation, SnapshotId, VmId, VolumeId,
+};
 use serde::{Deserialize, Serialize};
 
 /// A record of which process may write to a volume that is or was a VM disk or an image.
@@ -17,6 +19,9 @@ pub struct VolumeWriter {
     pub process: Option<ProcessId>,
     /// The target process of a migration. It may already read, but its writes wait.
     pub next: Option<ProcessId>,
+    /// The generation under which `process` got the volume. Later ones belong to snapshots. Zero until the
+    /// volume's first snapshot.
+    pub since: Generation,
 }
 
 /// A virtual machine.
@@ -237,7 +242,8 @@ pub enum DesiredState {
 pub struct VmRun {
     pub process: ProcessId,
     pub node: NodeId,
-    /// The fencing generation under which the process writes to the VM's disks.
+    /// The fencing generation under which the process got the VM's disks, as it is for a volume without
+    /// snapshots. [`VolumeWriter`] has the current one.
     pub generation: Generation,
     /// The time when the control plane granted the start.
     pub since: UnixSeconds,
@@ -308,6 +314,10 @@ pub struct NewVm {
     /// The volume to create for the UEFI variables. `None` means that the VM boots with a BIOS.
     #[serde(with = "holdfast_types::growing::optional")]
     pub uefi: Option<NewDisk>,
+    /// The snapshots of which `disks`, and then `uefi`, are clones. Volumes without an entry start empty.
+    pub origins: Vec<Option<SnapshotId>>,
+    /// The slots of `disks`; see [`VmDisk::place`]. Disks without an entry take their list position.
+    pub places: Vec<u8>,
 }
 
 impl NewVm {
@@ -338,7 +348,7 @@ pub struct NewDisk {
     pub format: String,
 }
 
-/// A template volume that is copied to create VMs.
+/// A template volume. The disks of new VMs are clones of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
     /// The image's name, unique in the cluster.
@@ -410,6 +420,10 @@ pub enum TaskWork {
     Implicit,
     /// The task compares the copies of a volume.
     Check(VolumeId),
+    /// The task returns volumes to a snapshot. The details are in [`crate::ClusterMap::rollbacks`].
+    Rollback(crate::Subject),
+    /// The task uses a backup target. The details are in [`crate::ClusterMap::backup_jobs`].
+    Backup,
 }
 
 /// A task to be started.

@@ -1,9 +1,10 @@
 //! A batch of commands proposed by the leader, and the outcome of that batch.
 
 use crate::vms::PlannedStart;
-use alloc::vec::Vec;
+use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
-    BlockedSegment, CommandResult, Format, Replacement, SingleCommand, SingleResult, Unplaced,
+    BlockedSegment, CommandResult, Format, Replacement, SingleCommand, SingleResult, SnapshotCommand,
+    Unplaced,
 };
 use holdfast_types::{NodeId, SegmentCommandResult};
 
@@ -26,6 +27,8 @@ pub struct Decision {
     pub unplaced: Vec<Unplaced>,
     /// VMs that the batch starts.
     pub starts: Vec<PlannedStart>,
+    /// The deletions that the batch makes because a disk is nearly full, each with a description.
+    pub reclaimed: Vec<(SnapshotCommand, String)>,
 }
 
 /// The changes that took effect when the control plane applied a decision.
@@ -39,6 +42,8 @@ pub struct DecisionOutcome {
     pub raised: Option<Format>,
     /// The VMs that were assigned a new process.
     pub started: Vec<PlannedStart>,
+    /// The descriptions of the accepted deletions that free space.
+    pub reclaimed: Vec<String>,
 }
 
 impl Decision {
@@ -52,6 +57,10 @@ impl Decision {
         for (command, result) in self.commands.iter().zip(results) {
             match (command, result) {
                 (SingleCommand::RaiseFormat { to }, Ok(_)) => outcome.raised = Some(*to),
+                (SingleCommand::Snapshot(command), Ok(_)) => {
+                    let found = self.reclaimed.iter().find(|(other, _)| other == command);
+                    outcome.reclaimed.extend(found.map(|(_, description)| description.clone()));
+                }
                 (SingleCommand::StartVm { .. }, Ok(_)) => {
                     outcome
                         .started

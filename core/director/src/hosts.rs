@@ -60,6 +60,9 @@ impl<'a> HostIndex<'a> {
         if let Some(task) = vm.creation_task {
             return Err(PendingReason::Task(task));
         }
+        if let Some(rollback) = self.map.rollback_of(vm) {
+            return Err(PendingReason::Rollback(rollback.task));
+        }
         if let Some(delay) = restart_delay(vm, clock) {
             return Err(delay);
         }

@@ -3,6 +3,7 @@
 
 use crate::Decision;
 use crate::disks::{Balancer, FailingDisks};
+use crate::protection::SnapshotKeeper;
 use crate::vms::VmScheduler;
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,7 @@ pub struct Leader {
     balancer: Balancer,
     failing: FailingDisks,
     hosts: VmScheduler,
+    snapshots: SnapshotKeeper,
 }
 
 impl Leader {
@@ -102,6 +104,7 @@ impl Leader {
         decision.commands.extend(self.hosts.migrations(clock, &next));
         decision.starts = self.hosts.plan(now, clock, &next);
         decision.commands.extend(decision.starts.iter().map(|start| start.command.clone()));
+        self.snapshots.plan(now, clock, &next, &mut decision);
         let known = known_to_all(map, seen);
         if known > map.format {
             decision.commands.push(SingleCommand::RaiseFormat { to: known });

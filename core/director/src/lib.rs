@@ -19,6 +19,8 @@ mod hosts;
 mod leader;
 pub mod migration;
 pub mod outage;
+pub mod protection;
+pub mod schedules;
 pub mod vms;
 
 pub use decision::{Decision, DecisionOutcome};

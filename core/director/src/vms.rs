@@ -35,6 +35,8 @@ const MAX_EXITS: usize = 512;
 pub enum PendingReason {
     /// The task with this ID is still creating the VM's disks.
     Task(TaskId),
+    /// This task is rolling back the VM's disks. `None` means that the rollback was interrupted.
+    Rollback(Option<TaskId>),
     /// The VM crashed several times in quick succession, so its next start is delayed.
     Backoff {
         /// Number of consecutive crashes.
@@ -84,6 +86,12 @@ impl fmt::Display for PendingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             PendingReason::Task(task) => write!(f, "its disks are being created by task {}", task.0),
+            PendingReason::Rollback(Some(task)) => {
+                write!(f, "its disks are being rolled back by task {}", task.0)
+            }
+            PendingReason::Rollback(None) => {
+                f.write_str("the rollback of its disks was interrupted; run it again")
+            }
             PendingReason::Backoff { crashes, .. } => {
                 write!(
                     f,

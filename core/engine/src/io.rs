@@ -13,7 +13,8 @@ use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
 use holdfast_types::{
     CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId, NodeId, ProcessId,
-    ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentKey, SessionId, VolumeId,
+    ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey, SessionId,
+    SnapshotAnswer, SnapshotNumber, VolumeId,
 };
 
 /// A protocol that initiators speak.
@@ -128,10 +129,26 @@ pub enum Input {
         /// Minimum pause between extents. Zero for an interactive check.
         pace: Duration,
     },
+    /// Asks any copy of a segment about its snapshots.
+    QuerySnapshots {
+        /// Number that is returned in [`Output::SnapshotsQueried`].
+        number: u64,
+        segment: SegmentId,
+        query: SnapshotQuery,
+    },
     /// Writes all currently committed data back to the extents.
     Checkpoint,
     /// The deadline returned by `next_timer` has been reached.
     Timer,
+}
+
+/// A question about the snapshots of a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotQuery {
+    /// Lists at least the extents in which two snapshots differ. Answer: [`SnapshotAnswer::Changed`].
+    Changed { since: SnapshotNumber, until: SnapshotNumber },
+    /// Answer: [`SnapshotAnswer::Usage`].
+    Usage,
 }
 
 /// The send queue for a frame to a peer. Separate queues keep bulk transfers from delaying client I/O.
@@ -241,6 +258,12 @@ pub enum Output {
         number: u64,
         /// `None` if this node does not own the segment.
         report: Option<CheckReport>,
+    },
+    /// The response to an [`Input::QuerySnapshots`].
+    SnapshotsQueried {
+        number: u64,
+        /// `None` if the snapshots are gone, or no copy answered in time.
+        answer: Option<SnapshotAnswer>,
     },
     /// An entry for the event log.
     Event(EngineEvent),

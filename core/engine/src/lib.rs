@@ -15,6 +15,7 @@
 //! - [`route::disks`] handles stores
 //! - [`route::map`] handles updates from the control plane
 //! - [`route::follow`] moves ownership to the source of the I/O
+//! - `reader` reads snapshots, and the blocks that clones inherit from them
 //!
 //! The path of a write is: session → gateway → owner → local and remote replicas → owner → gateway → session.
 //! Each burst of inputs ends with [`Engine::pump`], which sends one append to each copy and flushes one batch
@@ -25,6 +26,7 @@ extern crate alloc;
 
 pub mod gateway;
 pub mod io;
+mod reader;
 pub mod route;
 pub mod status;
 pub mod timers;
@@ -40,7 +42,7 @@ use holdfast_types::{
 };
 pub use io::{
     ClientKind, ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs,
-    Registration,
+    Registration, SnapshotQuery,
 };
 use route::copies::Copies;
 use route::disks::Disks;
@@ -72,6 +74,7 @@ pub struct Engine {
     disks: Disks,
     copies: Copies,
     gateway: Gateway,
+    reader: reader::Reader,
     sessions: Sessions,
     early: EarlyConnections,
     lookups: VolumeLookups,
@@ -92,6 +95,8 @@ enum Work {
     Message(Message),
     /// A session's initiator has failed over to another gateway.
     Moved(SessionId),
+    /// A write was rejected because of a generation that may be a snapshot's.
+    ReviewWrites,
     /// A session's request has completed.
     Complete { session: SessionId, tag: u64, result: BlockResult },
 }
@@ -107,6 +112,7 @@ impl Engine {
             disks: Disks::default(),
             copies: Copies::default(),
             gateway: Gateway::new(config.node),
+            reader: reader::Reader::default(),
             sessions: Sessions::default(),
             early: EarlyConnections::default(),
             lookups: VolumeLookups::default(),
@@ -153,6 +159,9 @@ impl Engine {
             }
             Input::HandOver => self.hand_over(now, out),
             Input::Check { number, segment, pace } => self.check(now, number, segment, pace, out),
+            Input::QuerySnapshots { number, segment, query } => {
+                self.query_snapshots(now, number, segment, query, out)
+            }
             Input::Checkpoint => self.checkpoint(now, out),
             Input::Timer => self.timer(now, out),
         }
@@ -175,6 +184,7 @@ impl Engine {
         self.drain_work(now, out);
         self.timers.set(TimerKey::Gateway, self.gateway.next_timer());
         self.timers.set(TimerKey::Follow, self.follow.next_timer());
+        self.timers.set(TimerKey::Reader, self.reader.next_timer());
     }
 
     /// Returns the time when the next [`Input::Timer`] is due.
@@ -188,6 +198,7 @@ impl Engine {
             match work {
                 Work::Message(message) => self.deliver(now, self.config.node, message, out),
                 Work::Moved(session) => self.session_moved(now, ConnectionId(session.0), out),
+                Work::ReviewWrites => self.review_writes(now, out),
                 Work::Complete { session, tag, result } => {
                     self.session_completed(now, session, tag, result, out)
                 }
@@ -207,6 +218,7 @@ impl Engine {
                 TimerKey::Store(disk) => self.with_store(now, disk, out, |store, o| store.timer(now, o)),
                 TimerKey::Session(connection) => self.session_timer(now, connection, out),
                 TimerKey::Gateway => self.with_gateway(out, |gateway, o| gateway.timer(now, o)),
+                TimerKey::Reader => self.reader_timer(now, out),
                 TimerKey::Follow => self.follow_timer(now, out),
             }
         }

@@ -34,6 +34,8 @@ pub struct EngineStatus {
     pub waiting: usize,
     /// Initiator I/O through this node, by volume.
     pub traffic: Vec<(VolumeId, VolumeTraffic)>,
+    /// Reads of snapshots, and of the origins of clones, that this node's copies have served.
+    pub snapshot_reads: u64,
 }
 
 impl Engine {
@@ -50,6 +52,7 @@ impl Engine {
             sessions: self.session_status(),
             waiting: self.gateway.in_flight(),
             traffic: self.gateway.traffic().collect(),
+            snapshot_reads: self.reader.reads_served,
         }
     }
 

@@ -20,6 +20,8 @@ pub enum TimerKey {
     Gateway,
     /// The measurement window for the source of each segment's I/O.
     Follow,
+    /// The retries of snapshot reads.
+    Reader,
 }
 
 /// The next deadline of each state machine.

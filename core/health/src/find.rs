@@ -1,5 +1,6 @@
 //! Collects all problems from a node's view of the cluster.
 
+use crate::backup_problems::check_backups;
 use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
 use crate::host_problems::{HostFacts, SpaceHistory, hosts};
 use crate::segments::SegmentHealth;
@@ -150,6 +151,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(blocked_evacuations(map));
     found.extend(facts.segments.degraded_problem(map));
     found.extend(check_vms(map, facts.now));
+    found.extend(check_backups(map, facts.now));
     found.extend(raft_write_problems(facts));
     found.extend(hosts(facts.hosts, facts.now));
     found.extend(facts.space_history.problems(facts.now, map));

@@ -93,6 +93,19 @@ impl SpaceHistory {
         }
     }
 
+    /// Returns the time when a pool will be full at the last day's rate. `None` if it is not filling up, or has not
+    /// been observed for long enough.
+    pub fn pool_full_at(&self, now: UnixSeconds, map: &ClusterMap, pool: &str) -> Option<UnixSeconds> {
+        let (first, then) = self.hours.front().filter(|(first, _)| now.0 >= first.0 + OBSERVED_SECONDS)?;
+        let free_now = |id: &DiskId| Some(map.disks.get(id).filter(|disk| disk.pool == pool)?.free);
+        let taken =
+            then.iter().filter_map(|(id, before)| Some(i128::from(*before) - i128::from(free_now(id)?)));
+        let taken = u128::try_from(taken.sum::<i128>()).ok()?;
+        let free: u128 = map.disks.keys().filter_map(free_now).map(u128::from).sum();
+        let left = u64::try_from((free * u128::from(now.0 - first.0)).checked_div(taken)?).ok()?;
+        (left < 3650 * DAY_SECONDS).then_some(UnixSeconds(now.0 + left))
+    }
+
     /// Returns a problem for each disk that will be full within a week at the last day's rate.
     pub(crate) fn problems(&self, now: UnixSeconds, map: &ClusterMap) -> Vec<Problem> {
         let Some((first, then)) = self.hours.front().filter(|(first, _)| now.0 >= first.0 + OBSERVED_SECONDS)

@@ -8,6 +8,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod backup_problems;
 mod disk_problems;
 mod find;
 mod host_problems;

@@ -48,7 +48,9 @@ fn check_vm(hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem>
     }
     match hosts.place(vm, now) {
         // Report no problem if the VM is about to start or its disks are still being created.
-        Ok(_) | Err(PendingReason::Task(_) | PendingReason::Backoff { .. }) => None,
+        Ok(_) | Err(PendingReason::Task(_) | PendingReason::Rollback(_) | PendingReason::Backoff { .. }) => {
+            None
+        }
         Err(waits) => problem(Code::VmPending, format!("virtual machine {} is pending: {waits}", vm.name)),
     }
 }

@@ -191,7 +191,7 @@ impl FullFeature {
     /// Returns the current logical unit, or `None` if the volume was deleted.
     pub(crate) fn unit<'a>(
         target: &'a mut Target,
-        exports: &'a Exports,
+        exports: &Exports,
     ) -> Option<(LogicalUnit<'a>, &'a mut Attentions)> {
         let export = exports.by_id(target.volume)?;
         let unit = LogicalUnit { export, target_name: &target.name, port: crate::PORTAL_GROUP };

@@ -34,7 +34,7 @@ pub const IQN_PREFIX: &str = "iqn.2026-11.io.holdfast:";
 /// names to lower case, and Holdfast's names are lower case.
 fn find_target(name: &str, exports: &Exports) -> Option<(String, VolumeId)> {
     let name = name.to_ascii_lowercase();
-    let volume = exports.volumes.get(name.strip_prefix(IQN_PREFIX)?)?.volume;
+    let volume = exports.named(name.strip_prefix(IQN_PREFIX)?)?.volume;
     Some((name, volume))
 }
 /// The tag of a gateway's only portal group.

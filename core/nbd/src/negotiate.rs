@@ -50,34 +50,33 @@ pub(crate) enum Step {
 /// The export that a client's export name resolves to.
 struct ResolvedExport<'a> {
     name: &'a str,
-    export: &'a Export,
+    export: Export,
     process: Option<ProcessId>,
 }
 
 /// Resolves an export name. An empty name selects the only volume, if there is exactly one.
 ///
 /// A VM's process identifies itself with `VOLUME@VM.PROCESS`. This form matches only if `for_vms` is true.
+/// `VOLUME@SNAPSHOT` differs from it, because names have no dot.
 ///
-/// `VOLUME=ID` matches only the volume with that ID, and never a later one with the same name.
-fn find<'a>(exports: &'a Exports, name: &[u8], for_vms: bool) -> Option<ResolvedExport<'a>> {
+/// `NAME=ID` matches only the volume or snapshot with that ID, and never a later one with the same name.
+fn find<'a>(exports: &'a Exports, name: &'a [u8], for_vms: bool) -> Option<ResolvedExport<'a>> {
     if name.is_empty() && exports.volumes.len() == 1 {
-        return exports.volumes.iter().next().map(|(name, export)| ResolvedExport {
-            name,
-            export,
-            process: None,
-        });
+        let (name, export) = exports.volumes.first_key_value()?;
+        return Some(ResolvedExport { name, export: *export, process: None });
     }
     let name = core::str::from_utf8(name).ok()?;
-    let (volume, process) = match name.split_once('@') {
+    let client = name.split_once('@').and_then(|(volume, client)| Some((volume, client.rsplit_once('.')?.1)));
+    let (name, process) = match client {
         Some(_) if !for_vms => return None,
-        Some((volume, client)) => (volume, Some(ProcessId(client.rsplit_once('.')?.1.parse().ok()?))),
+        Some((volume, process)) => (volume, Some(ProcessId(process.parse().ok()?))),
         None => (name, None),
     };
-    let (volume, id) = match volume.split_once('=') {
-        Some((volume, id)) => (volume, Some(VolumeId(id.parse().ok()?))),
-        None => (volume, None),
+    let (name, id) = match name.split_once('=') {
+        Some((name, id)) => (name, Some(VolumeId(id.parse().ok()?))),
+        None => (name, None),
     };
-    let (name, export) = exports.volumes.get_key_value(volume)?;
+    let export = exports.named(name)?;
     id.is_none_or(|id| id == export.volume).then_some(ResolvedExport { name, export, process })
 }
 
@@ -170,7 +169,7 @@ impl Negotiation {
         };
         let mut reply = Vec::with_capacity(134);
         reply.put_u64(found.export.size);
-        reply.put_u16(wire::transmission::flags(self.structured));
+        reply.put_u16(wire::transmission::flags(self.structured, found.export.is_read_only()));
         if !self.no_zeroes {
             reply.put_bytes(0, 124);
         }
@@ -202,7 +201,7 @@ impl Negotiation {
         let structured = self.structured;
         tell(info::EXPORT, &|data| {
             data.put_u64(found.export.size);
-            data.put_u16(wire::transmission::flags(structured));
+            data.put_u16(wire::transmission::flags(structured, found.export.is_read_only()));
         });
         // Send the block size limits even if the client did not ask for them, because requests that violate
         // them are refused.

@@ -66,6 +66,7 @@ pub(crate) mod info {
 /// Transmission flags.
 pub(crate) mod transmission {
     const HAS_FLAGS: u16 = 1 << 0;
+    const READ_ONLY: u16 = 1 << 1;
     const SEND_FLUSH: u16 = 1 << 2;
     const SEND_FUA: u16 = 1 << 3;
     const SEND_TRIM: u16 = 1 << 5;
@@ -74,11 +75,12 @@ pub(crate) mod transmission {
     const CAN_MULTI_CONN: u16 = 1 << 8;
     const SEND_CACHE: u16 = 1 << 10;
 
-    /// Returns the flags that every volume advertises. A completed write is durable and visible through every
+    /// Returns the flags that an export advertises. A completed write is durable and visible through every
     /// connection and gateway, which exceeds the requirements of FUA and multi-conn.
-    pub(crate) const fn flags(structured: bool) -> u16 {
+    pub(crate) const fn flags(structured: bool, is_read_only: bool) -> u16 {
         let df = if structured { SEND_DF } else { 0 };
-        HAS_FLAGS | SEND_FLUSH | SEND_FUA | SEND_TRIM | SEND_WRITE_ZEROES | CAN_MULTI_CONN | SEND_CACHE | df
+        let writes = if is_read_only { READ_ONLY } else { SEND_FUA | SEND_TRIM | SEND_WRITE_ZEROES };
+        HAS_FLAGS | SEND_FLUSH | CAN_MULTI_CONN | SEND_CACHE | writes | df
     }
 }
 

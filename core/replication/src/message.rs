@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{
     BlockDigest, BlockError, BlockIndex, BlockReply, DedupState, Duration, Epoch, ExtentIndex, Generation,
-    ImageBlock, LogPosition, Lsn, Record, ReplicaRef, RequestId, SegmentKey, SessionId,
+    ImageBlock, LogPosition, Lsn, Record, ReplicaRef, RequestId, SegmentKey, SessionId, SnapshotAnswer,
+    SnapshotOp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,17 @@ pub enum Message {
     Request(SegmentRequest),
     /// From the owner to a gateway.
     Reply(SegmentReply),
+    /// A read of a snapshot, from any node to a node with a copy. It needs no owner, because snapshots never
+    /// change.
+    SnapshotRequest {
+        id: RequestId,
+        segment: SegmentKey,
+        op: SnapshotOp,
+    },
+    SnapshotReply {
+        id: RequestId,
+        answer: SnapshotAnswer,
+    },
 }
 
 impl Message {
@@ -36,9 +48,14 @@ impl Message {
                         | Body::ImageReply { .. }
                         | Body::Digest { .. }
                         | Body::DigestReply { .. }
+                        | Body::Snapshot { .. }
+                        | Body::SnapshotReply { .. }
                 )
             }
-            Message::Request(_) | Message::Reply(_) => false,
+            Message::Request(_)
+            | Message::Reply(_)
+            | Message::SnapshotRequest { .. }
+            | Message::SnapshotReply { .. } => false,
         }
     }
 }
@@ -190,6 +207,11 @@ pub enum Body {
     /// Blocks of a single extent. The copy installs each block that is newer than its own.
     #[serde(skip)]
     Image { number: u64, blocks: Vec<ImageBlock> },
+    /// A step in comparing or copying the versions that snapshots read.
+    #[serde(skip)]
+    Snapshot { number: u64, op: SnapshotOp },
+    #[serde(skip)]
+    SnapshotReply { number: u64, answer: SnapshotAnswer },
 }
 
 impl Body {
@@ -210,6 +232,7 @@ impl Body {
             | Body::ImageReply { .. }
             | Body::DigestReply { .. }
             | Body::ReserveSpaceReply { .. }
+            | Body::SnapshotReply { .. }
             | Body::FinishReply => true,
             Body::Seal { .. }
             | Body::Append { .. }
@@ -223,6 +246,7 @@ impl Body {
             | Body::Digest { .. }
             | Body::ReserveSpace { .. }
             | Body::Finish { .. }
+            | Body::Snapshot { .. }
             | Body::Release { .. } => false,
         }
     }

@@ -7,14 +7,16 @@
 //! The decoder validates all lengths, ranges and checksum counts, and never panics. It does not verify the
 //! data checksums. The copy that stores the data, or the owner that adopts it, does so.
 
+mod snapshots;
+
 use crate::message::{Body, Envelope, Message, SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, BlockReply, EXTENT_BLOCKS, Epoch, GatewayId, Generation,
-    ImageBlock, LogPosition, Lsn, MAX_RECORD_BYTES, Record, RecordBody, ReplicaRef, RequestId, RequestTag,
-    SECTOR_BYTES, SEGMENT_BLOCKS, SEGMENT_BYTES, SEGMENT_EXTENTS, SegmentKey, SessionId, StatusRange,
-    WriteData,
+    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, BlockReply, DISCARD_EXTENT, EXTENT_BLOCKS, Epoch,
+    GatewayId, Generation, ImageBlock, LogPosition, Lsn, MAX_RECORD_BYTES, Record, RecordBody, ReplicaRef,
+    RequestId, RequestTag, SECTOR_BYTES, SEGMENT_BYTES, STORED_BLOCKS, SegmentKey, SessionId, SnapshotAnswer,
+    SnapshotOp, StatusRange, VERSION_EXTENT, WriteData,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -87,6 +89,15 @@ enum Head {
         segment: SegmentKey,
         op: OpHead,
     },
+    SnapshotRequest {
+        id: RequestId,
+        segment: SegmentKey,
+        op: SnapshotOp,
+    },
+    SnapshotReply {
+        id: RequestId,
+        answer: SnapshotAnswer,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -113,6 +124,14 @@ enum BodyHead {
     Image {
         number: u64,
         blocks: Vec<BlockHead>,
+    },
+    Snapshot {
+        number: u64,
+        op: SnapshotOp,
+    },
+    SnapshotReply {
+        number: u64,
+        answer: SnapshotAnswer,
     },
 }
 
@@ -187,6 +206,12 @@ pub fn encode(message: &Message) -> Frame {
             let result = result_head(&r.result, &mut payload);
             Head::Reply { id: r.id, segment: r.segment, epoch: r.epoch, result }
         }
+        Message::SnapshotRequest { id, segment, op } => {
+            Head::SnapshotRequest { id: *id, segment: *segment, op: op.clone() }
+        }
+        Message::SnapshotReply { id, answer } => {
+            Head::SnapshotReply { id: *id, answer: snapshots::answer_head(answer, &mut payload) }
+        }
     };
     let mut header = alloc::vec![VERSION];
     match postcard::to_allocvec(&head) {
@@ -213,6 +238,12 @@ fn body_head(body: &Body, payload: &mut Vec<Bytes>) -> BodyHead {
             number: *number,
             blocks: blocks.iter().map(|b| block_head(b, payload)).collect(),
         },
+        Body::Snapshot { number, op } => {
+            BodyHead::Snapshot { number: *number, op: snapshots::op_head(op, payload) }
+        }
+        Body::SnapshotReply { number, answer } => {
+            BodyHead::SnapshotReply { number: *number, answer: snapshots::answer_head(answer, payload) }
+        }
         plain => BodyHead::Plain(plain.clone()),
     }
 }
@@ -306,6 +337,12 @@ pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
         Head::Reply { id, segment, epoch, result } => {
             Message::Reply(SegmentReply { id, segment, epoch, result: result_of(result, &mut data)? })
         }
+        Head::SnapshotRequest { id, segment, op } => {
+            Message::SnapshotRequest { id, segment, op: snapshots::read_of(op)? }
+        }
+        Head::SnapshotReply { id, answer } => {
+            Message::SnapshotReply { id, answer: snapshots::answer_of(answer, &mut data)? }
+        }
     };
     data.finish()?;
     Ok(message)
@@ -355,6 +392,10 @@ fn body_of(head: BodyHead, data: &mut PayloadReader) -> Result<Body, WireError> 
         BodyHead::ReadReply { number, block } => {
             Body::ReadReply { number, block: block.map(|b| block_of(b, data)).transpose()? }
         }
+        BodyHead::Snapshot { number, op } => Body::Snapshot { number, op: snapshots::repair_of(op, data)? },
+        BodyHead::SnapshotReply { number, answer } => {
+            Body::SnapshotReply { number, answer: snapshots::answer_of(answer, data)? }
+        }
         BodyHead::Heal { number, block } => Body::Heal { number, block: block_of(block, data)? },
         BodyHead::Image { number, blocks } => {
             ensure(blocks.len() <= EXTENT_BLOCKS as usize, "blocks")?;
@@ -372,13 +413,12 @@ fn validate_plain(body: &Body) -> Result<(), WireError> {
     match body {
         Body::SealReply(state) => ensure(state.index.is_valid(), "index"),
         Body::Need { index } => ensure(index.is_valid(), "index"),
-        Body::Read { block, .. } => ensure(block.0 < SEGMENT_BLOCKS, "block"),
-        Body::Digest { extent, .. } | Body::ReserveSpace { extent, .. } => {
-            ensure(extent.0 < SEGMENT_EXTENTS, "extent")
-        }
+        Body::Read { block, .. } => ensure(block.0 < STORED_BLOCKS, "block"),
+        Body::Digest { extent, .. } => ensure(*extent <= DISCARD_EXTENT, "extent"),
+        Body::ReserveSpace { extent, .. } => ensure(*extent <= VERSION_EXTENT, "extent"),
         Body::DigestReply { blocks, .. } => {
             let rising = blocks.windows(2).all(|w| w[0].block < w[1].block);
-            let inside = blocks.last().is_none_or(|b| b.block.0 < SEGMENT_BLOCKS);
+            let inside = blocks.last().is_none_or(|b| b.block.0 < STORED_BLOCKS);
             ensure(rising && inside && blocks.len() <= EXTENT_BLOCKS as usize, "blocks")
         }
         _ => Ok(()),
@@ -418,7 +458,7 @@ fn validate_range(range: BlockRange) -> Result<(), WireError> {
 }
 
 fn block_of(head: BlockHead, data: &mut PayloadReader) -> Result<ImageBlock, WireError> {
-    ensure(head.block.0 < SEGMENT_BLOCKS, "block")?;
+    ensure(head.block.0 < STORED_BLOCKS, "block")?;
     let content = if head.data { Some(data.take(BLOCK_BYTES)?) } else { None };
     Ok(ImageBlock { block: head.block, lsn: head.lsn, crc: head.crc, data: content })
 }

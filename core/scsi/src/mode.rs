@@ -20,9 +20,9 @@ const PAGES: [u8; 3] = [CACHING, CONTROL, INFORMATIONAL_EXCEPTIONS];
 
 const MODE_SENSE_6: u8 = 0x1a;
 const MODE_SELECT_6: u8 = 0x15;
-/// The device-specific parameter in the mode header: DPO and FUA are supported, and the unit is not write
-/// protected.
+/// Bits of the device-specific parameter in the mode header (SBC-4 6.5.1).
 const DPOFUA: u8 = 0x10;
+const WRITE_PROTECT: u8 = 0x80;
 const HEADER_6_BYTES: usize = 4;
 const HEADER_10_BYTES: usize = 8;
 const SHORT_DESCRIPTOR_BYTES: usize = 8;
@@ -76,11 +76,12 @@ pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let block_descriptor = if cdb.bits(1, 0x08) { Vec::new() } else { descriptor(cx.unit.blocks(), long) };
     let pages: Vec<u8> = codes.into_iter().flat_map(|code| page(code, control)).collect();
     let following = block_descriptor.len() + pages.len();
+    let flags = DPOFUA | if cx.unit.export.is_read_only() { WRITE_PROTECT } else { 0 };
     let mut data = if six {
-        vec![(HEADER_6_BYTES - 1 + following) as u8, 0, DPOFUA, block_descriptor.len() as u8]
+        vec![(HEADER_6_BYTES - 1 + following) as u8, 0, flags, block_descriptor.len() as u8]
     } else {
         let [high, low] = ((HEADER_10_BYTES - 2 + following) as u16).to_be_bytes();
-        vec![high, low, 0, DPOFUA, u8::from(long), 0, 0, block_descriptor.len() as u8]
+        vec![high, low, 0, flags, u8::from(long), 0, 0, block_descriptor.len() as u8]
     };
     data.extend(block_descriptor);
     data.extend(pages);

@@ -30,7 +30,7 @@ pub const STEP_BLOCKS: u64 = 2048;
 #[derive(Clone, Copy, Debug)]
 pub struct LogicalUnit<'a> {
     /// The volume that backs the unit.
-    pub export: &'a Export,
+    pub export: Export,
     /// The target's name, such as "iqn.2026-11.io.holdfast:demo".
     pub target_name: &'a str,
     /// The target port's relative identifier, which is the iSCSI portal group's tag.

@@ -32,7 +32,7 @@ pub(crate) fn unmap(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     if usize::from(bytes) < HEADER_BYTES {
         return Err(Sense::illegal(SenseCode::PARAMETER_LIST_LENGTH_ERROR));
     }
-    let task = UnmapList { bytes: usize::from(bytes), export: cx.unit.export.clone() };
+    let task = UnmapList { bytes: usize::from(bytes), export: cx.unit.export };
     Ok(Step::NeedData { bytes: u32::from(bytes), task: DataTask::Unmap(task) })
 }
 
@@ -42,7 +42,7 @@ impl UnmapList {
             return Err(Sense::wrong_length());
         }
         let list = data.concat();
-        let unit = LogicalUnit { export: &self.export, target_name: "", port: 0 };
+        let unit = LogicalUnit { export: self.export, target_name: "", port: 0 };
         Ok(Unmap { ranges: parse(&list, &unit)? }.next())
     }
 }

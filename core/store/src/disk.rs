@@ -14,6 +14,7 @@ use crate::read::{Job, JobKind};
 use crate::ring::{BatchPosition, Ring};
 use crate::segment::Segment;
 use crate::silence::SilenceDetector;
+use crate::snapshots::Upkeep;
 use crate::space::Slots;
 use crate::throttle::Throttle;
 use crate::writeback::Round;
@@ -142,6 +143,7 @@ pub(crate) struct Disk {
     pub refusing: BTreeMap<SegmentKey, StoreRefusal>,
     /// Number of journal blocks that writeback could not read.
     pub unreadable: u32,
+    pub upkeep: Upkeep,
     pub failed: bool,
 }
 
@@ -194,6 +196,9 @@ impl Disk {
             }
             StoreOrder::Commit { lsn } => self.commit(now, key, lsn),
             StoreOrder::Reset { base, sealed } => self.reset(key, token, base, sealed),
+            StoreOrder::Complete { .. } if self.segments[&key].versions.is_incomplete() => {
+                refuse(key, token, StoreRefusal::Later, out);
+            }
             StoreOrder::Complete { dedup: repeats } => self.complete(key, token, repeats),
             StoreOrder::Changed { since } => {
                 out.push(StoreOutput::Done { segment: key, token, outcome: self.changed(key, since) });
@@ -207,6 +212,7 @@ impl Disk {
                 };
                 out.push(StoreOutput::Done { segment: key, token, outcome });
             }
+            StoreOrder::Snapshot(op) => self.start_snapshot_job(now, key, token, op, out),
             StoreOrder::Read { range } => self.start_job(key, token, JobKind::Read { range }, out),
             StoreOrder::Status { range } => self.start_job(key, token, JobKind::status(range), out),
             StoreOrder::ReadLog { after, max_bytes } => self.read_log(key, token, after, max_bytes, out),
@@ -320,6 +326,7 @@ impl Disk {
         self.advance_round(out);
         self.unpin_retired_locations(out);
         self.reclaim_journal(out);
+        self.resume_settled_jobs(out);
         self.start_round(now, out);
         self.write_batch(now, out);
         self.write_superblock(now, out);

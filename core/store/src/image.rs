@@ -90,7 +90,8 @@ impl Disk {
         let i = block.block.in_extent();
         let page = s.extents.get(&extent.0).and_then(|e| self.cache.get(e.page));
         let in_place = page.is_some_and(|p| p.lsns[i as usize] == block.lsn && p.is_present(i));
-        let waits = s.overlay.extent(extent).and_then(|o| o.blocks.get(&i)).filter(|b| b.lsn == block.lsn);
+        let waits = s.overlay.extent(extent).and_then(|o| o.block(i, block.lsn.next())?.1);
+        let waits = waits.filter(|b| b.lsn == block.lsn);
         let in_journal = waits.is_some_and(|b| matches!(b.content, Content::Journal(_)));
         let Some(data) = block.data.clone().filter(|_| in_place || in_journal) else { return };
         let content = Content::Memory(data);

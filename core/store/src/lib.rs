@@ -45,6 +45,7 @@ mod select;
 mod shadow;
 mod silence;
 mod slot;
+mod snapshots;
 mod space;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -61,7 +62,9 @@ pub use silence::SILENT_AFTER;
 
 use alloc::{boxed::Box, vec::Vec};
 use disk::{Disk, refuse};
-use holdfast_types::{DiskDone, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time};
+use holdfast_types::{
+    DiskDone, KeptSnapshots, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time,
+};
 use pace::LatencyMonitor;
 use recovery::{Progress, Recovery};
 
@@ -189,7 +192,7 @@ impl Store {
         (0..disk.retries.timer(now, out)).for_each(|_| disk.silence.submitted(false));
         let writes_back = disk.idle_until().is_some_and(|t| t <= now);
         let probes = disk.probe_at().is_some_and(|t| t <= now);
-        let goes_on = disk.throttled_until().is_some_and(|t| t <= now);
+        let goes_on = disk.throttled_until().into_iter().chain(disk.upkeep_at()).any(|t| t <= now);
         disk.writeback_due |= writes_back;
         disk.superblock_wanted |= probes;
         if writes_back || probes || goes_on {
@@ -209,6 +212,7 @@ impl Store {
         [
             disk.idle_until(),
             disk.throttled_until(),
+            disk.upkeep_at(),
             disk.probe_at(),
             disk.silence.next_timer(),
             disk.retries.next_timer(),
@@ -232,6 +236,27 @@ impl Store {
         if let Some(disk) = self.disk_mut() {
             disk.drop_segment(key, out);
             disk.pump(now, out);
+        }
+    }
+
+    /// Marks the disk so that builds without snapshots refuse to open it.
+    pub fn allow_snapshots(&mut self) {
+        if let Some(disk) = self.disk_mut().filter(|disk| !disk.superblock.has_snapshots) {
+            (disk.superblock.has_snapshots, disk.superblock_wanted) = (true, true);
+        }
+    }
+
+    /// Sets the snapshots that a copy must keep. The blocks of all others are freed in the background.
+    pub fn keep_snapshots(&mut self, key: SegmentKey, kept: &KeptSnapshots) {
+        if let Some(disk) = self.disk_mut() {
+            disk.keep_snapshots(key, kept);
+        }
+    }
+
+    /// Lets an incomplete copy become complete although it may lack versions. Only a salvage does this.
+    pub fn accept_missing_versions(&mut self, key: SegmentKey) {
+        if let Some(segment) = self.disk_mut().and_then(|disk| disk.segments.get_mut(&key)) {
+            segment.versions.gap_until = None;
         }
     }
 

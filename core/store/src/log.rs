@@ -184,6 +184,7 @@ impl Disk {
         s.trim = base;
         (s.commit, s.durable, s.settled, s.marked) = (base.lsn, base.lsn, base.lsn, base.lsn);
         s.repeats = DedupState::default();
+        s.versions.gap_until = Some(base.lsn);
         // Discard committed data that is not written back, since a crash would lose it together with its
         // records. The data is newer than `incomplete_since`, so the resync images restore it.
         let extents: Vec<u32> = s.overlay.extents.keys().copied().collect();
@@ -208,6 +209,7 @@ impl Disk {
     pub(crate) fn complete(&mut self, key: SegmentKey, token: OrderToken, repeats: DedupState) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         s.incomplete_since = None;
+        s.versions.gap_until = None;
         // A resync does not deliver every tombstone.
         s.floor = s.floor.max(s.commit);
         let since_base = core::mem::replace(&mut s.repeats, repeats);
@@ -255,6 +257,8 @@ impl Disk {
             self.promise_ended(key, s.life, extent);
         }
         self.dirty.remove(&key);
+        self.fail_installs(s.versions.take_installs(), out);
+        self.upkeep.keeping.remove(&key);
         // If postponed jobs wait for the dropped copy's extents, request a writeback round so that these jobs
         // complete.
         self.writeback_due |= self.postponed.keys().any(|(k, _)| *k == key);

@@ -62,6 +62,7 @@ impl Disk {
         entry.is_lost = true;
         let entry = *entry;
         s.empty_extents.insert(extent.0);
+        s.versions.extents.remove(&extent.0);
         let mut empty = Page::empty(key, life, extent);
         empty.location = entry.location;
         self.cache.put(entry.page, empty.clone());

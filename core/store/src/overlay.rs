@@ -1,8 +1,11 @@
 //! The overlay: committed data that has not been written back, indexed by extent and block. The highest LSN,
 //! in the overlay or in the extent's page, determines a block's state. Data may therefore be added in any
 //! order.
+//!
+//! A snapshot's boundary starts a new layer in each extent that is written afterwards. Writeback takes one layer
+//! at a time, oldest first, so every state that a snapshot needs passes through the extent.
 
-use alloc::collections::BTreeMap;
+use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use holdfast_checksum::crc32c;
 use holdfast_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, LOST_BLOCK, Lsn};
@@ -41,13 +44,22 @@ impl OverlayBlock {
     }
 }
 
-/// The overlay of one extent.
+/// The changes to one extent between two boundaries.
 #[derive(Debug, Default)]
-pub(crate) struct ExtentOverlay {
+pub(crate) struct Layer {
+    /// LSN of the boundary before this layer, or zero.
+    starts_after: Lsn,
     /// LSN of a record that zeroed the whole extent. All blocks not in `blocks` are then absent.
     pub zeroed_at: Option<Lsn>,
     /// Blocks by their index in the extent.
     pub blocks: BTreeMap<u32, OverlayBlock>,
+}
+
+/// The overlay of one extent.
+#[derive(Debug, Default)]
+pub(crate) struct ExtentOverlay {
+    /// The layers, oldest first.
+    pub layers: Vec<Layer>,
 }
 
 /// The overlay of one segment.
@@ -70,9 +82,18 @@ impl Overlay {
         self.extents.get(&extent.0)
     }
 
-    /// Adds a block's state unless the overlay has a newer one. Returns true if the state was added.
+    /// Prepares the extent for a record that follows the boundary at LSN `boundary`. The caller must then add
+    /// the record's changes.
+    pub(crate) fn open_layer(&mut self, extent: ExtentIndex, boundary: Lsn) {
+        let layers = &mut self.extents.entry(extent.0).or_default().layers;
+        if layers.last().is_none_or(|top| top.starts_after < boundary) {
+            layers.push(Layer { starts_after: boundary, ..Layer::default() });
+        }
+    }
+
+    /// Adds a block's state unless its layer has a newer one. Returns true if the state was added.
     pub(crate) fn insert(&mut self, extent: ExtentIndex, index: u32, block: OverlayBlock) -> bool {
-        let part = self.extents.entry(extent.0).or_default();
+        let part = self.extents.entry(extent.0).or_default().layer_for(block.lsn);
         let newest =
             part.blocks.get(&index).map_or(Lsn(0), |b| b.lsn).max(part.zeroed_at.unwrap_or_default());
         if block.lsn < newest || block.lsn == newest && block.is_lost() {
@@ -101,18 +122,16 @@ impl Overlay {
     /// Evicts the data that record `lsn` wrote to `block` from memory. The journal holds the data at disk
     /// offset `at`.
     pub(crate) fn evict_data(&mut self, block: BlockIndex, lsn: Lsn, at: u64) {
-        let part = self.extents.get_mut(&block.extent().0);
-        let Some(found) = part.and_then(|p| p.blocks.get_mut(&block.in_extent())).filter(|b| b.lsn == lsn)
-        else {
-            return;
-        };
+        let layers = self.extents.get_mut(&block.extent().0).into_iter().flat_map(|part| &mut part.layers);
+        let mut states = layers.filter_map(|layer| layer.blocks.get_mut(&block.in_extent()));
+        let Some(found) = states.find(|state| state.lsn == lsn) else { return };
         self.bytes -= memory_bytes(found);
         found.content = Content::Journal(at);
     }
 
     /// Marks all blocks of an extent as absent at `lsn`, except for newer blocks.
     pub(crate) fn clear_extent(&mut self, extent: ExtentIndex, lsn: Lsn) {
-        let part = self.extents.entry(extent.0).or_default();
+        let part = self.extents.entry(extent.0).or_default().layer_for(lsn);
         part.zeroed_at = Some(part.zeroed_at.map_or(lsn, |w| w.max(lsn)));
         let bytes = &mut self.bytes;
         part.blocks.retain(|_, b| {
@@ -132,13 +151,16 @@ impl Overlay {
     ) {
         let Some(part) = self.extents.get_mut(&extent.0) else { return };
         let bytes = &mut self.bytes;
-        part.blocks.retain(|i, b| {
-            let stays = !gone(*i, b);
-            *bytes -= if stays { 0 } else { memory_bytes(b) };
-            stays
+        part.layers.retain_mut(|layer| {
+            layer.blocks.retain(|i, b| {
+                let stays = !gone(*i, b);
+                *bytes -= if stays { 0 } else { memory_bytes(b) };
+                stays
+            });
+            layer.zeroed_at = layer.zeroed_at.filter(|w| *w > whole_up_to);
+            !layer.blocks.is_empty() || layer.zeroed_at.is_some()
         });
-        part.zeroed_at = part.zeroed_at.filter(|w| *w > whole_up_to);
-        if part.blocks.is_empty() && part.zeroed_at.is_none() {
+        if part.layers.is_empty() {
             self.extents.remove(&extent.0);
         }
     }
@@ -147,6 +169,7 @@ impl Overlay {
     pub(crate) fn oldest(&self) -> Option<Lsn> {
         self.extents
             .values()
+            .flat_map(|part| &part.layers)
             .flat_map(|e| {
                 let blocks = e.blocks.values().filter(|b| !b.image).map(|b| b.lsn);
                 blocks.chain(e.zeroed_at)
@@ -155,23 +178,36 @@ impl Overlay {
     }
 }
 
+impl Layer {
+    fn block(&self, index: u32) -> Option<(Lsn, Option<&OverlayBlock>)> {
+        self.blocks.get(&index).map(|b| (b.lsn, Some(b))).or(self.zeroed_at.map(|lsn| (lsn, None)))
+    }
+}
+
 impl ExtentOverlay {
-    /// Returns the LSN and state of block `index`, or `None` if the overlay does not change the block. The
-    /// state is `None` if the block was zeroed with the whole extent.
-    pub(crate) fn block(&self, index: u32) -> Option<(Lsn, Option<&OverlayBlock>)> {
-        match (self.blocks.get(&index), self.zeroed_at) {
-            (Some(b), _) => Some((b.lsn, Some(b))),
-            (None, Some(lsn)) => Some((lsn, None)),
-            (None, None) => None,
+    fn layer_for(&mut self, lsn: Lsn) -> &mut Layer {
+        if self.layers.is_empty() {
+            self.layers.push(Layer::default());
         }
+        let position = self.layers.iter().rposition(|layer| layer.starts_after < lsn);
+        &mut self.layers[position.unwrap_or(0)]
+    }
+
+    /// Returns the LSN and newest state of block `index` before LSN `before`, or `None` if the overlay has no
+    /// such change. The state is `None` if the block was zeroed with the whole extent.
+    pub(crate) fn block(&self, index: u32, before: Lsn) -> Option<(Lsn, Option<&OverlayBlock>)> {
+        let states = self.layers.iter().filter_map(|layer| layer.block(index));
+        states.filter(|(lsn, _)| *lsn < before).max_by_key(|(lsn, _)| *lsn)
     }
     /// Returns true if the overlay discards blocks that may be stored in the extent.
     pub(crate) fn discards_data(&self) -> bool {
-        self.zeroed_at.is_some() || self.blocks.values().any(|b| matches!(b.content, Content::Absent))
+        let is_absent = |b: &OverlayBlock| matches!(b.content, Content::Absent);
+        self.layers.iter().any(|layer| layer.zeroed_at.is_some() || layer.blocks.values().any(is_absent))
     }
     /// Returns the highest LSN in this extent's overlay.
     pub(crate) fn newest(&self) -> Lsn {
-        self.blocks.values().map(|b| b.lsn).chain(self.zeroed_at).max().unwrap_or_default()
+        let layers = self.layers.iter();
+        layers.flat_map(|l| l.blocks.values().map(|b| b.lsn).chain(l.zeroed_at)).max().unwrap_or_default()
     }
 }
 
@@ -191,9 +227,9 @@ mod tests {
         assert!(o.insert(E, 1, data(5)));
         assert!(!o.insert(E, 1, data(4)));
         o.clear_extent(E, Lsn(4));
-        assert_eq!(o.extent(E).and_then(|e| e.block(1)).map(|b| b.0), Some(Lsn(5)));
+        assert_eq!(o.extent(E).and_then(|e| e.block(1, Lsn(9))).map(|b| b.0), Some(Lsn(5)));
         o.clear_extent(E, Lsn(6));
-        assert_eq!(o.extent(E).and_then(|e| e.block(1)), Some((Lsn(6), None)));
+        assert_eq!(o.extent(E).and_then(|e| e.block(1, Lsn(9))), Some((Lsn(6), None)));
         assert!(!o.insert(E, 1, data(5)));
         assert_eq!(o.bytes, 0);
     }

@@ -10,8 +10,9 @@ use crate::batch::RecordCopy;
 use crate::disk::{Disk, Purpose, bad_image_blocks, refuse};
 use crate::format::page::Page;
 use crate::layout::BLOCK;
-use crate::segment::by_extent;
+use crate::segment::{ExtentEntry, by_extent};
 use crate::slot::{Slot, SlotState, Source, digests, image, pieces, runs, slots_above, view};
+use crate::snapshots::SnapshotJob;
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_checksum::crc32c;
@@ -53,6 +54,7 @@ pub(crate) enum JobKind {
         first: Lsn,
         records: Vec<Record>,
     },
+    Snapshot(Box<SnapshotJob>),
 }
 
 impl JobKind {
@@ -122,7 +124,9 @@ impl Disk {
                 BlockRange::new(extent.first_block(), EXTENT_BLOCKS)
             }
             JobKind::Heal { block, .. } => BlockRange::new(block.block, 1),
-            JobKind::Install { .. } | JobKind::Log { .. } | JobKind::Copy { .. } => return,
+            JobKind::Install { .. } | JobKind::Log { .. } | JobKind::Copy { .. } | JobKind::Snapshot(_) => {
+                return;
+            }
         };
         assert!(range.in_segment(), "a range lies in its segment");
         if let JobKind::Heal { block, .. } = &kind
@@ -180,19 +184,15 @@ impl Disk {
     /// Looks up where a job's pending blocks in `extent` are stored, and starts reading them. If the extent's
     /// page is not cached, makes the job wait for the page first.
     fn resolve(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
-        let Some(job) = self.jobs.get_mut(&id) else { return };
+        // A snapshot job resolves its blocks when it has nothing left to wait for.
+        let Some(job) = self.jobs.get_mut(&id).filter(|job| !matches!(job.kind, JobKind::Snapshot(_))) else {
+            return;
+        };
         let Some(segment) = self.segments.get(&job.key).filter(|s| s.life == job.life) else { return };
         let entry = segment.extents.get(&extent.0).copied();
         let page = entry.and_then(|e| self.cache.get(e.page));
-        if let (Some(e), None) = (entry, page) {
-            job.waiting += 1;
-            let (key, life) = (job.key, job.life);
-            let waiters = self.page_waiters.entry((key, extent.0)).or_default();
-            waiters.push(id);
-            if waiters.len() == 1 {
-                self.read_page(key, life, extent.0, e.page, e.slot, e.sequence, out);
-            }
-            return;
+        if let (Some(entry), None) = (entry, page) {
+            return self.wait_for_page(id, extent.0, entry, out);
         }
         let at = entry.and_then(|e| e.location).map(|l| self.superblock.layout.extent_offset(l));
         match &mut job.kind {
@@ -227,7 +227,7 @@ impl Disk {
 
     /// Submits disk reads for a job's blocks in `extent` that are stored on disk. Adjacent blocks share one
     /// read.
-    fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
+    pub(crate) fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
@@ -256,20 +256,24 @@ impl Disk {
         }
     }
 
-    #[expect(clippy::too_many_arguments, reason = "all of them name one page")]
-    fn read_page(
+    /// Makes a job wait for an extent's page, and reads the page unless another job already waits for it.
+    pub(crate) fn wait_for_page(
         &mut self,
-        key: SegmentKey,
-        life: u64,
+        id: u64,
         extent: u32,
-        page: u32,
-        slot: bool,
-        sequence: u64,
+        entry: ExtentEntry,
         out: &mut Vec<StoreOutput>,
     ) {
-        let offset = self.superblock.layout.page_offset(page, slot);
-        let purpose = Purpose::Page { key, life, extent, sequence };
-        self.submit_io(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        job.waiting += 1;
+        let (key, life) = (job.key, job.life);
+        let waiters = self.page_waiters.entry((key, extent)).or_default();
+        waiters.push(id);
+        if waiters.len() == 1 {
+            let offset = self.superblock.layout.page_offset(entry.page, entry.slot);
+            let purpose = Purpose::Page { key, life, extent, sequence: entry.sequence };
+            self.submit_io(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
+        }
     }
 
     /// Handles a completed page read and resumes the jobs that wait for the page.
@@ -374,6 +378,7 @@ impl Disk {
                 }
                 return;
             }
+            JobKind::Snapshot(_) => return self.advance_snapshot_job(id, job, out),
             _ if !alive => StoreOutcome::Refused(StoreRefusal::Unknown),
             JobKind::Log { records } => StoreOutcome::Log { records },
             JobKind::Install { extents } => {

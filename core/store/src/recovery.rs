@@ -164,6 +164,7 @@ impl Recovery {
             page_limit: 0,
             tail,
             has_twins: true,
+            has_snapshots: false,
         });
         r.write_batch(out);
         Ok(r)

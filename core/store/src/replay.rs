@@ -13,6 +13,7 @@ use crate::pages::PageCache;
 use crate::ring::{BatchPosition, Ring};
 use crate::segment::{ExtentEntry, LogEntry, RecordLocation, Segment, written_extents};
 use crate::silence::SilenceDetector;
+use crate::snapshots::{Summary, Upkeep};
 use crate::space::Slots;
 use crate::throttle::Throttle;
 use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec::Vec};
@@ -25,20 +26,19 @@ pub(crate) struct FoundPage {
     life: u64,
     extent: u32,
     entry: ExtentEntry,
+    versions: Option<alloc::boxed::Box<Summary>>,
 }
 
 impl FoundPage {
     pub(crate) fn new(number: u32, slot: bool, page: &Page) -> Self {
-        let entry = ExtentEntry {
-            page: number,
-            slot,
-            location: page.location,
-            newest: page.newest(),
-            present: page.present_count(),
-            sequence: page.sequence,
-            is_lost: false,
-        };
-        Self { key: page.key, life: page.life, extent: page.extent.0, entry }
+        let entry = ExtentEntry::new(number, slot, page);
+        Self {
+            key: page.key,
+            life: page.life,
+            extent: page.extent.0,
+            entry,
+            versions: Summary::of(page).map(Into::into),
+        }
     }
     pub(crate) fn belongs_to(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
         (self.key, self.life, self.extent) == (key, life, extent.0)
@@ -127,6 +127,7 @@ impl Replay {
         s.incomplete_since = state.incomplete_since;
         s.floor = state.floor;
         s.repeats = state.repeats;
+        s.versions.boundaries = state.boundaries;
     }
 
     /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
@@ -148,6 +149,7 @@ impl Replay {
             let last = s.last().lsn;
             (s.commit, s.settled, s.durable) = (s.trim.lsn, s.trim.lsn, last);
             s.marked = r.commit.min(last);
+            s.versions.note_opened(last, s.incomplete_since.map(|_| s.trim.lsn));
             segments.insert(key, s);
         }
         Some(Recovered { segments, life: self.life })
@@ -228,6 +230,7 @@ impl Disk {
             log_memory: 0,
             uncommitted: 0,
             refusing: BTreeMap::new(),
+            upkeep: Upkeep::default(),
             unreadable: 0,
             failed: false,
             superblock,
@@ -250,7 +253,7 @@ impl Disk {
 
     /// Attaches a page to its copy. A page that belongs to no live copy is obsolete and stays free.
     fn adopt_page(&mut self, found: FoundPage) {
-        let FoundPage { key, life, extent, mut entry } = found;
+        let FoundPage { key, life, extent, mut entry, versions } = found;
         let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) else { return };
         if s.extents.contains_key(&extent) || !self.pages.take_this(entry.page) {
             return;
@@ -262,6 +265,7 @@ impl Disk {
             s.empty_extents.insert(extent);
             self.dirty.insert(key);
         }
+        s.versions.extents.extend(versions.map(|summary| (extent, *summary)));
         s.extents.insert(extent, entry);
     }
 

@@ -10,7 +10,7 @@ use crate::log::journal_cost;
 use crate::segment::{LogEntry, Reservation, Segment, written_extents};
 use crate::writeback::Round;
 use alloc::{collections::BTreeSet, vec::Vec};
-use holdfast_types::{Duration, Lsn, Record, RecordBody, SegmentKey, StoreRefusal, Time};
+use holdfast_types::{Duration, Lsn, Record, RecordBody, SegmentKey, StoreRefusal, Time, VERSION_EXTENT};
 
 /// Time after which an unused space reservation is released. An owner normally uses a reservation as soon as
 /// all copies have replied, or else renews it.
@@ -78,6 +78,9 @@ impl Disk {
         after: Lsn,
     ) -> Result<u64, StoreRefusal> {
         self.expire_reservations(now);
+        if extent == VERSION_EXTENT.0 {
+            return self.check_version_space(key);
+        }
         let (spare, unbacked) = (self.spare_extents(), self.has_unbacked_promises());
         let Some(s) = self.segments.get_mut(&key) else { return Err(StoreRefusal::Unknown) };
         let lacks_room =
@@ -163,6 +166,7 @@ impl Disk {
             || !self.retired_locations.is_empty()
             || self.round.as_ref().is_some_and(|r| !r.dropped.is_empty())
             || self.journal.dropping().next().is_some()
+            || self.upkeep.is_freeing()
             || self.segments.values().any(frees)
     }
 
@@ -172,12 +176,12 @@ impl Disk {
         (u64::from(self.extents.free()) + taken_for_promises).saturating_sub(self.promised)
     }
 
-    /// Returns the number of available extents that new data may use, which excludes the emergency reserve.
+    /// Returns the number of available extents that new data may use, which excludes the reserves.
     pub(crate) fn spare_extents(&self) -> u64 {
         if self.retries.is_backing_full() {
             return 0;
         }
-        self.available_extents().saturating_sub(self.reserve())
+        self.available_extents().saturating_sub(self.reserve() + self.version_reserve())
     }
 
     /// Returns the size of the emergency reserve in extents. Only records may use the reserve.
@@ -192,6 +196,14 @@ impl Disk {
         // Refuse records that would only queue up, so that the owner learns why this copy lags.
         let is_batch = |token| matches!(self.purposes.get(token), Some((Purpose::Batch, _)));
         if self.retries.refused().any(|token| self.journal.blocked || is_batch(token)) {
+            return Err(StoreRefusal::Full);
+        }
+        // Refuse changes that reached this copy without its consent, if their versions might not fit. They could
+        // never leave the journal, and would block every segment of the disk.
+        let changes_blocks = |r: &Record| matches!(r.body, RecordBody::Write(_) | RecordBody::Zero(_));
+        let lacks_reserve =
+            self.upkeep.keeping.contains(&key) && self.available_extents() <= self.version_reserve() / 2;
+        if lacks_reserve && records.iter().any(changes_blocks) {
             return Err(StoreRefusal::Full);
         }
         let placeless: BTreeSet<u32> =

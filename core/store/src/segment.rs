@@ -3,9 +3,11 @@
 //! later.
 
 use crate::format::journal::SegmentState;
+use crate::format::page::Page;
 use crate::overlay::{Content, Overlay, OverlayBlock};
 use crate::ring::BatchPosition;
 use crate::shadow::{Pointer, Shadow};
+use crate::snapshots::Versions;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
@@ -50,6 +52,21 @@ pub(crate) struct ExtentEntry {
     /// True if the page was found damaged or unreadable since the disk was opened. Its replacement is written
     /// to both slots, because the version in the other slot must not be used either.
     pub is_lost: bool,
+}
+
+impl ExtentEntry {
+    /// Describes `page`, whose current version is in `slot` of the page with this number.
+    pub(crate) fn new(number: u32, slot: bool, page: &Page) -> Self {
+        Self {
+            page: number,
+            slot,
+            location: page.location,
+            newest: page.newest(),
+            present: page.present_count(),
+            sequence: page.sequence,
+            is_lost: false,
+        }
+    }
 }
 
 /// A space reservation for future records.
@@ -97,6 +114,7 @@ pub(crate) struct Segment {
     pub blocked_extents: BTreeSet<u32>,
     /// Allocated extents without any present block. The next writeback round frees them.
     pub empty_extents: BTreeSet<u32>,
+    pub versions: Versions,
     /// The batch with the copy's latest durable state entry, or `None` if there is none yet.
     pub state_batch: Option<u64>,
     /// True if a state entry is queued but not durable yet.
@@ -151,6 +169,7 @@ impl Segment {
             incomplete_since: self.incomplete_since,
             floor: self.floor,
             repeats: self.repeats.clone(),
+            boundaries: self.versions.boundaries.clone(),
         }
     }
 
@@ -192,7 +211,8 @@ impl Segment {
                     self.overlay_write(next, &w, place.map_or(0, |p| p.data), direct);
                 }
                 Some((RecordBody::Zero(range), ..)) => self.overlay_zero(next, range),
-                Some((RecordBody::Start | RecordBody::Fence { .. }, ..)) | None => {}
+                Some((RecordBody::Fence { gateway, .. }, ..)) => self.versions.note_fence(next, gateway),
+                Some((RecordBody::Start, ..)) | None => {}
             }
             self.commit = next;
         }
@@ -216,6 +236,8 @@ impl Segment {
     }
 
     fn overlay_write(&mut self, lsn: Lsn, w: &WriteData, journal: u64, direct: Option<u64>) {
+        let boundary = self.versions.boundary_before(lsn).lsn;
+        w.range.extents().for_each(|extent| self.overlay.open_layer(extent, boundary));
         for (i, block) in w.range.blocks().enumerate() {
             let at = i * BLOCK_BYTES;
             let content = if w.data.is_empty() {
@@ -243,6 +265,7 @@ impl Segment {
                 self.floor = self.floor.max(lsn);
                 continue;
             }
+            self.overlay.open_layer(extent, self.versions.boundary_before(lsn).lsn);
             if part.count == EXTENT_BLOCKS {
                 self.overlay.clear_extent(extent, lsn);
                 continue;

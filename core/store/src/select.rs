@@ -5,6 +5,7 @@ use crate::batch::Urgent;
 use crate::disk::Disk;
 use crate::overlay::OverlayBlock;
 use crate::segment::{ExtentEntry, Segment};
+use crate::snapshots::VersionPass;
 use crate::writeback::{Round, RoundExtent, Stage};
 use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec::Vec};
 use holdfast_types::{ExtentIndex, SegmentKey, Time};
@@ -29,7 +30,8 @@ impl Disk {
             || !self.checkpoint.is_empty()
             || !self.lost_pages.is_empty()
             || (!self.dirty.is_empty() && (full || self.dirty_bytes() > half || self.log_memory > half));
-        if !all && self.extent_waiters.is_empty() {
+        let upkeep = self.take_due_upkeep(now);
+        if !all && self.extent_waiters.is_empty() && upkeep.is_empty() {
             return;
         }
         if all {
@@ -46,7 +48,7 @@ impl Disk {
         for extent in extents.iter().map(|e| (e.key, e.extent.0)) {
             waiters.extend(self.extent_waiters.remove_entry(&extent));
         }
-        if extents.is_empty() && self.lost_pages.is_empty() {
+        if extents.is_empty() && self.lost_pages.is_empty() && upkeep.is_empty() {
             self.last_commit = now;
             self.checkpoint.clear();
             // Resume all waiting jobs without a round. Their extents have nothing left to write back, or
@@ -82,6 +84,7 @@ impl Disk {
             resets: Vec::new(),
             allocated: 0,
             wrote_data: false,
+            versions: VersionPass::new(upkeep),
         });
         self.load_pages();
         self.advance_round(out);
@@ -96,6 +99,8 @@ impl Disk {
         });
         let waited: Vec<(SegmentKey, u32)> = self.extent_waiters.keys().copied().collect();
         let dirty = self.dirty.iter().filter_map(|k| Some((*k, self.segments.get(k)?)));
+        let has_space = self.available_extents() > 0;
+        let dirty = dirty.filter(|(_, s)| has_space || !s.versions.lacks_space);
         let all =
             dirty.flat_map(|(k, s)| s.overlay.extents.keys().chain(&s.empty_extents).map(move |e| (k, *e)));
         let last = self.last_selected;
@@ -117,7 +122,10 @@ impl Disk {
             if seen.insert((key, extent))
                 && let Some(part) = self.select(key, extent)
             {
-                blocks += part.blocks.len();
+                // A discard of a whole extent may have to copy all its blocks for a snapshot.
+                let copies = part.zeroed_at.is_some() && !segments[&key].versions.boundaries.is_empty();
+                blocks +=
+                    part.blocks.len() + part.old.filter(|_| copies).map_or(0, |old| old.present as usize);
                 extents.push(part);
             }
         }
@@ -130,12 +138,13 @@ impl Disk {
         parts.take(ROUND_EXTENTS).collect()
     }
 
-    /// Returns the part of an extent that may be written back: committed data that is durable in the journal,
-    /// and blocks received from other copies.
+    /// Returns the part of an extent that may be written back: the oldest layer's committed data that is
+    /// durable in the journal, and blocks received from other copies.
     fn select(&self, key: SegmentKey, extent: u32) -> Option<RoundExtent> {
         let s = self.segments.get(&key)?;
         let ready = s.commit.min(s.durable);
-        let overlay = s.overlay.extents.get(&extent);
+        let layers = s.overlay.extents.get(&extent).map_or(&[][..], |part| &part.layers);
+        let overlay = layers.first();
         let whole = overlay.and_then(|o| o.zeroed_at).filter(|w| *w <= ready);
         let blocks: Vec<(u32, OverlayBlock)> = overlay
             .into_iter()
@@ -163,6 +172,7 @@ impl Disk {
             freed_location: None,
             replaced: None,
             has_deferred_blocks: false,
+            has_later_layers: layers.len() > 1,
         })
     }
 

@@ -64,9 +64,22 @@ pub(crate) fn view(
     extent: ExtentIndex,
     i: u32,
 ) -> View {
+    view_before(segment, page, extent_at, extent, i, Lsn(u64::MAX))
+}
+
+/// Works like [`view`], but ignores the overlay's changes from LSN `before` onwards. The state in the extent is
+/// returned even if it is that new.
+pub(crate) fn view_before(
+    segment: &Segment,
+    page: Option<&Page>,
+    extent_at: Option<u64>,
+    extent: ExtentIndex,
+    i: u32,
+    before: Lsn,
+) -> View {
     let of_page = page.map_or(Lsn(0), |p| p.lsns[i as usize]);
     if let Some((lsn, block)) =
-        segment.overlay.extent(extent).and_then(|e| e.block(i)).filter(|o| o.0 >= of_page)
+        segment.overlay.extent(extent).and_then(|e| e.block(i, before)).filter(|o| o.0 >= of_page)
     {
         let source = match block.map(|b| &b.content) {
             None | Some(Content::Absent) => Source::Absent,

@@ -1,9 +1,9 @@
-//! Writeback: writing committed data in place, in rounds. A round takes a snapshot of the dirty data and
-//! then:
+//! Writeback: writing committed data in place, in rounds. A round selects some dirty data and then:
 //! 1. writes the commit position to the journal;
 //! 2. reads the pages and any data that is only in the journal;
-//! 3. writes the blocks in place and flushes;
-//! 4. writes each page to its other slot and flushes.
+//! 3. copies the old blocks that snapshots need (`snapshots/pass.rs`);
+//! 4. writes the blocks in place and flushes;
+//! 5. writes each page to its other slot and flushes.
 //!
 //! Only then is the data removed from the overlay, which serves reads during the round. Blocks that were
 //! overwritten during the round stay for the next round.
@@ -21,6 +21,7 @@ use crate::overlay::{Content, OverlayBlock};
 use crate::segment::{ExtentEntry, Segment};
 use crate::shadow::{ExtentPlan, WritebackTarget};
 use crate::slot::ZEROS;
+use crate::snapshots::{VersionPass, VersionRead};
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::Range;
@@ -43,7 +44,7 @@ const IN_FLIGHT_PRESSED: usize = 4 << 20;
 /// treated as the same load as one request of 1 MiB.
 const MIN_REQUEST_COST: usize = 64 << 10;
 /// Maximum number of blocks in one writeback write.
-const WRITE_BLOCKS: usize = 64;
+pub(crate) const WRITE_BLOCKS: usize = 64;
 
 /// A disk request that a writeback round waits for.
 #[derive(Debug)]
@@ -51,6 +52,7 @@ pub(crate) enum RoundOrder {
     Page { index: usize },
     Journal { index: usize, first: usize, count: usize },
     Write(DiskActivity),
+    Version(VersionRead),
     Flush,
 }
 
@@ -58,6 +60,7 @@ pub(crate) enum RoundOrder {
 pub(crate) enum Stage {
     LoadingPages,
     LoadingContent,
+    KeepingVersions,
     WritingData,
     FlushingData,
     WritingPages,
@@ -90,6 +93,8 @@ pub(crate) struct RoundExtent {
     pub replaced: Option<u32>,
     /// True if some blocks were deferred to a later round.
     pub has_deferred_blocks: bool,
+    /// True if the overlay has changes from after a later boundary, which need further rounds.
+    pub has_later_layers: bool,
 }
 
 impl RoundExtent {
@@ -98,7 +103,7 @@ impl RoundExtent {
         self.old.filter(|old| !old.is_lost).map(|old| !old.slot)
     }
     /// Excludes the extent from this round. Must be called before anything is allocated for it.
-    fn postpone(&mut self) {
+    pub(crate) fn postpone(&mut self) {
         self.page = None;
         self.blocks.clear();
     }
@@ -134,6 +139,7 @@ pub(crate) struct Round {
     /// accounting uses this number to avoid counting them twice.
     pub allocated: u64,
     pub wrote_data: bool,
+    pub versions: VersionPass,
 }
 
 impl Round {
@@ -154,7 +160,8 @@ impl Round {
     /// Returns true if the round may have writes to disk extents of this segment.
     pub(crate) fn may_write_to(&self, key: SegmentKey) -> bool {
         let is_written = !matches!(self.stage, Stage::LoadingPages | Stage::LoadingContent);
-        is_written && self.extents.iter().any(|e| e.key == key && e.page.is_some())
+        is_written
+            && (self.versions.has(key) || self.extents.iter().any(|e| e.key == key && e.page.is_some()))
     }
     /// Stops waiting for a dropped segment's commit position and state to become durable.
     pub(crate) fn forget_segment(&mut self, key: SegmentKey) {
@@ -237,6 +244,7 @@ impl Disk {
     ) {
         let activity = match &order {
             RoundOrder::Page { .. } | RoundOrder::Journal { .. } => DiskActivity::ReadBack,
+            RoundOrder::Version(read) => return self.version_read(read, cost, result.ok(), out),
             RoundOrder::Write(activity) => *activity,
             RoundOrder::Flush => DiskActivity::Flush,
         };
@@ -270,7 +278,7 @@ impl Disk {
                 }
                 fits
             }
-            RoundOrder::Write(_) | RoundOrder::Flush => true,
+            RoundOrder::Write(_) | RoundOrder::Version(_) | RoundOrder::Flush => true,
         };
         if !sound {
             return self.fail(activity, None, out);
@@ -302,10 +310,13 @@ impl Disk {
                     self.load_content(out);
                 }
                 Stage::LoadingContent if !round.marks.is_empty() || !round.states.is_empty() => return,
-                Stage::LoadingContent => {
+                Stage::LoadingContent => round.stage = Stage::KeepingVersions,
+                Stage::KeepingVersions if round.versions.is_done() => {
                     round.stage = Stage::WritingData;
                     self.write_data();
                 }
+                Stage::KeepingVersions if round.versions.waits_for_page_limit(self.page_limit) => return,
+                Stage::KeepingVersions => self.advance_version_pass(out),
                 Stage::WritingData => {
                     round.stage = Stage::FlushingData;
                     if round.wrote_data {
@@ -397,6 +408,7 @@ impl Disk {
             let shadow_is_gone =
                 e.shadow.is_some() && segment.and_then(|s| s.shadow_of(e.extent)) != e.shadow;
             if segment.is_none() || no_page || unpromised || shadow_is_gone {
+                self.segments.get_mut(&e.key).into_iter().for_each(|s| s.versions.expect_repeats(s.commit));
                 e.postpone();
                 continue;
             }
@@ -438,12 +450,7 @@ impl Disk {
                 in_place_writes(start, blocks, &mut writes);
             }
         }
-        let highest = round.extents.iter().filter_map(|e| e.page_number).max();
-        if let Some(highest) = highest.filter(|p| *p >= self.superblock.page_limit) {
-            let limit = (highest + 1).next_multiple_of(PAGE_LIMIT_STEP).min(self.pages.total());
-            self.superblock.page_limit = limit;
-            self.superblock_wanted = true;
-        }
+        self.raise_page_limit(round.extents.iter().filter_map(|e| e.page_number).max());
         for (page, slot) in &round.outdated_slots {
             writes.push((
                 self.superblock.layout.page_offset(*page, *slot),
@@ -458,20 +465,32 @@ impl Disk {
         self.round = Some(round);
     }
 
+    /// Requests a superblock that allows pages up to `highest` to be written.
+    pub(crate) fn raise_page_limit(&mut self, highest: Option<u32>) {
+        if let Some(highest) = highest.filter(|p| *p >= self.superblock.page_limit) {
+            let limit = (highest + 1).next_multiple_of(PAGE_LIMIT_STEP).min(self.pages.total());
+            self.superblock.page_limit = limit;
+            self.superblock_wanted = true;
+        }
+    }
+
+    /// Assigns the next sequence number to `page`, and returns the request that writes it to `slot`. `None`
+    /// selects both slots.
+    pub(crate) fn page_write(&mut self, page: &mut Page, number: u32, slot: Option<bool>) -> DiskOrderKind {
+        self.page_sequence += 1;
+        page.sequence = self.page_sequence;
+        let encoded = Bytes::from(page.encode(self.superblock.format_nonce));
+        let data = vec![encoded; if slot.is_some() { 1 } else { 2 }];
+        let offset = self.superblock.layout.page_offset(number, slot.unwrap_or(false));
+        DiskOrderKind::Write { offset, data, durable: false }
+    }
+
     fn write_pages(&mut self) {
         let Some(mut round) = self.round.take() else { return };
-        let nonce = self.superblock.format_nonce;
         for e in &mut round.extents {
+            let slot = e.next_slot();
             let (Some(page), Some(number)) = (&mut e.page, e.page_number) else { continue };
-            self.page_sequence += 1;
-            page.sequence = self.page_sequence;
-            let encoded = Bytes::from(page.encode(nonce));
-            let (slot, data) = match e.next_slot() {
-                Some(slot) => (slot, vec![encoded]),
-                None => (false, vec![encoded.clone(), encoded]),
-            };
-            let offset = self.superblock.layout.page_offset(number, slot);
-            let kind = DiskOrderKind::Write { offset, data, durable: false };
+            let kind = self.page_write(page, number, slot);
             round.queued.push_back((kind, RoundOrder::Write(DiskActivity::Metadata)));
         }
         for page in &round.erased {
@@ -515,14 +534,18 @@ impl Disk {
         }
     }
 
-    /// Postpones the jobs that wait for an extent that the round skipped, if the extent still has data to
-    /// write back.
+    /// Keeps an extent's jobs waiting if the round skipped some of its data, or left its later layers.
     fn keep_waiting(&mut self, e: &RoundExtent, waiters: &mut BTreeMap<(SegmentKey, u32), Vec<u64>>) {
         let segment = self.segments.get(&e.key).filter(|s| s.life == e.life);
         let is_left_out = (e.page.is_none() || e.has_deferred_blocks)
             && segment.is_some_and(|s| s.overlay.extent(e.extent).is_some());
-        if is_left_out && let Some(jobs) = waiters.remove(&(e.key, e.extent.0)) {
-            self.postponed.entry((e.key, e.extent.0)).or_default().extend(jobs);
+        let goes_on = e.has_later_layers && !is_left_out;
+        self.writeback_due |= goes_on;
+        if (is_left_out || goes_on)
+            && let Some(jobs) = waiters.remove(&(e.key, e.extent.0))
+        {
+            let waiting = if goes_on { &mut self.extent_waiters } else { &mut self.postponed };
+            waiting.entry((e.key, e.extent.0)).or_default().extend(jobs);
         }
     }
 
@@ -552,15 +575,7 @@ impl Disk {
             return;
         };
         let is_pending = s.claims(extent.0);
-        let entry = ExtentEntry {
-            page: number,
-            slot,
-            location: page.location,
-            newest: page.newest(),
-            present: page.present_count(),
-            sequence: page.sequence,
-            is_lost: false,
-        };
+        let entry = ExtentEntry::new(number, slot, &page);
         s.extents.insert(extent.0, entry);
         if entry.present == 0 && entry.location.is_some() && !is_pending {
             s.empty_extents.insert(extent.0);

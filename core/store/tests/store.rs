@@ -555,10 +555,10 @@ fn a_disk_of_an_earlier_version_is_renewed_in_both_superblocks_when_it_is_opened
     assert_eq!([0, 1].map(|n| rig.disk.peek(n)[12]), [4, 4]);
     // A single superblock with a newer version is enough to refuse the disk, because the other superblock is
     // outdated.
-    as_version(&mut rig, 1, 5);
+    as_version(&mut rig, 1, 6);
     rig.restart(Cut::KeepAll);
     assert!(
-        matches!(rig.opened, Some(Err(OpenError::UnknownVersion { found: 5, known: 4 }))),
+        matches!(rig.opened, Some(Err(OpenError::UnknownVersion { found: 6, known: 5 }))),
         "{:?}",
         rig.opened
     );

@@ -82,9 +82,9 @@ pub enum BlockError {
     /// The request was fenced because its initiator has failed over to another gateway.
     #[error("the session was taken over by another gateway")]
     Fenced,
-    /// The client may not write to this volume. Either the volume is a read-only image, or it is the disk of
-    /// a VM that has run at any time since the write was sent.
-    #[error("the volume is read-only: it is an image, or a disk that only its VM may write to")]
+    /// The client may not write to this volume. It is an image or a snapshot, or the disk of a VM that has run
+    /// at any time since the write was sent.
+    #[error("the volume is read-only: it is an image, a snapshot, or a disk that only its VM may write to")]
     InUse,
     #[error("the request is not valid")]
     Invalid,

@@ -1,17 +1,29 @@
 //! The exports of a gateway: all volumes of the cluster by name, and the iSCSI login credentials.
 
-use crate::VolumeId;
+use crate::{Growing, Lineage, Snapshot, SnapshotId, VolumeId};
 use alloc::{collections::BTreeMap, string::String};
 use core::fmt;
 
-/// A volume as initiators see it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A volume or a snapshot as initiators see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Export {
     pub volume: VolumeId,
     /// Size in bytes, a multiple of the block size.
     pub size: u64,
     /// Source of the SCSI serial number and NAA identifier. Immutable, and the same on every node.
     pub unique_id: u64,
+}
+
+impl Export {
+    /// Returns true for a snapshot.
+    pub fn is_read_only(&self) -> bool {
+        SnapshotId::from_export_id(self.volume).is_some()
+    }
+
+    fn of_snapshot(&self, snapshot: &Snapshot) -> Export {
+        let volume = SnapshotId { volume: self.volume, number: snapshot.number }.export_id();
+        Export { volume, size: snapshot.size, unique_id: self.unique_id ^ u64::from(snapshot.number.0) }
+    }
 }
 
 /// A CHAP secret (RFC 1994). Never printed.
@@ -34,6 +46,8 @@ impl fmt::Debug for ChapSecret {
 pub struct Exports {
     /// Volumes by name.
     pub volumes: BTreeMap<String, Export>,
+    /// The snapshots of the volumes. They can be opened by name, but are not listed.
+    pub lineages: BTreeMap<VolumeId, Growing<Lineage>>,
     /// If set, iSCSI logins must pass CHAP with this secret.
     pub chap: Option<ChapSecret>,
     /// True if the node has never been admitted to its cluster. The volume list is then empty, whether or not
@@ -57,7 +71,19 @@ pub const NOT_JOINED: &str =
     "this node has not joined its cluster yet; check `holdfast status` on another node";
 
 impl Exports {
-    pub fn by_id(&self, volume: VolumeId) -> Option<&Export> {
-        self.volumes.values().find(|e| e.volume == volume)
+    pub fn by_id(&self, id: VolumeId) -> Option<Export> {
+        let volume = |id| self.volumes.values().find(|export| export.volume == id);
+        let Some(snapshot) = SnapshotId::from_export_id(id) else { return volume(id).copied() };
+        let listed = self.lineages.get(&snapshot.volume)?.get(snapshot.number).filter(|s| s.is_listed())?;
+        Some(volume(snapshot.volume)?.of_snapshot(listed))
+    }
+
+    /// Looks up `VOLUME` or `VOLUME@SNAPSHOT`. A dot may replace the `@`, which iSCSI names must not contain.
+    pub fn named(&self, name: &str) -> Option<Export> {
+        let Some((volume, snapshot)) = name.split_once(['@', '.']) else {
+            return self.volumes.get(name).copied();
+        };
+        let volume = self.volumes.get(volume)?;
+        Some(volume.of_snapshot(self.lineages.get(&volume.volume)?.named(snapshot)?))
     }
 }

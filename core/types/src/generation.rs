@@ -4,17 +4,41 @@
 //! stopped. Each request carries the generation of its client. A segment serves no generation below the
 //! latest that it has seen (docs/replication.md, W1 to W5).
 
-use crate::{GatewayId, NodeId, ProcessIncarnation};
+use crate::{GatewayId, NodeId, ProcessIncarnation, SnapshotNumber};
 use serde::{Deserialize, Serialize};
 
 /// A number that identifies a period in which a volume's writer does not change. The control plane allocates
-/// a higher generation whenever the volume's VM is started, migrated or stopped.
+/// a higher generation whenever the volume's VM is started, migrated or stopped, and for each snapshot.
+///
+/// A generation also names the volume's last snapshot, so that its fence is that snapshot's boundary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Generation(pub u64);
+
+/// The bit that marks a generation which names a snapshot. Such generations follow all others.
+const HAS_SNAPSHOT: u64 = 1 << 63;
 
 impl Generation {
     /// The generation of clients that are not subject to VM fences.
     pub const NONE: Generation = Generation(0);
+
+    /// Returns the generation that the map version `version` starts, for a volume whose last snapshot is
+    /// `snapshot`.
+    pub const fn new(version: u64, snapshot: SnapshotNumber) -> Generation {
+        match snapshot.0 {
+            0 => Generation(version),
+            number => Generation(HAS_SNAPSHOT | version << SnapshotNumber::BITS | number as u64),
+        }
+    }
+
+    /// Returns the map version that started this generation.
+    pub const fn version(self) -> u64 {
+        if self.0 & HAS_SNAPSHOT == 0 { self.0 } else { (self.0 & !HAS_SNAPSHOT) >> SnapshotNumber::BITS }
+    }
+
+    /// Returns the last snapshot that lacks the writes of this generation.
+    pub const fn snapshot(self) -> SnapshotNumber {
+        if self.0 & HAS_SNAPSHOT == 0 { SnapshotNumber::NONE } else { SnapshotNumber::unpack(self.0) }
+    }
 
     /// Returns a pseudo gateway ID that encodes this generation. A fence record with this ID fences all lower
     /// generations.

@@ -17,8 +17,10 @@ pub mod position;
 pub mod record;
 pub mod segment;
 pub mod session;
+pub mod snapshot;
 pub mod time;
 pub mod unit;
+pub mod version;
 
 pub use block::{BlockError, BlockReply, BlockRequest, BlockResult, StatusRange};
 pub use export::{ChapSecret, Export, ExportQuery, Exports, NOT_JOINED};
@@ -31,5 +33,7 @@ pub use position::{Epoch, LogPosition, Lsn};
 pub use record::{Record, RecordBody, RequestTag, WriteData};
 pub use segment::*;
 pub use session::*;
+pub use snapshot::*;
 pub use time::{Duration, Time, UnixSeconds};
 pub use unit::*;
+pub use version::*;

@@ -4,7 +4,10 @@
 //! [`DiskOrder`] to the shell and receives a [`DiskDone`]. The types are defined here so that replication and
 //! store do not depend on each other.
 
-use crate::{BlockIndex, BlockRange, Epoch, ExtentIndex, GatewayId, LogPosition, Lsn, Record, SessionId};
+use crate::{
+    BlockIndex, BlockRange, Epoch, ExtentIndex, GatewayId, LogPosition, Lsn, Record, SessionId,
+    SnapshotAnswer, SnapshotOp,
+};
 use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +21,8 @@ pub enum OrderSource {
     /// The segment's local owner in the given epoch. The epoch is needed because the next owner reuses token
     /// numbers, possibly while this owner's operations are still in flight.
     Owner(Epoch),
+    /// The engine's reader of snapshots and clones.
+    Reader,
 }
 
 /// A token that matches a store order with its outcome.
@@ -107,6 +112,8 @@ pub enum StoreOrder {
         /// `Reset` restarted its log.
         dedup: DedupState,
     },
+    /// Reads or repairs snapshots. Outcome: `Snapshot`.
+    Snapshot(SnapshotOp),
 }
 
 /// The result of a [`StoreOrder`].
@@ -129,9 +136,13 @@ pub enum StoreOutcome {
         data: Vec<Bytes>,
     },
     /// Runs of `(block count, present)` that cover the queried range.
-    Status { runs: Vec<(u32, bool)> },
+    Status {
+        runs: Vec<(u32, bool)>,
+    },
     /// Consecutive records. Empty if the first requested record has been trimmed.
-    Log { records: Vec<Record> },
+    Log {
+        records: Vec<Record>,
+    },
     /// The changed extents, in ascending order.
     Changed {
         extents: Vec<ExtentIndex>,
@@ -164,8 +175,11 @@ pub enum StoreOutcome {
     },
     /// The copy is marked as complete.
     Completed,
+    Snapshot(SnapshotAnswer),
     /// The listed blocks failed their checksum. No data is returned, not even for the good blocks.
-    BadBlocks { blocks: Vec<BlockIndex> },
+    BadBlocks {
+        blocks: Vec<BlockIndex>,
+    },
     /// The operation was not executed and added nothing to the log.
     Refused(StoreRefusal),
 }
@@ -354,5 +368,16 @@ impl DiskFault {
     /// Returns true for ENOSPC and EDQUOT: the file system or thin pool under the disk is full.
     pub fn is_no_space(self) -> bool {
         matches!(self, DiskFault::Io(28 | 122))
+    }
+}
+
+impl StoreOutcome {
+    /// Converts the outcome of a [`StoreOrder::Snapshot`] to its answer.
+    pub fn into_snapshot_answer(self) -> SnapshotAnswer {
+        match self {
+            StoreOutcome::Snapshot(answer) => answer,
+            StoreOutcome::Refused(refusal) => SnapshotAnswer::Refused(refusal),
+            _ => SnapshotAnswer::Refused(StoreRefusal::Failed),
+        }
     }
 }

@@ -22,6 +22,16 @@ pub const EXTENT_BLOCKS: u32 = (EXTENT_BYTES / BLOCK_BYTES) as u32;
 pub const SEGMENT_BLOCKS: u32 = (SEGMENT_BYTES / BLOCK_BYTES as u64) as u32;
 /// Extents in a segment.
 pub const SEGMENT_EXTENTS: u32 = (SEGMENT_BYTES / EXTENT_BYTES as u64) as u32;
+/// The extent after a segment's data. In a clone it holds one bit for each block, set once the block has been
+/// discarded. An absent block whose bit is clear is read from the clone's origin (docs/decisions/0056).
+pub const DISCARD_EXTENT: ExtentIndex = ExtentIndex(SEGMENT_EXTENTS);
+/// Blocks that a log record can address: the segment's data and [`DISCARD_EXTENT`].
+pub const STORED_BLOCKS: u32 = SEGMENT_BLOCKS + EXTENT_BLOCKS;
+/// The first of the extents in which a store keeps old versions of blocks. In a space reservation, it stands
+/// for all of them.
+pub const VERSION_EXTENT: ExtentIndex = ExtentIndex(SEGMENT_EXTENTS + 1);
+/// Bits in one block of [`DISCARD_EXTENT`].
+pub const DISCARD_BITS_PER_BLOCK: u32 = BLOCK_BYTES as u32 * 8;
 /// Maximum payload of a log record. The gateway splits larger requests.
 pub const MAX_RECORD_BYTES: usize = 1 << 20;
 
@@ -93,9 +103,15 @@ impl BlockRange {
         let end = if self.count == 0 { first } else { self.end().0.div_ceil(EXTENT_BLOCKS) };
         (first..end).map(ExtentIndex)
     }
-    /// Returns true if the range fits within a segment.
+    /// Returns true if the range fits within a segment's [`STORED_BLOCKS`].
     pub const fn in_segment(self) -> bool {
-        self.start.0 <= SEGMENT_BLOCKS && self.count <= SEGMENT_BLOCKS - self.start.0
+        self.start.0 <= STORED_BLOCKS && self.count <= STORED_BLOCKS - self.start.0
+    }
+    /// Returns the blocks of [`DISCARD_EXTENT`] that hold the bits of this range, which must not be empty.
+    pub const fn discard_bits(self) -> BlockRange {
+        let first = self.start.0 / DISCARD_BITS_PER_BLOCK;
+        let count = self.end().0.div_ceil(DISCARD_BITS_PER_BLOCK) - first;
+        BlockRange { start: DISCARD_EXTENT.first_block().plus(first), count }
     }
     /// Returns the smallest block range that covers `len` bytes at byte `offset` of the segment.
     pub const fn covering(offset: u64, len: u64) -> BlockRange {

@@ -3,6 +3,8 @@
 
 use crate::access::Access;
 use crate::alarms::Alarms;
+use crate::backups::Backups;
+use crate::bin::Bin;
 use crate::chap::Logins;
 use crate::cluster::Clusters;
 use crate::disks::Disks;
@@ -19,6 +21,7 @@ use crate::networks::Networks;
 use crate::nodes::Nodes;
 use crate::pools::Pools;
 use crate::rebalancing::Rebalancings;
+use crate::snapshots::Snapshots;
 use crate::stats::Statistics;
 use crate::tasks::Tasks;
 use crate::vm_devices::VmDevices;
@@ -45,6 +48,9 @@ pub trait Backend:
     + Volumes
     + Vms
     + VmDevices
+    + Snapshots
+    + Bin
+    + Backups
     + Images
     + Networks
     + Tasks

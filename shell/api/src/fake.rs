@@ -2,12 +2,15 @@
 //! volumes and tokens in memory and returns fixed values for everything else.
 
 mod alarms;
+mod backups;
 mod networks;
 mod rebalancing;
+mod snapshots;
 mod vms;
 
 use crate::access::{Access, ApiToken, CreateApiToken, NewApiToken};
 use crate::backend::{Answer, Backend, EventStream};
+use crate::bin::Deleted;
 use crate::chap::{Logins, SetChap};
 use crate::checks::{CheckFinding, CheckReport};
 use crate::cluster::{Cluster, Clusters, Health, SegmentCounts, Status};
@@ -145,7 +148,15 @@ impl Fake {
     fn some_pools(&self) -> Vec<Pool> {
         let volumes = self.state().volumes.len() as u32;
         let (size, free) = (POOL_BYTES, POOL_BYTES / 2);
-        vec![Pool { name: "default".into(), disks: 1, size, free, volumes, ..Pool::default() }]
+        vec![Pool {
+            name: "default".into(),
+            disks: 1,
+            size,
+            free,
+            used: size - free,
+            volumes,
+            ..Pool::default()
+        }]
     }
 
     fn a_volume(&self, name: &str) -> Result<Volume, ApiError> {
@@ -178,6 +189,7 @@ impl Fake {
             health: Health::Degraded,
             created_ms: FIXED_TIME_MS,
             revision: "1f".into(),
+            ..Volume::default()
         };
         state.volumes.insert(request.name, volume.clone());
         Ok(volume)
@@ -390,13 +402,15 @@ impl Volumes for Fake {
             volume
         }))
     }
-    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, ()> {
+    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, Deleted> {
         if name == "busy" && !request.disconnect {
             return answer(
                 self.detail(&name).and_then(|d| Err(ApiError::in_use(&name, &d.sessions, "--disconnect"))),
             );
         }
-        answer(self.a_volume(&name).map(|_| drop(self.state().volumes.remove(&name))))
+        let deleted = self.a_volume(&name).map(|_| Deleted { bin_entry: (!request.now).then_some(41) });
+        self.state().volumes.remove(&name);
+        answer(deleted)
     }
     fn salvage_volume(&self, name: String) -> Answer<'_, ()> {
         self.state().removed.push(name);

@@ -16,6 +16,8 @@
 pub mod access;
 pub mod alarms;
 pub mod backend;
+pub mod backups;
+pub mod bin;
 pub mod chap;
 pub mod checks;
 pub mod client;
@@ -48,6 +50,7 @@ mod routes;
 pub mod server;
 pub mod session;
 pub mod size;
+pub mod snapshots;
 pub mod stats;
 pub mod tasks;
 pub mod token;

@@ -86,7 +86,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NodeInUse { .. } => (
             Refused,
             "its copies are rebuilt once it has been down for a while, if nodes without a copy have space; \
-             a volume that has no other copy must be deleted first; see `holdfast status`",
+             a volume that has no other copy must be deleted first, also from the bin; see `holdfast status`",
         ),
         E::DiskInUse { .. } => (
             Refused,
@@ -147,6 +147,20 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::RequestKnown => {
             (Conflict, "the first attempt is still running: retry in a moment to get its result")
         }
+        E::SnapshotPending { .. } => (Conflict, "try again in a moment"),
+        E::SnapshotGone => (NotFound, "try again; `holdfast status` shows whether the volume can be written"),
+        E::RollbackRuns { .. } | E::BackupRuns(_) => (Conflict, "`holdfast task ls` shows the progress"),
+        E::RollbackUnfinished { name } => {
+            return (
+                Conflict,
+                format!("run the rollback again; `holdfast volume snapshots {name}` lists the choices"),
+            );
+        }
+        E::ChainTooLong { .. } => (Refused, "clone an earlier volume of the chain, or restore a backup"),
+        E::BadSchedule(_) => (Invalid, "choose another interval or retention"),
+        E::BackupTargetUsed { .. } => {
+            (Conflict, "wait for the task, or end the schedule with `holdfast backup schedule NAME --off`")
+        }
         E::MapChanged => (ErrorKind::Changed, "check its current state before you retry"),
         // Give only a generic hint. These errors normally go to daemons that acted on stale information, not
         // to operators.
@@ -166,13 +180,15 @@ pub(crate) fn list_hint(what: &str) -> String {
     match what {
         "mute" => "list them with `holdfast alarm mutes`".to_owned(),
         "alarm target" => "list them with `holdfast alarm target ls`".to_owned(),
+        "backup target" => "list them with `holdfast backup target ls`".to_owned(),
+        "bin entry" => "list them with `holdfast bin ls`".to_owned(),
         _ => format!("list them with `holdfast {} ls`", noun(what)),
     }
 }
 
 /// Returns the API path that lists objects of this kind.
 pub(crate) fn list_path(what: &str) -> String {
-    format!("/v1/{}s", noun(what))
+    if what == "bin entry" { "/v1/bin".into() } else { format!("/v1/{}s", noun(what)) }
 }
 
 fn noun(what: &str) -> &str {
@@ -180,6 +196,7 @@ fn noun(what: &str) -> &str {
         "virtual machine" => "vm",
         "API token" => "api-token",
         "alarm target" => "alarm-target",
+        "backup target" => "backup-target",
         other => other,
     }
 }

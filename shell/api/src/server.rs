@@ -14,8 +14,9 @@ use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::routes::Routes;
 use crate::token::AcceptedTokens;
 use crate::{
-    access, alarms, chap, cluster, disks, events, ha, images, joining, login, maintenance, networks, nodes,
-    openapi, pages, pools, rebalancing, session, stats, tasks, vm_devices, vms, volumes, watch, web, why,
+    access, alarms, backups, bin, chap, cluster, disks, events, ha, images, joining, login, maintenance,
+    networks, nodes, openapi, pages, pools, rebalancing, session, snapshots, stats, tasks, vm_devices, vms,
+    volumes, watch, web, why,
 };
 use axum::Router;
 use axum::body::Body;
@@ -76,6 +77,9 @@ pub(crate) fn routes() -> Routes {
         volumes::routes,
         vms::routes,
         vm_devices::routes,
+        snapshots::routes,
+        bin::routes,
+        backups::routes,
         images::routes,
         networks::routes,
         tasks::routes,

@@ -47,7 +47,8 @@ pub struct Task {
     /// The user who started the task; null if the cluster started it automatically.
     #[serde(default, alias = "who")]
     pub actor: Option<String>,
-    /// The task's result, if it has one. A volume check returns a `CheckReport`.
+    /// The task's result, if it has one. A volume check returns a `CheckReport`, a backup a `BackupReport`, and a
+    /// verification a `VerifyReport`.
     #[serde(default)]
     pub result: Option<serde_json::Value>,
 }

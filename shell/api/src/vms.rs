@@ -1,9 +1,10 @@
 //! API types and endpoints for VMs, including their consoles.
 
 use crate::backend::Answer;
+use crate::bin::Deleted;
 use crate::client::Client;
 use crate::console::Console;
-use crate::endpoint::{Empty, Endpoint, Role, done};
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 use crate::routes::Routes;
@@ -215,6 +216,9 @@ pub struct CreateVm {
     /// Size in bytes of the disk created from the image. Defaults to the image's size.
     #[serde(default)]
     pub disk_size: Option<u64>,
+    /// Copy the image instead of cloning it. An image in another pool, or with fewer copies, is always copied.
+    #[serde(default)]
+    pub full_copy: bool,
     /// Additional disks, or all disks if no image is given.
     #[serde(default)]
     pub disks: Vec<CreateDisk>,
@@ -312,6 +316,9 @@ pub struct DeleteVm {
     /// Delete the virtual machine even if it is running, its disks have other clients, or a node does not answer.
     #[serde(default)]
     pub force: bool,
+    /// Delete permanently, without keeping anything in the bin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub now: bool,
 }
 
 /// A request to live-migrate a virtual machine.
@@ -369,8 +376,12 @@ const VMS: Endpoint<(), ListQuery, Empty, List<Vm>> =
 const VM: Endpoint<String, Empty, Empty, Vm> = Endpoint::get("/v1/vms/{vm}", "Get a virtual machine");
 const CREATE: Endpoint<(), Empty, CreateVm, Task> =
     Endpoint::post("/v1/vms", Role::Admin, "Create a virtual machine").dry_run().starts_task();
-const DELETE: Endpoint<String, DeleteVm, Empty, Empty> =
-    Endpoint::delete("/v1/vms/{vm}", Role::Admin, "Delete a virtual machine and its disks").if_match();
+const DELETE: Endpoint<String, DeleteVm, Empty, Deleted> = Endpoint::delete(
+    "/v1/vms/{vm}",
+    Role::Admin,
+    "Move a virtual machine and its disks to the bin, or delete them",
+)
+.if_match();
 const START: Endpoint<String, Empty, Empty, Vm> =
     Endpoint::post("/v1/vms/{vm}/start", Role::Operator, "Start a virtual machine").dry_run();
 const SHUTDOWN: Endpoint<String, Empty, Empty, Vm> =
@@ -410,8 +421,8 @@ pub trait Vms {
     fn vm(&self, name: String) -> Answer<'_, Vm>;
     /// Creates a VM and its disks.
     fn create_vm(&self, request: CreateVm) -> Answer<'_, Task>;
-    /// Deletes a VM and its disks.
-    fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, ()>;
+    /// Moves a VM and its disks to the bin, or deletes them permanently.
+    fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, Deleted>;
     /// Starts, shuts down, stops or resets a VM.
     fn act_on_vm(&self, name: String, action: VmAction) -> Answer<'_, Vm>;
     /// Live-migrates a VM to another node.
@@ -446,7 +457,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&VMS, |ask| async move { ask.node.vms(ask.query).await })
         .on(&VM, |ask| async move { ask.node.vm(ask.path).await })
         .on(&CREATE, |ask| async move { ask.node.create_vm(ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_vm(ask.path, ask.query).await.map(done) })
+        .on(&DELETE, |ask| async move { ask.node.delete_vm(ask.path, ask.query).await })
         .on(&MIGRATE, |ask| async move { ask.node.migrate_vm(ask.path, ask.body).await })
         .on(&FREEZE, |ask| async move { ask.node.freeze_vm(ask.path, ask.body).await })
         .on(&THAW, |ask| async move { ask.node.thaw_vm(ask.path).await })
@@ -468,8 +479,8 @@ impl Client {
         self.send(&CREATE, (), request).await
     }
     /// See [`Vms::delete_vm`].
-    pub async fn delete_vm(&self, name: &str, force: bool) -> Result<Empty, ApiError> {
-        self.query(&DELETE, name.into(), &DeleteVm { force }).await
+    pub async fn delete_vm(&self, name: &str, request: DeleteVm) -> Result<Deleted, ApiError> {
+        self.query(&DELETE, name.into(), &request).await
     }
     /// See [`Vms::act_on_vm`].
     pub async fn act_on_vm(&self, name: &str, action: VmAction) -> Result<Vm, ApiError> {

@@ -1,6 +1,7 @@
 //! API types and endpoints for volumes and their sessions.
 
 use crate::backend::Answer;
+use crate::bin::Deleted;
 use crate::client::Client;
 use crate::cluster::Health;
 use crate::endpoint::{Empty, Endpoint, Role, done};
@@ -33,6 +34,12 @@ pub struct Volume {
     /// Revision for use with `If-Match`. Changes whenever the volume's settings, such as its size, change.
     #[serde(default)]
     pub revision: String,
+    /// Number of snapshots.
+    #[serde(default)]
+    pub snapshots: u32,
+    /// For a clone, its origin as `VOLUME@SNAPSHOT`, or as `VOLUME` if the snapshot has no name.
+    #[serde(default)]
+    pub origin: Option<String>,
 }
 
 /// A volume with details of its segments and sessions.
@@ -165,6 +172,9 @@ pub struct DeleteVolume {
     /// closed.
     #[serde(default)]
     pub disconnect: bool,
+    /// Delete permanently, without keeping anything in the bin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub now: bool,
 }
 
 const VOLUMES: Endpoint<(), ListQuery, Empty, List<Volume>> =
@@ -177,10 +187,13 @@ const CREATE: Endpoint<(), Empty, CreateVolume, Volume> =
     Endpoint::post("/v1/volumes", Role::Admin, "Create a volume").dry_run();
 const RESIZE: Endpoint<String, Empty, ResizeVolume, Volume> =
     Endpoint::post("/v1/volumes/{volume}/resize", Role::Admin, "Change a volume's size").dry_run().if_match();
-const DELETE: Endpoint<String, DeleteVolume, Empty, Empty> =
-    Endpoint::delete("/v1/volumes/{volume}", Role::Admin, "Delete a volume and its data")
-        .dry_run()
-        .if_match();
+const DELETE: Endpoint<String, DeleteVolume, Empty, Deleted> = Endpoint::delete(
+    "/v1/volumes/{volume}",
+    Role::Admin,
+    "Move a volume to the bin, or delete it permanently",
+)
+.dry_run()
+.if_match();
 const SALVAGE: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/volumes/{volume}/salvage",
     Role::Admin,
@@ -201,8 +214,8 @@ pub trait Volumes {
     fn volume(&self, name: String) -> Answer<'_, VolumeDetail>;
     fn create_volume(&self, request: CreateVolume) -> Answer<'_, Volume>;
     fn resize_volume(&self, name: String, request: ResizeVolume) -> Answer<'_, Volume>;
-    /// Deletes a volume and its data.
-    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, ()>;
+    /// Moves a volume to the bin, or deletes it permanently.
+    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, Deleted>;
     /// Resumes segments that have too few in-sync copies, using the remaining copies. Acknowledged writes may
     /// be lost.
     fn salvage_volume(&self, name: String) -> Answer<'_, ()>;
@@ -216,7 +229,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&VOLUME, |ask| async move { ask.node.volume(ask.path).await })
         .on(&CREATE, |ask| async move { ask.node.create_volume(ask.body).await })
         .on(&RESIZE, |ask| async move { ask.node.resize_volume(ask.path, ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_volume(ask.path, ask.query).await.map(done) })
+        .on(&DELETE, |ask| async move { ask.node.delete_volume(ask.path, ask.query).await })
         .on(&SALVAGE, |ask| async move { ask.node.salvage_volume(ask.path).await.map(done) })
         .on(&CHECK, |ask| async move { ask.node.check_volume(ask.path).await })
 }
@@ -238,10 +251,9 @@ impl Client {
     pub async fn resize_volume(&self, name: &str, size: u64) -> Result<Volume, ApiError> {
         self.send(&RESIZE, name.into(), &ResizeVolume { size }).await
     }
-    /// See [`Volumes::delete_volume`]. With `disconnect`, deletes the volume even if initiators are
-    /// connected.
-    pub async fn delete_volume(&self, name: &str, disconnect: bool) -> Result<Empty, ApiError> {
-        self.query(&DELETE, name.into(), &DeleteVolume { disconnect }).await
+    /// See [`Volumes::delete_volume`].
+    pub async fn delete_volume(&self, name: &str, request: DeleteVolume) -> Result<Deleted, ApiError> {
+        self.query(&DELETE, name.into(), &request).await
     }
     /// See [`Volumes::salvage_volume`].
     pub async fn salvage_volume(&self, name: &str) -> Result<Empty, ApiError> {

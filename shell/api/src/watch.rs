@@ -156,15 +156,7 @@ mod tests {
     #[test]
     fn changes_cover_exactly_the_differences_between_two_states() {
         let pool = |(name, disks): &(&str, u32)| {
-            Object::Pool(Pool {
-                name: (*name).into(),
-                disks: *disks,
-                size: 0,
-                free: 0,
-                provisioned: 0,
-                volumes: 0,
-                balance: Default::default(),
-            })
+            Object::Pool(Pool { name: (*name).into(), disks: *disks, ..Pool::default() })
         };
         let before: Objects = [("a", 1), ("c", 1), ("b", 1), ("e", 1)].iter().map(pool).collect();
         let now: Objects = [("d", 1), ("b", 1), ("c", 2)].iter().map(pool).collect();

@@ -78,6 +78,8 @@ pub enum DirectorEvent {
     Raised(Format),
     /// This leader committed VM starts.
     Started(Vec<PlannedStart>),
+    /// This leader deleted a snapshot or an entry of the bin, as described, to free space.
+    Reclaimed(String),
 }
 
 /// Minimum delay between a failed proposal and the next proposal.
@@ -488,12 +490,15 @@ impl Director {
         self.dirty = true;
         match result {
             Ok(result) => {
-                let DecisionOutcome { grants, replaced, raised, started } = done.outcome(&result);
+                let DecisionOutcome { grants, replaced, raised, started, reclaimed } = done.outcome(&result);
                 if !replaced.is_empty() {
                     self.emit(DirectorEvent::Replaced(replaced));
                 }
                 if !started.is_empty() {
                     self.emit(DirectorEvent::Started(started));
+                }
+                for description in reclaimed {
+                    self.emit(DirectorEvent::Reclaimed(description));
                 }
                 if let Some(format) = raised {
                     self.emit(DirectorEvent::Raised(format));

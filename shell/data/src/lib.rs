@@ -75,6 +75,12 @@ pub enum Report {
         /// The result, or `None` if another node has become the segment's owner.
         report: Option<holdfast_replication::CheckReport>,
     },
+    /// The answer to a query about a segment's snapshots.
+    SnapshotsQueried {
+        /// The request ID.
+        number: u64,
+        answer: Option<holdfast_types::SnapshotAnswer>,
+    },
     /// An event for the event log.
     Event(EngineEvent),
 }
@@ -487,6 +493,7 @@ impl DataThread {
             }
             Output::CloseDisk(disk) => return self.close_disk(disk),
             Output::Checked { number, report } => Report::Checked { number, report },
+            Output::SnapshotsQueried { number, answer } => Report::SnapshotsQueried { number, answer },
             Output::Event(event) => Report::Event(event),
         };
         // If the control thread has exited, the process is exiting too; ignore the error.

@@ -13,3 +13,4 @@ pub mod run;
 pub mod setup;
 
 pub use run::{RunOptions, run};
+pub mod worker;

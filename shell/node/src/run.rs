@@ -134,6 +134,7 @@ async fn run_node(
         events,
         checks: Mutex::default(),
         fences: Default::default(),
+        snapshot_queries: Default::default(),
         disks: tokio::sync::Mutex::new(LocalDisks::default()),
         adding: Mutex::default(),
         disk_health_changed: Notify::new(),

@@ -13,6 +13,8 @@
 
 mod replies;
 
+pub(crate) use replies::value_of;
+
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::history::{Action, Ticket, Value};

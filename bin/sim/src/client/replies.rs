@@ -8,6 +8,18 @@ use crate::world::World;
 use bytes::Bytes;
 use holdfast_types::ConnectionId;
 
+/// Returns the value that fills a cell. Fails if the cell mixes two writes.
+pub(crate) fn value_of(cell: &[u8]) -> Result<Value, Failure> {
+    let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |v, b| v << 8 | Value::from(*b));
+    let words: Vec<Value> = cell.chunks_exact(8).map(word).collect();
+    match words.iter().all(|word| *word == words[0]) {
+        true => Ok(words[0]),
+        false => {
+            Err(Failure::new(Checker::Linearizability, format!("a read returned a torn cell: {words:?}")))
+        }
+    }
+}
+
 impl World {
     pub(super) fn replied(
         &mut self,
@@ -66,20 +78,7 @@ impl World {
         if let Some(stake) = &request.stake {
             self.served(client, stake)?;
         }
-        let mut read = Vec::new();
-        for cell in data.chunks_exact(request.size) {
-            let words: Vec<Value> = cell
-                .chunks_exact(8)
-                .map(|w| w.iter().rev().fold(0, |v, b| v << 8 | Value::from(*b)))
-                .collect();
-            if words.iter().any(|w| *w != words[0]) {
-                return Err(Failure::new(
-                    Checker::Linearizability,
-                    format!("client {client} read a torn cell: {words:?}"),
-                ));
-            }
-            read.push(words[0]);
-        }
+        let read = data.chunks_exact(request.size).map(value_of).collect::<Result<Vec<_>, _>>()?;
         if let (Some((cell, None)), [value]) = (request.cell, &read[..]) {
             self.clients[client].known.insert(cell, *value);
         }

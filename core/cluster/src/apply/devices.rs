@@ -5,10 +5,11 @@
 //! host reports that the guest released it, or the process exits.
 
 use super::vms::{change as change_vm, check, create_volume, find, set_writer};
-use super::{Changed, Outcome, networks};
+use super::{Changed, Outcome, networks, rollback, snapshots, volumes};
 use crate::{
     AddedDisk, Board, ClusterMap, CommandError, Definition, Format, Interface, MAX_VM_CDROMS, MAX_VM_CPUS,
-    MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Vm, VmChange, VmDevice, VmDisk, slot,
+    MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange, VmDevice,
+    VmDisk, slot,
 };
 use alloc::format;
 use alloc::string::String;
@@ -53,9 +54,10 @@ pub(super) fn check_board(map: &ClusterMap, board: &Board) -> Result<(), Command
     })
 }
 
-/// Returns the VM if its devices can change now. Fails while the VM is being created or migrated.
+/// Returns the VM if its devices can change now. Fails while the VM is being created, migrated or rolled back.
 fn find_reconfigurable(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, CommandError> {
     let vm = find(map, id)?;
+    vm.definition.volumes().try_for_each(|volume| rollback::check_none(map, volume))?;
     match (vm.creation_task, vm.migration) {
         (Some(_), _) => Err(CommandError::VmUnfinished { name: vm.name.clone() }),
         (_, Some(_)) => Err(CommandError::VmMigrates { name: vm.name.clone() }),
@@ -70,7 +72,7 @@ pub(super) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
     let place = free_place(disks.iter().map(|disk| disk.place), MAX_VM_DISKS);
     let process = vm.run.map(|run| run.process);
     let volume = match disk.volume {
-        None => create_volume(map, &disk.new, disk.created)?,
+        None => create_volume(map, &disk.new, None, disk.created)?,
         Some(volume) => unused(map, volume)?,
     };
     set_writer(map, volume, process);
@@ -84,11 +86,9 @@ pub(super) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
 }
 
 fn unused(map: &ClusterMap, volume: VolumeId) -> Result<VolumeId, CommandError> {
-    let v = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?;
-    match map.used_by(volume) {
-        Some(used_by) => Err(CommandError::VolumeUsed { name: v.name.clone(), used_by }),
-        None => Ok(volume),
-    }
+    snapshots::check_exists(map, Subject::Volume(volume))?;
+    rollback::check_none(map, volume)?;
+    volumes::check_unattached(map, volume).map(|()| volume)
 }
 
 pub(super) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<Interface>) -> Outcome {

@@ -38,6 +38,12 @@ pub(crate) fn check(map: &ClusterMap) {
         let is_moving = info.is_some_and(|info| info.members.iter().any(|m| m.disk == *from));
         assert!(is_moving, "{id}: a balancing move has its old copy and an extra member");
     }
+    let volumes =
+        map.lineages.keys().chain(map.rollbacks.keys()).chain(map.bin.values().flat_map(|e| &e.volumes));
+    volumes.for_each(|volume| {
+        assert!(map.volumes.contains_key(volume), "records are deleted with their volume")
+    });
+    assert!(map.clones().all(|(_, origin)| map.snapshot(origin).is_some()), "the origin of a clone exists");
     for node in map.nodes.values() {
         assert!(node.incarnation.0 <= node.highest_incarnation, "no run that was not given out");
         assert!(node.id.0 < map.next_node, "numbers are never reused");

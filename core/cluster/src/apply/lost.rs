@@ -65,7 +65,10 @@ pub(super) fn salvage(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     }
     match changed {
         Changed::No => Err(CommandError::NothingToSalvage { name, gone }),
-        Changed::Yes => Ok((SingleResult::Done, changed)),
+        Changed::Yes => {
+            super::snapshots::mark_doubtful(map, volume);
+            Ok((SingleResult::Done, changed))
+        }
     }
 }
 

@@ -5,6 +5,8 @@
 //! property tests assert the invariants in `invariants.rs` after every command.
 
 mod access;
+mod backups;
+mod bin;
 mod damage;
 mod devices;
 mod disks;
@@ -15,8 +17,10 @@ mod members;
 mod migration;
 mod networks;
 mod nodes;
+mod rollback;
 mod segments;
 mod sessions;
+pub(crate) mod snapshots;
 mod tasks;
 mod tokens;
 mod vms;
@@ -105,7 +109,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::RemoveDisk { disk } => disks::remove(map, disk),
         CommandOf::CreatePool { name } => volumes::create_pool(map, name),
         CommandOf::CreateVolume { name, size, copies, pool, created } => {
-            volumes::create(map, volumes::NewVolume { name, size, copies, pool, created })
+            volumes::create(map, volumes::NewVolume { name, size, copies, pool, created, origin: None })
         }
         CommandOf::ResizeVolume { volume, size } => volumes::resize(map, volume, size),
         CommandOf::DeleteVolume { volume } => volumes::delete(map, volume),
@@ -188,6 +192,8 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
             wear::report_damage(map, disk, (segment, extent), now)
         }
         CommandOf::EvacuateFailingDisk { disk } => wear::evacuate(map, disk),
+        CommandOf::Snapshot(command) => snapshots::apply(map, command),
+        CommandOf::Backup(command) => backups::apply(map, command),
     }
 }
 

@@ -1,7 +1,9 @@
 //! Command handlers for tasks and for the images that tasks create. When a task fails, the same command
 //! deletes the VM or image that it was creating.
 
-use super::{Changed, Outcome, access, check_limit, check_name, check_text, migration, vms, volumes};
+use super::{
+    Changed, Outcome, access, backups, check_limit, check_name, check_text, migration, rollback, vms, volumes,
+};
 use crate::{
     ClusterMap, CommandError, ENDED_TASKS, Format, Image, MAX_ANSWER_BYTES, MAX_IMAGES, MAX_TASKS, NewImage,
     NewTask, SingleResult, Task, TaskId, UnixSeconds, Vm,
@@ -45,7 +47,7 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     }
     let has_failed = !error.is_empty();
     let task = task.make_mut();
-    (task.ended, task.error) = (Some(now), error);
+    (task.ended, task.error) = (Some(now), error.clone());
     let made: Vec<VmId> =
         map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
     for vm in made {
@@ -57,6 +59,8 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     if has_failed {
         migration::task_failed(map, id, now);
     }
+    rollback::task_ended(map, id, has_failed);
+    backups::task_ended(map, id, &error, now);
     let image = map.images.values().find(|image| image.creation_task == Some(id));
     if let Some((name, volume)) = image.map(|image| (image.name.clone(), image.volume)) {
         match has_failed {
@@ -94,7 +98,7 @@ pub(super) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     }
     check_limit("images", map.images.len(), MAX_IMAGES)?;
     check_task_limit(map)?;
-    let volume = vms::create_volume(map, &new.disk, new.created)?;
+    let volume = vms::create_volume(map, &new.disk, None, new.created)?;
     let task = begin(map, &new.task, new.created)?;
     vms::reserve_for_task(map, volume);
     let NewImage { name, source, format, checksum, created, .. } = new.clone();

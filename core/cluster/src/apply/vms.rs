@@ -8,11 +8,12 @@ use super::{Changed, Outcome, check_limit, check_name, check_text, devices, migr
 use crate::{
     CRASH_RESET_SECONDS, ClusterMap, CommandError, Definition, DesiredState, Format, HostCapabilities,
     MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_SATA_DISKS, MAX_VMS, NewDisk, NewVm,
-    RESTART_WINDOW_SECONDS, SingleResult, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun, VolumeWriter,
+    RESTART_WINDOW_SECONDS, SingleResult, Subject, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun,
+    VolumeWriter,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use holdfast_types::{Generation, Growing, NodeId, ProcessId, VmId, VolumeId};
+use holdfast_types::{Generation, Growing, NodeId, ProcessId, SnapshotId, VmId, VolumeId};
 
 pub(super) fn host_facts(map: &mut ClusterMap, node: NodeId, facts: Growing<HostCapabilities>) -> Outcome {
     if !map.nodes.contains_key(&node) {
@@ -42,14 +43,17 @@ pub(super) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
 
 fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     let mut definition = new.definition.clone();
-    for disk in &new.disks {
-        let volume = create_volume(map, disk, new.created)?;
+    let origin = |position: usize| new.origins.get(position).copied().flatten();
+    for (position, disk) in new.disks.iter().enumerate() {
+        let volume = create_volume(map, disk, origin(position), new.created)?;
+        let place = new.places.get(position).copied().unwrap_or(0);
         let NewDisk { read_only, sata, source, format, .. } = NewDisk::clone(disk);
-        let disk = VmDisk { volume, read_only, sata, source, format, ..VmDisk::default() };
+        let disk = VmDisk { volume, read_only, place, sata, source, format, ..VmDisk::default() };
         definition.make_mut().disks.push(disk.into());
     }
     if let Some(variables) = &new.uefi {
-        definition.make_mut().uefi = Some(create_volume(map, variables, new.created)?);
+        definition.make_mut().uefi =
+            Some(create_volume(map, variables, origin(new.disks.len()), new.created)?);
     }
     let made_by = new.task.as_ref().map(|task| tasks::begin(map, task, new.created)).transpose()?;
     if made_by.is_some() {
@@ -94,10 +98,11 @@ pub(super) fn check(what: &str, given: u64, min: u64, max: u64) -> Result<(), Co
 pub(super) fn create_volume(
     map: &mut ClusterMap,
     disk: &NewDisk,
+    origin: Option<SnapshotId>,
     created: UnixSeconds,
 ) -> Result<VolumeId, CommandError> {
     let NewDisk { name, size, copies, pool, .. } = disk.clone();
-    match volumes::create(map, NewVolume { name, size, copies, pool, created })? {
+    match volumes::create(map, NewVolume { name, size, copies, pool, created, origin })? {
         (SingleResult::Volume(volume), _) => Ok(volume),
         _ => Err(CommandError::NoSuchName { what: "volume".into(), name: disk.name.clone() }),
     }
@@ -115,6 +120,7 @@ pub(super) fn delete(map: &mut ClusterMap, id: VmId) -> Outcome {
 /// Deletes a VM and the volumes that were created for it.
 pub(super) fn delete_with_disks(map: &mut ClusterMap, id: VmId) {
     let Some(vm) = map.vms.remove(&id) else { return };
+    map.forget_schedules(Subject::Vm(id));
     for volume in vm.definition.own_volumes() {
         // Ignore the error: the volume may already be deleted.
         let _ = volumes::delete_unused(map, volume);
@@ -162,6 +168,7 @@ pub(super) fn start(
     if vm.run.map(|run| run.process) != expect
         || vm.wanted != DesiredState::Running
         || vm.creation_task.is_some()
+        || map.rollback_of(vm).is_some()
     {
         return Err(CommandError::StaleVm { name: vm.name.clone() });
     }
@@ -236,11 +243,14 @@ pub(super) fn reserve_for_task(map: &mut ClusterMap, volume: VolumeId) {
 
 /// Assigns write access to the volume under a new generation. `None` lets any client write.
 pub(super) fn set_writer(map: &mut ClusterMap, volume: VolumeId, process: Option<ProcessId>) {
-    let generation = Generation(map.version + 1);
-    map.writers.insert(volume, VolumeWriter { generation, process, next: None }.into());
+    let snapshot = map.lineages.get(&volume).map(|lineage| lineage.last).unwrap_or_default();
+    let generation = Generation::new(map.version + 1, snapshot);
+    let since = if snapshot.0 > 0 { generation } else { Generation::NONE };
+    map.writers.insert(volume, VolumeWriter { generation, process, next: None, since }.into());
 }
 
-/// Assigns write access to all of the VM's disks under a new generation, and returns that generation.
+/// Assigns write access to all of the VM's disks under a new generation. Returns that generation as it
+/// is for a volume without snapshots.
 pub(super) fn assign_disks(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) -> Generation {
     let generation = Generation(map.version + 1);
     let vm = map.vms.get(&id);

@@ -1,17 +1,17 @@
 //! Command handlers for pools and volumes. Copies are placed when the command is applied, using only the map,
 //! so every node computes the same placement.
 
-use super::{Changed, Outcome, check_limit, check_name};
+use super::{Changed, Outcome, check_limit, check_name, snapshots};
 use crate::mix::mix;
 use crate::{
     ClusterMap, CommandError, MAX_COPIES, MAX_POOLS, MAX_VOLUME_BYTES, OVERCOMMIT, Pool, SingleResult,
-    Tombstone, UnixSeconds, Volume, candidates::candidates,
+    Subject, Tombstone, UnixSeconds, Volume, candidates::candidates,
 };
-use alloc::{string::String, sync::Arc, vec::Vec};
+use alloc::{format, string::String, sync::Arc, vec::Vec};
 use holdfast_placement::{Placement, place_segments};
 use holdfast_types::{
-    ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, LogPosition, SEGMENT_BYTES, SegmentId,
-    SegmentIncarnation, SegmentInfo, SegmentKey, VolumeId,
+    ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, Lineage, LogPosition, SEGMENT_BYTES,
+    SegmentId, SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, SnapshotKind, VolumeId,
 };
 
 /// A volume to be created.
@@ -21,6 +21,8 @@ pub(super) struct NewVolume {
     pub(super) copies: u8,
     pub(super) pool: String,
     pub(super) created: UnixSeconds,
+    /// The snapshot of which the volume is a clone.
+    pub(super) origin: Option<SnapshotId>,
 }
 
 pub(super) fn create_pool(map: &mut ClusterMap, name: String) -> Outcome {
@@ -54,12 +56,17 @@ pub(super) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
         return Err(CommandError::NoSuchName { what: "pool".into(), name: new.pool });
     }
     let id = VolumeId(map.next_volume);
-    check_capacity(map, &new.pool, new.copies, new.size, None)?;
+    let inherited = new.origin.map(|origin| snapshots::check_origin(map, origin)).transpose()?.unwrap_or(0);
+    if new.size < inherited {
+        return Err(CommandError::CannotShrink { name: new.name, current: inherited, asked: new.size });
+    }
+    check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?;
     let plan = plan_segments(map, &new.pool, new.copies, segment_count(new.size))?;
     map.next_volume += 1;
     let unique_id = unique_id(map.cluster, id);
     add_segments(map, id, new.copies, 0, plan);
-    let NewVolume { name, size, copies, pool, created } = new;
+    let NewVolume { name, size, copies, pool, created, origin } = new;
+    map.lineages.extend(origin.map(|_| (id, Lineage { origin, ..Lineage::default() }.into())));
     map.volumes.insert(id, Volume { id, name, size, pool, copies, unique_id, created });
     Ok((SingleResult::Volume(id), Changed::Yes))
 }
@@ -75,7 +82,7 @@ pub(super) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
     }
     let have = segment_count(v.size);
     let copies = v.copies;
-    check_capacity(map, &v.pool, copies, size, Some(volume))?;
+    check_capacity(map, &v.pool, copies, (size, inherited_bytes(map, volume)), Some(volume))?;
     let plan = plan_segments(map, &v.pool, copies, segment_count(size) - have)?;
     add_segments(map, volume, copies, have, plan);
     if let Some(v) = map.volumes.get_mut(&volume) {
@@ -85,17 +92,48 @@ pub(super) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
 }
 
 pub(super) fn delete(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
-    if let (Some(used_by), Some(v)) = (map.used_by(volume), map.volumes.get(&volume)) {
-        return Err(CommandError::VolumeUsed { name: v.name.clone(), used_by });
-    }
+    snapshots::check_exists(map, Subject::Volume(volume))?;
+    check_unattached(map, volume)?;
     delete_unused(map, volume)
 }
 
-/// Deletes a volume without checking whether a VM or image uses it.
+/// Fails if a VM or an image uses the volume.
+pub(super) fn check_unattached(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
+    match map.used_by(volume).zip(map.volumes.get(&volume)) {
+        Some((used_by, v)) => Err(CommandError::VolumeUsed { name: v.name.clone(), used_by }),
+        None => Ok(()),
+    }
+}
+
+/// Deletes a volume without checking whether a VM or image uses it. If it has clones, it stays hidden in the map
+/// until they are deleted too.
 pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
-    if map.volumes.remove(&volume).is_none() {
+    if !map.volumes.contains_key(&volume) {
         return Err(CommandError::NoSuchVolume(volume));
     }
+    hide(map, volume);
+    map.rollbacks.remove(&volume);
+    snapshots::remove_all(map, volume);
+    drop_if_unneeded(map, volume);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Takes a volume from its clients and frees its name.
+pub(super) fn hide(map: &mut ClusterMap, volume: VolumeId) {
+    map.volumes.entry(volume).and_modify(|v| v.name = format!("{}~{}", v.plain_name(), volume.0));
+    map.sessions.retain(|key, _| key.volume != volume);
+    map.forget_schedules(Subject::Volume(volume));
+}
+
+/// Removes a hidden volume that is not in the bin and has no clones. Its own origin may then be unneeded too.
+pub(super) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
+    let is_needed = map.volumes.get(&volume).is_none_or(|v| !v.is_hidden())
+        || map.lineages.get(&volume).is_some_and(|lineage| !lineage.snapshots.is_empty())
+        || map.bin.values().any(|entry| entry.volumes.contains(&volume));
+    if is_needed {
+        return;
+    }
+    map.volumes.remove(&volume);
     for info in map.segments.remove_volume(volume) {
         map.copy_reports.remove(&info.key.segment);
         map.unreadable_segments.remove(&info.key.segment);
@@ -111,9 +149,19 @@ pub(super) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
             tombstone.copies.extend(copies);
         }
     }
-    map.sessions.retain(|key, _| key.volume != volume);
     map.writers.remove(&volume);
-    Ok((SingleResult::Done, Changed::Yes))
+    let origin = map.lineages.remove(&volume).and_then(|lineage| lineage.origin);
+    if let Some(origin) =
+        origin.filter(|id| map.snapshot(*id).is_some_and(|s| s.kind == SnapshotKind::Origin))
+    {
+        snapshots::delete(map, &[origin]);
+    }
+}
+
+/// Returns the bytes of a clone that its origin can supply.
+fn inherited_bytes(map: &ClusterMap, volume: VolumeId) -> u64 {
+    let origin = map.lineages.get(&volume).and_then(|lineage| map.snapshot(lineage.origin?));
+    origin.map_or(0, |origin| origin.size)
 }
 
 pub(super) fn segment_freed(map: &mut ClusterMap, segment: SegmentKey, disk: DiskId) -> Outcome {
@@ -158,7 +206,8 @@ const fn min_copies(copies: u8) -> u8 {
 }
 
 /// Checks a volume size against the pool's overcommit limit and against `MAX_VOLUME_BYTES`. Volumes are
-/// thin-provisioned, so a pool may be overcommitted.
+/// thin-provisioned, so a pool may be overcommitted. Deleted volumes, and the bytes that clones inherit, do not
+/// count.
 ///
 /// If both limits are exceeded, the error reports the pool's limit. Otherwise a user could reduce the size to
 /// `MAX_VOLUME_BYTES` and be rejected again.
@@ -166,14 +215,16 @@ fn check_capacity(
     map: &ClusterMap,
     pool: &str,
     copies: u8,
-    size: u64,
+    (size, inherited): (u64, u64),
     instead_of: Option<VolumeId>,
 ) -> Result<(), CommandError> {
     let raw: u64 = map.disks.values().filter(|d| d.pool == pool).map(|d| d.size).fold(0, u64::saturating_add);
-    let others = map.volumes.values().filter(|v| v.pool == pool && Some(v.id) != instead_of);
+    let others =
+        map.volumes.values().filter(|v| v.pool == pool && Some(v.id) != instead_of && !v.is_hidden());
     // Compute in raw bytes over all copies, because volumes in a pool may have different numbers of copies.
-    let used_raw: u128 = others.map(|v| u128::from(v.size) * u128::from(v.copies)).sum();
-    let asked_raw = u128::from(size) * u128::from(copies);
+    let used_raw: u128 =
+        others.map(|v| u128::from(v.size - inherited_bytes(map, v.id)) * u128::from(v.copies)).sum();
+    let asked_raw = u128::from(size - inherited) * u128::from(copies);
     let limit_raw = u128::from(raw) * u128::from(OVERCOMMIT);
     // Skip the overcommit check for a pool without disks (`raw == 0`). Placement then fails with a clearer
     // error about the missing disks.

@@ -19,6 +19,7 @@
 pub mod flush;
 pub mod split;
 pub mod traffic;
+mod writers;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -65,6 +66,8 @@ pub enum GatewayOutput {
     /// The session's initiator has failed over to another gateway, and its remaining requests here are
     /// fenced.
     Moved(SessionId),
+    /// A write waits for [`Gateway::review_superseded`].
+    Review,
     /// Delivers a result to the session.
     Complete {
         session: SessionId,
@@ -89,6 +92,8 @@ pub struct Gateway {
     held: BTreeSet<SessionId>,
     /// Sessions of VM processes, with the generation under which each was last served.
     processes: BTreeMap<SessionId, Generation>,
+    /// Segments with a part that waits for [`Gateway::review_superseded`].
+    superseded: BTreeSet<SegmentKey>,
     traffic: BTreeMap<VolumeId, VolumeTraffic>,
     /// Time of the next check for parts to resend. May be earlier than needed, but never later.
     wake: Option<Time>,
@@ -144,6 +149,8 @@ struct Part {
     /// True for a write that its initiator abandoned. The write is sent again only if an owner may already
     /// have it.
     abandoned: bool,
+    /// The generation that superseded this write. The write waits until the cluster map has that generation.
+    superseded_by: Option<Generation>,
 }
 
 impl Part {
@@ -152,7 +159,7 @@ impl Part {
     fn replace_with_read(&mut self) {
         let (offset, _) = self.op.span();
         (self.op, self.abandoned) = (SegmentOp::Read { offset, len: SECTOR_BYTES as u32 }, false);
-        (self.sent, self.not_before) = (None, Time(0));
+        (self.sent, self.not_before, self.superseded_by) = (None, Time(0), None);
     }
 }
 
@@ -190,6 +197,7 @@ impl Gateway {
             flushes: BTreeMap::new(),
             held: BTreeSet::new(),
             processes: BTreeMap::new(),
+            superseded: BTreeSet::new(),
             traffic: BTreeMap::new(),
             wake: None,
         }
@@ -227,38 +235,6 @@ impl Gateway {
         if self.held.remove(&session) {
             self.send_all(now, out);
         }
-    }
-
-    /// Marks the session as a VM process and sets the generation of its requests.
-    ///
-    /// `None` holds the requests, because another process or no process holds the VM's disks.
-    /// [`Generation::NONE`] marks a migration target, which may only read while the source still writes.
-    pub fn admit(
-        &mut self,
-        now: Time,
-        session: SessionId,
-        generation: Option<Generation>,
-        out: &mut Vec<GatewayOutput>,
-    ) {
-        let had = self.processes.entry(session).or_default();
-        let Some(generation) = generation.filter(|given| given > had) else {
-            match generation {
-                None => drop(self.held.insert(session)),
-                Some(Generation::NONE) => self.release(now, session, out),
-                Some(_) => {}
-            }
-            return;
-        };
-        *had = generation;
-        self.held.remove(&session);
-        for queue in self.queues.values_mut() {
-            queue.waiting.iter_mut().filter(|p| p.session == session).for_each(|p| p.generation = generation);
-            for (id, part) in queue.parts.iter_mut().filter(|(_, p)| p.session == session) {
-                part.generation = generation;
-                queue.unsent.insert(*id);
-            }
-        }
-        self.send_all(now, out);
     }
 
     /// Returns true if the session has an unanswered request.
@@ -315,6 +291,7 @@ impl Gateway {
                         sent: None,
                         not_before: Time(0),
                         abandoned: false,
+                        superseded_by: None,
                     };
                     self.queues.entry(key).or_default().waiting.push_back(part);
                     self.send(now, key, out);
@@ -384,6 +361,12 @@ impl Gateway {
                         part.generation = Generation::NONE;
                         queue.requeue(reply.id);
                         return self.send(now, reply.segment, out);
+                    }
+                    Some(part) if by.snapshot().0 > 0 => {
+                        part.superseded_by = Some(by);
+                        queue.requeue(reply.id);
+                        self.superseded.insert(reply.segment);
+                        return out.push(GatewayOutput::Review);
                     }
                     Some(_) => Ok(Err(BlockError::InUse)),
                 }
@@ -552,7 +535,7 @@ impl Gateway {
             let in_span = queue.next_seq + 1 - lowest(queue).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
             // Pick the oldest waiting part that may be sent. Parts of held sessions are skipped and stay in
             // the queue.
-            let free = |p: &Part| self.held.is_empty() || !self.held.contains(&p.session);
+            let free = |p: &Part| p.superseded_by.is_none() && !self.held.contains(&p.session);
             let only_reads =
                 |p: &Part| p.generation == Generation::NONE && self.processes.contains_key(&p.session);
             let goes = |p: &Part| free(p) && (p.op.is_read() || in_span && !earlier && !only_reads(p));

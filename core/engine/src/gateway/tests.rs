@@ -44,7 +44,7 @@ fn write(gateway: &mut Gateway, tag: u64) -> Vec<GatewayOutput> {
 fn sent(actions: &[GatewayOutput]) -> Vec<(u16, u64, u64)> {
     let one = |a: &GatewayOutput| match a {
         GatewayOutput::Send { to, request } => Some((to.0, request.id.seq, request.low)),
-        GatewayOutput::Complete { .. } | GatewayOutput::Renew | GatewayOutput::Moved(_) => None,
+        _ => None,
     };
     actions.iter().filter_map(one).collect()
 }
@@ -194,7 +194,7 @@ fn a_flush_is_answered_after_the_writes_before_it() {
         .iter()
         .map(|a| match a {
             GatewayOutput::Complete { tag, .. } => *tag,
-            GatewayOutput::Send { .. } | GatewayOutput::Renew | GatewayOutput::Moved(_) => {
+            _ => {
                 panic!("nothing to send")
             }
         })

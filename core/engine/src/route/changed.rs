@@ -58,6 +58,12 @@ impl MapDiff {
                 changed.infos.extend(map.segments.get(&key.segment).cloned());
             }
         }
+        let snapshots =
+            map.lineages.iter().filter(|(volume, lineage)| before.lineages.get(volume) != Some(lineage));
+        let is_local = |info: &&Arc<SegmentInfo>| info.members.iter().any(|member| member.node == node);
+        changed
+            .infos
+            .extend(snapshots.flat_map(|(volume, _)| map.segments_of(*volume)).filter(is_local).cloned());
         // Reconcile all segments if any node or local disk has changed. These determine which local copies
         // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);

@@ -131,8 +131,11 @@ impl Engine {
             OwnerOutput::Reply { to, reply } => self.send(to, Message::Reply(reply), out),
             OwnerOutput::Store { number, order } => {
                 let Some(owned) = self.copies.owners.get(&segment) else { return };
-                let token = OrderToken { source: OrderSource::Owner(owned.epoch), number };
-                self.store_order(now, (segment, owned.disk), token, order, out);
+                let (epoch, disk) = (owned.epoch, owned.disk);
+                if !self.read_for_clone(now, (segment, disk), (epoch, number), &order, out) {
+                    let token = OrderToken { source: OrderSource::Owner(epoch), number };
+                    self.store_order(now, (segment, disk), token, order, out);
+                }
             }
             OwnerOutput::Propose { number, command } => {
                 let Some(owned) = self.copies.owners.get(&segment) else { return };
@@ -197,7 +200,7 @@ impl Engine {
         }
     }
 
-    fn store_order(
+    pub(crate) fn store_order(
         &mut self,
         now: Time,
         copy: (SegmentKey, DiskId),
@@ -221,6 +224,7 @@ impl Engine {
             OrderSource::Replica => {
                 self.with_replica(now, copy, out, |replica, o| replica.stored(now, token.number, outcome, o));
             }
+            OrderSource::Reader => self.snapshot_served(copy, token.number, outcome, out),
             OrderSource::Owner(epoch) => {
                 if self.copies.owners.get(&copy.0).is_some_and(|owned| owned.epoch == epoch) {
                     self.with_owner(now, copy.0, out, |owner, o| owner.stored(now, token.number, outcome, o));
@@ -263,6 +267,7 @@ impl Engine {
                 GatewayOutput::Renew if self.is_stopping() => {}
                 GatewayOutput::Renew => out.push(Output::RenewGateway),
                 GatewayOutput::Moved(session) => self.work.push_back(Work::Moved(session)),
+                GatewayOutput::Review => self.work.push_back(Work::ReviewWrites),
                 GatewayOutput::Send { to, request } => self.send(to, Message::Request(request), out),
                 GatewayOutput::Complete { session, tag, result } => {
                     self.work.push_back(Work::Complete { session, tag, result });

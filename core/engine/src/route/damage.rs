@@ -32,6 +32,7 @@ impl Engine {
     pub(super) fn accept_loss(&mut self, now: Time, info: &SegmentInfo, out: &mut Outputs) {
         let Some(copy) = info.active.set.iter().find(|copy| copy.node == self.config.node) else { return };
         if self.map.has_condition(info.key.segment, copy.disk, CopyCondition::LossAccepted) {
+            self.with_store(now, copy.disk, out, |store, _| store.accept_missing_versions(info.key));
             self.with_replica(now, (info.key, copy.disk), out, |replica, o| replica.accept_loss(o));
         }
     }

@@ -103,7 +103,7 @@ impl Engine {
         for copy in ended {
             self.timers.set(TimerKey::Replica(copy.0, copy.1), None);
         }
-        for (key, me) in wanted {
+        for &(key, me) in &wanted {
             if self.copies.replicas.contains_key(&(key, me.disk)) {
                 continue;
             }
@@ -117,6 +117,21 @@ impl Engine {
                 let replica = replica.numbered_from(self.copies.first_unused_number.max(1));
                 self.timers.set(TimerKey::Replica(key, me.disk), replica.next_timer());
                 self.copies.replicas.insert((key, me.disk), replica);
+            }
+        }
+        self.keep_snapshots(now, &wanted, out);
+    }
+
+    /// Tells the stores which snapshots their copies must keep.
+    fn keep_snapshots(&mut self, now: Time, copies: &[(SegmentKey, ReplicaRef)], out: &mut Outputs) {
+        for of_volume in copies.chunk_by(|a, b| a.0.segment.volume == b.0.segment.volume) {
+            let Some(lineage) = self.map.lineages.get(&of_volume[0].0.segment.volume) else { continue };
+            let kept = lineage.kept();
+            for (key, me) in of_volume {
+                self.with_store(now, me.disk, out, |store, _| {
+                    store.allow_snapshots();
+                    store.keep_snapshots(*key, &kept);
+                });
             }
         }
     }
@@ -162,6 +177,9 @@ impl Engine {
         let config = self.config.owner.clone();
         let mut owner = Owner::new(now, self.config.node, info, &self.links, config, &mut orders);
         owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
+        if self.map.origin_of(info.key.segment).is_some() {
+            owner.note_origin();
+        }
         let (disk, epoch) = (own.disk, grant.epoch);
         let owned = OwnedSegment {
             owner,
@@ -183,6 +201,7 @@ impl Engine {
         self.timers.set(TimerKey::Owner(segment), None);
         self.copies.touched.remove(&segment);
         self.follow.forget(segment);
+        self.reader.forget_owner(segment);
     }
 
     /// Fences dead gateways in all owned segments, so that their unlogged writes never enter the log

@@ -47,6 +47,10 @@ impl Engine {
         match message {
             Message::Request(request) => self.deliver_request(now, from, request, out),
             Message::Reply(reply) => self.with_gateway(out, |gateway, o| gateway.reply(now, reply, o)),
+            Message::SnapshotRequest { id, segment, op } => {
+                self.serve_snapshot(now, (from, id), segment, op, out)
+            }
+            Message::SnapshotReply { id, answer } => self.snapshot_answered(now, from, id, answer, out),
             Message::Replication(envelope) if envelope.body.is_for_owner() => {
                 self.with_owner(now, envelope.segment, out, |owner, o| owner.receive(now, from, envelope, o));
             }
@@ -91,8 +95,8 @@ impl Engine {
 /// Returns true if the message is part of client I/O, which has priority over checks and resyncs.
 fn is_client_io(message: &Message) -> bool {
     match message {
-        Message::Request(_) => true,
+        Message::Request(_) | Message::SnapshotRequest { .. } => true,
         Message::Replication(Envelope { body: Body::Append { records, .. }, .. }) => !records.is_empty(),
-        Message::Replication(_) | Message::Reply(_) => false,
+        Message::Replication(_) | Message::Reply(_) | Message::SnapshotReply { .. } => false,
     }
 }

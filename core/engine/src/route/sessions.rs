@@ -13,7 +13,7 @@ use bytes::Bytes;
 use holdfast_cluster::SessionKey;
 use holdfast_types::{
     BlockError, BlockRequest, BlockResult, CloseReason, ConnectionId, Exports, GatewayId, Generation,
-    ProcessId, SegmentKey, SessionId, SessionLogin, SessionOutput, Time, VolumeId,
+    ProcessId, SegmentKey, SessionId, SessionLogin, SessionOutput, SnapshotId, Time, VolumeId,
 };
 
 /// The sessions of this node, by connection. A session's ID equals its connection's ID.
@@ -264,6 +264,7 @@ impl Engine {
                     out.push(Output::EndSession(registration));
                 }
             }
+            self.reader.forget_session(session);
             self.with_gateway(out, |gateway, o| gateway.session_closed(now, session, o));
         }
     }
@@ -352,6 +353,9 @@ impl Engine {
                 );
             }
         }
+        if let Some(snapshot) = SnapshotId::from_export_id(volume) {
+            return self.read_for_session(now, (SessionId(connection.0), tag), snapshot, request, out);
+        }
         let size = map.volumes.get(&volume).map(|v| v.size);
         let key = |segment| map.segments.get(&segment).map(|info| -> SegmentKey { info.key });
         let generation = writer.map(|w| w.generation).unwrap_or_default();
@@ -398,6 +402,13 @@ impl Engine {
         for connection in self.sessions.open.keys().copied().collect::<Vec<_>>() {
             self.admit_process(now, connection, out);
         }
+        self.review_writes(now, out);
+    }
+
+    pub(crate) fn review_writes(&mut self, now: Time, out: &mut Outputs) {
+        let map = self.map.clone();
+        let writer_of = |volume| map.writers.get(&volume).map(|writer| **writer).unwrap_or_default();
+        self.with_gateway(out, |gateway, o| gateway.review_superseded(now, writer_of, o));
     }
 
     /// Serves a VM process while the control plane lists it as the volume's writer. A migration target may
@@ -417,7 +428,7 @@ impl Engine {
     fn finish_login(&mut self, connection: ConnectionId, out: &mut Outputs) {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         let Some(login) = &session.login else { return };
-        let volume = login.volume.and_then(|v| self.map.volumes.get(&v)).map(|v| v.name.clone());
+        let volume = login.volume.and_then(|id| self.map.export_name(id));
         out.push(Output::Event(EngineEvent::LoggedIn {
             session: SessionId(connection.0),
             kind: session.kind,
@@ -435,7 +446,10 @@ impl Engine {
         let (gateway, started) = self.gateway.id();
         let Some(open) = self.sessions.open.get_mut(&connection) else { return };
         let Some(login) = open.login.as_ref().filter(|l| !l.nexus.is_empty()) else { return };
-        let Some(volume) = login.volume else { return };
+        // A snapshot has no writes to fence.
+        let Some(volume) = login.volume.filter(|id| SnapshotId::from_export_id(*id).is_none()) else {
+            return;
+        };
         let session = SessionId(connection.0);
         self.gateway.hold(session);
         if started {

@@ -155,8 +155,10 @@ fn set_writer(engine: &mut Engine, process: Option<ProcessId>, generation: u64) 
     vm.run = process.map(|process| VmRun { process, ..VmRun::default() });
     vm.definition.make_mut().disks.push(VmDisk { volume: VolumeId(1), ..VmDisk::default() }.into());
     map.vms.insert(vm.id, vm.into());
-    map.writers
-        .insert(VolumeId(1), VolumeWriter { generation: Generation(generation), process, next: None }.into());
+    map.writers.insert(
+        VolumeId(1),
+        VolumeWriter { generation: Generation(generation), process, ..VolumeWriter::default() }.into(),
+    );
     map.version += 1;
     handle(engine, Input::LinkUp(NodeId(2)));
     handle(engine, Input::Map(Arc::new(map)));

@@ -4,17 +4,21 @@
 //! after any copy took its digest, the block is compared again in a later round. All other blocks must be
 //! equal. A block with a wrong checksum is healed, and a difference with valid checksums is reported.
 //!
+//! The versions that snapshots read are checked last.
+//!
 //! The check pauses after each non-empty extent. While this node has active clients, the pause is a multiple
 //! of the time that the extent took. The caller can also set a minimum pause, which scrubs use.
 
 use super::repair::FoundBy;
+use super::versions::{Finding, VersionSync};
 use super::{Owner, OwnerOutput, requests::is_recent};
+use crate::event::ReplicationEvent;
 use crate::message::Body;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, Duration, ExtentIndex, Lsn, ReplicaRef,
-    SEGMENT_EXTENTS, Time,
+    SEGMENT_EXTENTS, SnapshotAnswer, Time,
 };
 
 /// Maximum number of comparison rounds for blocks that concurrent writes keep changing.
@@ -85,6 +89,28 @@ impl CheckReport {
         (self.skipped.is_empty() && (found || self.unlisted() == 0)).then_some(found)
     }
 
+    /// Adds a damaged version as a difference in its block.
+    fn add_finding(&mut self, &Finding { copy, version, source }: &Finding, out: &mut Vec<OwnerOutput>) {
+        let block = version.block;
+        let digest = |content| BlockDigest { block, lsn: Lsn(0), content };
+        let mut copies = alloc::vec![(copy, digest(BlockContent::Bad(0)))];
+        copies.extend(source.map(|source| (source, digest(BlockContent::Good(version.crc)))));
+        self.differing += 1;
+        if self.differences.len() < MAX_DIFFERENCES {
+            let healed = source.map(|_| copy).into_iter().collect();
+            self.differences.push(CheckDifference {
+                block,
+                kind: DifferenceKind::WrongChecksum,
+                copies,
+                healed,
+            });
+        }
+        let outcome = source.map_or(ReplicationEvent::Unreadable { block }, |from| {
+            ReplicationEvent::Healed { replica: copy, block, from }
+        });
+        out.extend([ReplicationEvent::BadBlock { replica: copy, block }, outcome].map(OwnerOutput::Event));
+    }
+
     /// Returns the number of differing blocks that did not fit into `differences`.
     pub fn unlisted(&self) -> u64 {
         self.differing - self.differences.len() as u64
@@ -113,6 +139,7 @@ pub(crate) struct Check {
     /// Minimum pause between extents.
     pace: Duration,
     repairing: usize,
+    versions: Option<VersionSync>,
     report: CheckReport,
 }
 
@@ -165,6 +192,7 @@ impl Owner {
             pause: None,
             pace,
             repairing: 0,
+            versions: None,
             report: CheckReport::default(),
         });
         self.ask_digests(now, out);
@@ -283,11 +311,11 @@ impl Owner {
         check.absent_at.clear();
         check.extent = ExtentIndex(check.extent.0 + 1);
         let done = check.extent.0;
-        if done == SEGMENT_EXTENTS || check.copies.is_empty() {
-            if let Some(check) = self.check.take() {
-                out.push(OwnerOutput::CheckDone(check.report));
-            }
-            return;
+        // A clone's discard bits follow its data.
+        if done == SEGMENT_EXTENTS + u32::from(self.has_origin) || check.copies.is_empty() {
+            let copies = check.copies.iter().copied().collect();
+            let sync = self.had_snapshots().then(|| VersionSync::for_check(now, self, copies));
+            return self.check_versions(now, sync, out);
         }
         let read = check.replies.values().any(|(_, blocks)| !blocks.is_empty());
         if done.is_multiple_of(64) {
@@ -302,6 +330,37 @@ impl Owner {
             return;
         }
         self.ask_digests(now, out);
+    }
+
+    /// Continues the comparison of versions. Ends the check when it has ended, or if there is none.
+    fn check_versions(&mut self, now: Time, mut sync: Option<VersionSync>, out: &mut Vec<OwnerOutput>) {
+        sync.iter_mut().for_each(|sync| sync.send(now, self, out));
+        let Some(mut check) = self.check.take() else { return };
+        if let Some(mut sync) = sync {
+            sync.findings.drain(..).for_each(|finding| check.report.add_finding(&finding, out));
+            if !sync.has_ended() {
+                self.check = Some(Check { versions: Some(sync), ..check });
+                return;
+            }
+            check.report.bytes += sync.listed * BLOCK_BYTES as u64;
+            sync.skipped.retain(|copy| !check.report.skipped.contains(copy));
+            check.report.skipped.append(&mut sync.skipped);
+        }
+        out.push(OwnerOutput::CheckDone(check.report));
+    }
+
+    pub(super) fn check_versions_answered(
+        &mut self,
+        now: Time,
+        number: u64,
+        answer: &SnapshotAnswer,
+        out: &mut Vec<OwnerOutput>,
+    ) {
+        let Some(check) = &mut self.check else { return };
+        let Some(mut sync) = check.versions.take_if(|sync| sync.awaits(number)) else { return };
+        let active = is_recent(self.last_client_activity.max(self.last_request), now);
+        sync.answered(now, answer, check.pace.max(if active { ROUND_PAUSE } else { Duration::ZERO }));
+        self.check_versions(now, Some(sync), out);
     }
 
     pub(super) fn check_healed(&mut self, copy: ReplicaRef, block: BlockIndex) {
@@ -332,6 +391,9 @@ impl Owner {
 
     pub(super) fn check_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
+        if let Some(sync) = check.versions.take() {
+            return self.check_versions(now, Some(sync), out);
+        }
         if check.pause.is_some_and(|at| at <= now) && check.repairing == 0 {
             return self.ask_digests(now, out);
         }
@@ -347,8 +409,8 @@ impl Owner {
 
     pub(super) fn check_timer_at(&self) -> Option<Time> {
         let check = self.check.as_ref()?;
-        if check.repairing > 0 {
-            return None;
+        if check.repairing > 0 || check.versions.is_some() {
+            return check.versions.as_ref().map(VersionSync::next_timer);
         }
         check.pause.or_else(|| (!check.asked.is_empty()).then_some(check.until.min(check.resend_at)))
     }

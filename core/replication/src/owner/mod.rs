@@ -18,11 +18,13 @@
 //! - [`read`] and [`lease`] serve reads and prove ownership.
 //! - [`laggard`] drops copies from S, and [`resync`] adds copies to S.
 //! - [`repair`] replaces damaged blocks, and [`check`] compares all copies.
+//! - [`versions`] copies and repairs the blocks of snapshots, and [`discards`] records discards in a clone.
 
 mod activation;
 mod check;
 mod commit;
 mod copy;
+mod discards;
 mod laggard;
 mod lease;
 mod log;
@@ -34,6 +36,7 @@ mod space;
 mod status;
 mod streams;
 mod stuck;
+mod versions;
 mod write;
 mod writers;
 
@@ -54,6 +57,7 @@ use laggard::Proposals;
 use lease::Leases;
 use log::Log;
 use read::{BlockRead, Reads};
+pub use read::{data_reply, status_reply};
 use repair::Repairs;
 use requests::{Fences, Requests};
 use resync::Resync;
@@ -140,6 +144,8 @@ pub struct Owner {
     own: ReplicaRef,
     /// True if the local copy's disk is unresponsive.
     disk_is_silent: bool,
+    /// True if the segment belongs to a clone.
+    has_origin: bool,
     links: BTreeSet<NodeId>,
     copies: BTreeMap<ReplicaRef, Copy>,
     phase: Phase,
@@ -202,6 +208,7 @@ impl Owner {
             min_copies: usize::from(info.min_copies),
             own,
             disk_is_silent: false,
+            has_origin: false,
             links: links.clone(),
             copies: BTreeMap::new(),
             phase: Phase::Sealing,
@@ -269,6 +276,10 @@ impl Owner {
             Body::ReserveSpaceReply { number, refusal, spare } => {
                 self.reservation_replied(now, copy, number, refusal, spare, out);
             }
+            Body::SnapshotReply { number, answer } => {
+                self.check_versions_answered(now, number, &answer, out);
+                self.resync_versions_answered(now, number, &answer, out);
+            }
             Body::FinishReply => self.resync_finished(now, copy, out),
             // The remaining messages are addressed to copies and are filtered out by `is_for_owner`.
             _ => {}
@@ -282,6 +293,11 @@ impl Owner {
     pub fn request(&mut self, now: Time, from: NodeId, request: SegmentRequest, out: &mut Vec<OwnerOutput>) {
         self.last_request = Some(now);
         self.take_request(now, from, request, out);
+    }
+
+    /// Declares that the segment belongs to a clone. Call this before the first request.
+    pub fn note_origin(&mut self) {
+        self.has_origin = true;
     }
 
     /// Sets the time of the last client request to any segment on this node.
@@ -433,6 +449,10 @@ impl Owner {
     /// Returns true if the local copy has lost data, so that no other copy may be judged by it.
     fn own_is_lost(&self) -> bool {
         self.copies.get(&self.own).is_some_and(|own| own.lost)
+    }
+    /// Returns true if the log has ever had the boundary of a snapshot.
+    fn had_snapshots(&self) -> bool {
+        self.dedup.latest_writer().is_some_and(|latest| latest.generation.snapshot().0 > 0)
     }
     fn active(&self) -> bool {
         matches!(self.phase, Phase::Active)

@@ -191,8 +191,7 @@ impl Owner {
             StoreOutcome::Read { data } => self.read_content(now, read, data, out),
             StoreOutcome::Status { runs } => {
                 let Purpose::Status { to, id, offset, len } = read.purpose else { return };
-                let ranges = clip(read.range, &runs, offset, len);
-                self.prove(now, to, id, SegmentResult::Ok(BlockReply::Status(ranges)), read.probe, out);
+                self.prove(now, to, id, SegmentResult::Ok(status_reply(&runs, offset, len)), read.probe, out);
             }
             StoreOutcome::BadBlocks { blocks } if read.repairs < MAX_REPAIRS => {
                 read.repairs += 1;
@@ -229,9 +228,7 @@ impl Owner {
     fn read_content(&mut self, now: Time, read: BlockRead, data: Vec<Bytes>, out: &mut Vec<OwnerOutput>) {
         match read.purpose {
             Purpose::Data { to, id, offset, len } => {
-                let start = (offset - read.range.start.byte_offset()) as usize;
-                let result = SegmentResult::Ok(BlockReply::Data(cut(data, start, len as usize)));
-                self.prove(now, to, id, result, read.probe, out);
+                self.prove(now, to, id, SegmentResult::Ok(data_reply(data, offset, len)), read.probe, out);
             }
             Purpose::Merge { merge, block } => {
                 let mut whole = BytesMut::with_capacity(BLOCK_BYTES);
@@ -404,8 +401,9 @@ fn data_bytes(result: &SegmentResult) -> usize {
     }
 }
 
-/// Returns `len` bytes from offset `start` of the consecutive buffers in `pieces`.
-fn cut(pieces: Vec<Bytes>, mut start: usize, mut len: usize) -> Vec<Bytes> {
+/// Returns the reply to a read of `len` bytes at `offset`. `pieces` holds the blocks that cover this range.
+pub fn data_reply(pieces: Vec<Bytes>, offset: u64, len: u64) -> BlockReply {
+    let (mut start, mut len) = (offset as usize % BLOCK_BYTES, len as usize);
     let mut result = Vec::with_capacity(pieces.len());
     for piece in pieces {
         if start >= piece.len() {
@@ -422,12 +420,13 @@ fn cut(pieces: Vec<Bytes>, mut start: usize, mut len: usize) -> Vec<Bytes> {
             break;
         }
     }
-    result
+    BlockReply::Data(result)
 }
 
-/// Converts block runs to byte ranges, clipped to the requested range.
-fn clip(range: BlockRange, runs: &[(u32, bool)], offset: u64, len: u64) -> Vec<StatusRange> {
-    let mut at = range.start.byte_offset();
+/// Returns the reply to a status query for `len` bytes at `offset`. `runs` describes the blocks that cover this
+/// range.
+pub fn status_reply(runs: &[(u32, bool)], offset: u64, len: u64) -> BlockReply {
+    let mut at = BlockRange::covering(offset, len).start.byte_offset();
     let mut result = Vec::new();
     for (count, allocated) in runs {
         let end = at + u64::from(*count) * BLOCK_BYTES as u64;
@@ -437,7 +436,7 @@ fn clip(range: BlockRange, runs: &[(u32, bool)], offset: u64, len: u64) -> Vec<S
         }
         at = end;
     }
-    result
+    BlockReply::Status(result)
 }
 
 #[cfg(test)]
@@ -451,6 +450,10 @@ mod tests {
             Bytes::from_static(b"efgh"),
             Bytes::from_static(b"ijkl")
         ];
+        let cut = |pieces, offset, len| match data_reply(pieces, offset, len) {
+            BlockReply::Data(pieces) => pieces,
+            other => panic!("{other:?}"),
+        };
         assert_eq!(cut(pieces.clone(), 2, 4).concat(), b"cdef");
         assert_eq!(cut(pieces.clone(), 4, 4).concat(), b"efgh");
         assert_eq!(cut(pieces, 9, 3).concat(), b"jkl");
@@ -458,9 +461,8 @@ mod tests {
 
     #[test]
     fn status_is_clipped_to_what_was_asked() {
-        let range = BlockRange::new(BlockIndex(1), 2);
-        let runs = clip(range, &[(1, true), (1, false)], 4096 + 512, 4096);
+        let reply = status_reply(&[(1, true), (1, false)], 4096 + 512, 4096);
         let run = |len, allocated| StatusRange { len, allocated };
-        assert_eq!(runs, [run(3584, true), run(512, false)]);
+        assert_eq!(reply, BlockReply::Status(alloc::vec![run(3584, true), run(512, false)]));
     }
 }

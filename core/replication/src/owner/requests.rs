@@ -204,6 +204,8 @@ impl Owner {
             return self.reply(from, id, SegmentResult::Failed(BlockError::Invalid), out);
         }
         if let Some(waiting) = self.requests.queued_mut(id) {
+            // A retry may carry a later generation, for example after a snapshot.
+            waiting.request.generation = waiting.request.generation.max(request.generation);
             waiting.to = from;
             return;
         }
@@ -292,8 +294,9 @@ impl Owner {
             {
                 break;
             }
-            let needed = super::space::needed_extents(&front.request.op);
+            let needed = super::space::needed_extents(&front.request.op, self.has_origin);
             let Some(is_admitted) = self.admit_front(now, out) else { break };
+            let needed = needed.chain(self.had_snapshots().then_some(holdfast_types::VERSION_EXTENT));
             if !is_admitted {
                 continue;
             }

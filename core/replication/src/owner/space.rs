@@ -13,6 +13,9 @@
 //! A single full copy in S causes new data to be refused. A full disk is healthy, and its existing data is
 //! not abandoned for the sake of new data (docs/decisions/0006). As elsewhere, the owner does not wait for
 //! unresponsive copies.
+//!
+//! With snapshots, any write may need space for the old versions of its blocks. The owner then also asks for
+//! [`VERSION_EXTENT`], and asks again before [`VERSION_BUDGET_BYTES`] are used up.
 
 use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput};
@@ -21,8 +24,8 @@ use crate::message::{Body, SegmentOp, SegmentResult};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_types::{
-    BlockError, BlockRange, Duration, ExtentIndex, RecordBody, ReplicaRef, SEGMENT_EXTENTS, StoreRefusal,
-    Time,
+    BlockError, BlockRange, DISCARD_EXTENT, Duration, ExtentIndex, RecordBody, ReplicaRef, SEGMENT_EXTENTS,
+    StoreRefusal, Time, VERSION_EXTENT, WriteData,
 };
 
 /// Maximum time to wait for an unresponsive copy if a write quorum of other copies has reserved the space.
@@ -36,6 +39,8 @@ const RESERVATION_TTL: Duration = Duration::from_secs(5);
 /// Threshold for reserving the next extent ahead of a write. Every in-sync copy must report more free extents
 /// than this.
 const RESERVE_AHEAD_MIN_FREE: u64 = 64;
+/// Bytes that may be written or discarded after the copies have confirmed that they have space for versions.
+const VERSION_BUDGET_BYTES: usize = 8 << 20;
 
 /// State of an extent for which the copies have space.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -57,13 +62,15 @@ struct ReservationRequest {
     step: Duration,
 }
 
-/// Space reservations by extent. An extent is in at most one of the two maps.
+/// Space reservations by extent. Only [`VERSION_EXTENT`] can be in both maps, while it is renewed.
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     pending: BTreeMap<ExtentIndex, ReservationRequest>,
     open: BTreeMap<ExtentIndex, Reservation>,
     /// True if a pending request was resolved, so that writes waiting for space should be requeued.
     decided: bool,
+    /// Bytes written or discarded since the reservation for versions was last renewed.
+    version_bytes: usize,
 }
 
 impl Reservations {
@@ -74,12 +81,26 @@ impl Reservations {
             None => false,
         }
     }
+    /// Returns true if half of the bytes or of the time for versions is used up.
+    fn needs_renewal(&self, now: Time) -> bool {
+        let is_aging = !self.is_open(now + Duration(RESERVATION_TTL.0 / 2), VERSION_EXTENT);
+        is_aging || self.version_bytes >= VERSION_BUDGET_BYTES / 2
+    }
     fn opened(&mut self, extent: ExtentIndex, open: Reservation) {
         self.decided |= self.pending.remove(&extent).is_some();
+        if extent == VERSION_EXTENT {
+            self.version_bytes = 0;
+        }
         self.open.insert(extent, open);
     }
     /// Updates the reservations for a record that is appended to the log.
     pub(crate) fn note_appended(&mut self, now: Time, body: &RecordBody) {
+        if let RecordBody::Write(WriteData { range, .. }) | RecordBody::Zero(range) = body {
+            self.version_bytes += range.bytes();
+            if self.version_bytes >= VERSION_BUDGET_BYTES {
+                self.open.remove(&VERSION_EXTENT);
+            }
+        }
         match body {
             RecordBody::Write(w) => {
                 for extent in w.range.extents() {
@@ -99,19 +120,31 @@ impl Reservations {
                     }
                 }
             }
-            RecordBody::Start | RecordBody::Fence { .. } => {}
+            // A fence may begin a snapshot, which the copies did not know of when they answered.
+            RecordBody::Fence { .. } => drop(self.open.remove(&VERSION_EXTENT)),
+            RecordBody::Start => {}
         }
     }
 }
 
-/// Returns the extents in which a request needs space. A discard needs none, because a block that it covers
-/// only partly is either allocated already or stays unallocated.
-pub(super) fn needed_extents(op: &SegmentOp) -> impl Iterator<Item = ExtentIndex> + use<> {
-    let (offset, len) = match op {
-        SegmentOp::Write { .. } | SegmentOp::CompareAndWrite { .. } => op.span(),
-        SegmentOp::Zero { .. } | SegmentOp::Read { .. } | SegmentOp::Status { .. } => (0, 0),
-    };
-    BlockRange::covering(offset, len).extents()
+/// Returns the extents in which a request needs space.
+///
+/// A discard usually needs none, because a block that it covers only partly is either allocated already or stays
+/// unallocated. In a clone, it writes such blocks and [`DISCARD_EXTENT`].
+pub(super) fn needed_extents(op: &SegmentOp, has_origin: bool) -> impl Iterator<Item = ExtentIndex> + use<> {
+    let (offset, len) = op.span();
+    let (mut written, mut others) = (BlockRange::covering(0, 0), Vec::new());
+    match op {
+        SegmentOp::Write { .. } | SegmentOp::CompareAndWrite { .. } => {
+            written = BlockRange::covering(offset, len)
+        }
+        SegmentOp::Zero { .. } if has_origin => {
+            others.extend(super::write::partial_blocks(offset, len).into_iter().map(|block| block.extent()));
+            others.push(DISCARD_EXTENT);
+        }
+        SegmentOp::Zero { .. } | SegmentOp::Read { .. } | SegmentOp::Status { .. } => {}
+    }
+    written.extents().chain(others)
 }
 
 impl Owner {
@@ -124,10 +157,14 @@ impl Owner {
     ) -> bool {
         let mut all = true;
         for extent in needed {
-            if self.reservations.is_open(now, extent) {
-                self.reserve_ahead(now, extent, out);
-            } else {
+            if !self.reservations.is_open(now, extent) {
                 all = false;
+                self.reservations.open.remove(&extent);
+                self.request_reservation(now, extent, out);
+            } else if extent != VERSION_EXTENT {
+                self.reserve_ahead(now, extent, out);
+            } else if self.reservations.needs_renewal(now) {
+                // Renew early, so that writes need not wait for the slowest copy.
                 self.request_reservation(now, extent, out);
             }
         }
@@ -160,7 +197,6 @@ impl Owner {
             resend_at: now,
             step: self.config.resend,
         };
-        self.reservations.open.remove(&extent);
         self.reservations.pending.insert(extent, ask);
         self.send_reservation(now, extent, out);
     }
@@ -190,7 +226,10 @@ impl Owner {
         spare: u64,
         out: &mut Vec<OwnerOutput>,
     ) {
-        if refusal == Some(StoreRefusal::Full) {
+        // A disk without space for versions is not full yet for other volumes.
+        let is_for_versions =
+            self.reservations.pending.get(&VERSION_EXTENT).is_some_and(|ask| ask.number == number);
+        if refusal == Some(StoreRefusal::Full) && !is_for_versions {
             self.note_full(copy, true, out);
         } else if refusal.is_none() && spare > 0 {
             self.note_full(copy, false, out);
@@ -254,8 +293,12 @@ impl Owner {
     /// Fails the writes that wait for space in this extent. These writes are not in any log.
     fn fail_reservation(&mut self, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         self.reservations.pending.remove(&extent);
+        self.reservations.open.remove(&extent);
         self.reservations.decided = true;
-        let waits = |w: &QueuedRequest| needed_extents(&w.request.op).any(|e| e == extent);
+        let has_origin = self.has_origin;
+        let waits = |w: &QueuedRequest| {
+            extent == VERSION_EXTENT || needed_extents(&w.request.op, has_origin).any(|e| e == extent)
+        };
         for waiting in self.requests.take_awaiting_space(waits) {
             self.requests.note_failed(waiting.request.id, BlockError::NoSpace);
             let failed = SegmentResult::Failed(BlockError::NoSpace);

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use holdfast_checksum::crc32c_blocks;
 use holdfast_types::{
-    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, RecordBody, RequestTag, Time, WriteData,
+    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, DISCARD_EXTENT, RecordBody, RequestTag, Time, WriteData,
 };
 
 /// The blocks that the first queued write covers only partially.
@@ -28,7 +28,7 @@ pub(crate) struct Merge {
 }
 
 /// Returns the blocks that a byte range covers only partially.
-fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
+pub(super) fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
     let block = BLOCK_BYTES as u64;
     let (end, range) = (offset + len, BlockRange::covering(offset, len));
     let mut blocks = Vec::new();
@@ -42,6 +42,12 @@ fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
     blocks
 }
 
+/// Returns the blocks that a byte range covers completely, if there are any.
+fn whole_blocks(offset: u64, len: u64) -> Option<BlockRange> {
+    let (first, end) = (offset.div_ceil(BLOCK_BYTES as u64), (offset + len) / BLOCK_BYTES as u64);
+    (first < end).then(|| BlockRange::new(BlockIndex(first as u32), (end - first) as u32))
+}
+
 impl Owner {
     /// Appends the records of the first queued request. Returns false if the request must wait.
     pub(super) fn append_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> bool {
@@ -49,7 +55,10 @@ impl Owner {
         let (offset, len) = front.request.op.span();
         let range = BlockRange::covering(offset, len);
         let compare = matches!(front.request.op, SegmentOp::CompareAndWrite { .. });
-        let blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
+        let mut blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
+        let is_discard = self.has_origin && matches!(front.request.op, SegmentOp::Zero { .. });
+        let bits = whole_blocks(offset, len).filter(|_| is_discard).map(BlockRange::discard_bits);
+        blocks.extend(bits.into_iter().flat_map(BlockRange::blocks));
         if blocks.is_empty() {
             if let Some(waiting) = self.requests.pop() {
                 self.append_request(now, waiting, &BTreeMap::new());
@@ -57,7 +66,7 @@ impl Owner {
             return true;
         }
         // Merges and compares use committed state, so wait until overlapping writes are committed.
-        if self.log.touches(self.commit, range) {
+        if [Some(range), bits].into_iter().flatten().any(|range| self.log.touches(self.commit, range)) {
             return false;
         }
         let merge = self.number();
@@ -132,7 +141,7 @@ impl Owner {
             SegmentOp::CompareAndWrite { offset, data, .. } => {
                 alloc::vec![write_body(*offset, core::slice::from_ref(data), blocks)]
             }
-            SegmentOp::Zero { offset, len } => zero_bodies(*offset, *len, blocks),
+            SegmentOp::Zero { offset, len } => zero_bodies(*offset, *len, blocks, self.has_origin),
             SegmentOp::Read { .. } | SegmentOp::Status { .. } => Vec::new(),
         };
         let count = bodies.len();
@@ -181,17 +190,22 @@ fn write_body(offset: u64, pieces: &[Bytes], blocks: &BTreeMap<BlockIndex, Bytes
     write_data(range, buffer.freeze())
 }
 
-fn write_data(range: BlockRange, data: Bytes) -> RecordBody {
+pub(super) fn write_data(range: BlockRange, data: Bytes) -> RecordBody {
     let crcs = crc32c_blocks(&data, BLOCK_BYTES).into();
     RecordBody::Write(WriteData { range, data, crcs })
 }
 
 /// Builds the records for a zero request. Whole blocks become absent, and partial blocks are zeroed in the
 /// covered part.
-fn zero_bodies(offset: u64, len: u64, blocks: &BTreeMap<BlockIndex, Bytes>) -> Vec<RecordBody> {
-    let (end, covered) = (offset + len, BlockRange::covering(offset, len));
+fn zero_bodies(
+    offset: u64,
+    len: u64,
+    blocks: &BTreeMap<BlockIndex, Bytes>,
+    has_origin: bool,
+) -> Vec<RecordBody> {
+    let end = offset + len;
     let mut bodies = Vec::new();
-    for (block, content) in blocks {
+    for (block, content) in blocks.range(..DISCARD_EXTENT.first_block()) {
         let start = block.byte_offset();
         let from = offset.saturating_sub(start).min(BLOCK_BYTES as u64) as usize;
         let to = (end - start).min(BLOCK_BYTES as u64) as usize;
@@ -199,16 +213,16 @@ fn zero_bodies(offset: u64, len: u64, blocks: &BTreeMap<BlockIndex, Bytes>) -> V
         data[from..to].fill(0);
         let range = BlockRange::new(*block, 1);
         // Log a block that is now all zeros as `Zero` instead of as a write. An unallocated block then stays
-        // unallocated, so a discard needs no space.
-        let body = match data.iter().all(|b| *b == 0) {
+        // unallocated, so a discard needs no space. In a clone, it would show the origin's data again.
+        let body = match !has_origin && data.iter().all(|b| *b == 0) {
             true => RecordBody::Zero(range),
             false => write_data(range, data.freeze()),
         };
         bodies.push(body);
     }
-    let whole: Vec<BlockIndex> = covered.blocks().filter(|b| !blocks.contains_key(b)).take(1).collect();
-    if let Some(first) = whole.first() {
-        bodies.push(RecordBody::Zero(BlockRange::new(*first, covered.count - blocks.len() as u32)));
+    if let Some(whole) = whole_blocks(offset, len) {
+        bodies.extend(has_origin.then(|| super::discards::set_bits(whole, blocks)).flatten());
+        bodies.push(RecordBody::Zero(whole));
     }
     bodies
 }
@@ -235,7 +249,7 @@ mod tests {
     #[test]
     fn a_ragged_zero_is_writes_at_the_edges_and_absence_between() {
         let blocks = BTreeMap::from([(BlockIndex(0), block(7)), (BlockIndex(3), block(9))]);
-        let bodies = zero_bodies(512, 3 * 4096, &blocks);
+        let bodies = zero_bodies(512, 3 * 4096, &blocks, false);
         let [RecordBody::Write(head), RecordBody::Write(tail), RecordBody::Zero(middle)] = &bodies[..] else {
             panic!("{bodies:?}")
         };
@@ -248,6 +262,6 @@ mod tests {
     fn a_zero_inside_one_block_is_one_write() {
         let blocks = BTreeMap::from([(BlockIndex(0), block(7))]);
         assert_eq!(partial_blocks(512, 512), [BlockIndex(0)]);
-        assert_eq!(zero_bodies(512, 512, &blocks).len(), 1);
+        assert_eq!(zero_bodies(512, 512, &blocks, false).len(), 1);
     }
 }

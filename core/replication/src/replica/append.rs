@@ -191,13 +191,14 @@ impl Replica {
             let since = self.incomplete_since.unwrap_or(self.committed);
             self.incomplete_since = Some(since);
             self.index = LogIndex::starting_at(base);
+            self.restarted_at = base.lsn;
             self.dedup = DedupTable::default();
             (self.committed, self.owner_commit) = (base.lsn, base.lsn);
             self.forget_matched(Lsn(0));
             let order = StoreOrder::Reset { base, sealed: peer.epoch };
             self.log_order(peer, LogOrderKind::Reset, order, out);
         }
-        self.lost = false;
+        (self.lost, self.keeps_versions) = (false, false);
         self.ack(Ack::Learn { peer, base }, now, out);
     }
 

@@ -93,6 +93,10 @@ pub struct Replica {
     /// True if the copy lost data or was opened incomplete, and no resync has started yet. While this is set,
     /// the replica reports `Incomplete` to every owner that sends an append.
     lost: bool,
+    /// The LSN after which the log was last restarted.
+    restarted_at: Lsn,
+    /// True once a learner keeps versions again. A late image could then overwrite a block without keeping it.
+    keeps_versions: bool,
     /// The owner of the promised epoch, once it has sent a message.
     owner: Option<Peer>,
     next_number: u64,
@@ -127,6 +131,8 @@ impl Replica {
             committed: state.applied,
             incomplete_since: state.incomplete_since,
             lost: state.incomplete_since.is_some(),
+            restarted_at: Lsn(0),
+            keeps_versions: false,
             owner: None,
             next_number: 1,
             log_orders: BTreeMap::new(),

@@ -6,7 +6,9 @@ use super::{Peer, Replica, ReplicaOutput};
 use crate::message::Body;
 use alloc::vec::Vec;
 use holdfast_checksum::crc32c;
-use holdfast_types::{BlockIndex, ImageBlock, Lsn, StoreOrder, StoreOutcome, StoreRefusal, Time};
+use holdfast_types::{
+    BlockIndex, ImageBlock, LOST_BLOCK, Lsn, SnapshotOp, StoreOrder, StoreOutcome, StoreRefusal, Time,
+};
 
 /// Maximum number of owner requests that wait for the store as a `Service`. Further requests are dropped, and
 /// the owner retries them.
@@ -21,6 +23,7 @@ pub(crate) enum Service {
     Image { peer: Peer, number: u64 },
     Digest { peer: Peer, number: u64 },
     ReserveSpace { peer: Peer, number: u64 },
+    Snapshot { peer: Peer, number: u64 },
 }
 
 impl Service {
@@ -31,6 +34,7 @@ impl Service {
             | Service::Heal { peer, .. }
             | Service::Image { peer, .. }
             | Service::Digest { peer, .. }
+            | Service::Snapshot { peer, .. }
             | Service::ReserveSpace { peer, .. } => *peer,
         }
     }
@@ -70,7 +74,7 @@ impl Replica {
                 (Service::Heal { peer, number }, StoreOrder::Heal { block })
             }
             Body::Image { number, blocks } => {
-                if self.incomplete_since.is_none() {
+                if self.incomplete_since.is_none() || self.keeps_versions {
                     // This copy is no longer learning, perhaps because it was freed and created again. Without
                     // a reply the owner times out and restarts the resync, instead of repeating the image.
                     return;
@@ -86,11 +90,29 @@ impl Replica {
             Body::ReserveSpace { number, extent, after } => {
                 (Service::ReserveSpace { peer, number }, StoreOrder::ReserveSpace { extent, after })
             }
+            Body::Snapshot { number, op } if self.accepts(&op) => {
+                self.keeps_versions |= matches!(op, SnapshotOp::Resume { .. });
+                (Service::Snapshot { peer, number }, StoreOrder::Snapshot(op))
+            }
             // The remaining messages are replies, which copies never receive, or were handled by `receive`.
             _ => return,
         };
         let order = self.submit(order, out);
         self.services.insert(order, service);
+    }
+
+    /// Returns false for a step of an earlier resync, and for versions that were damaged on the way.
+    fn accepts(&self, op: &SnapshotOp) -> bool {
+        match op {
+            SnapshotOp::Resume { base, .. } => {
+                self.incomplete_since.is_some() && !self.lost && *base >= self.restarted_at
+            }
+            SnapshotOp::Install { versions, data } => versions
+                .iter()
+                .zip(data)
+                .all(|(version, data)| crc32c(data) == version.crc || data[..] == LOST_BLOCK),
+            _ => true,
+        }
     }
 
     pub(super) fn served(&mut self, service: Service, outcome: StoreOutcome, out: &mut Vec<ReplicaOutput>) {
@@ -128,6 +150,9 @@ impl Replica {
             }
             (Service::ReserveSpace { number, .. }, StoreOutcome::Refused(refusal)) => {
                 Body::ReserveSpaceReply { number, refusal: Some(refusal), spare: 0 }
+            }
+            (Service::Snapshot { number, .. }, outcome) => {
+                Body::SnapshotReply { number, answer: outcome.into_snapshot_answer() }
             }
             (Service::ReserveSpace { .. }, _) => return,
             // Send no reply if the store refused to compute the digest. The owner will retry.

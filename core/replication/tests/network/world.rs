@@ -480,7 +480,7 @@ impl World {
                 self.owner(n, |o, out| o.receive(now, from, e, out))
             }
             Message::Replication(e) => self.replica(n, |r, out| r.receive(now, from, e, out)),
-            Message::Reply(_) => {}
+            Message::Reply(_) | Message::SnapshotRequest { .. } | Message::SnapshotReply { .. } => {}
         }
     }
 

@@ -22,7 +22,7 @@ fn begin(cdb: &[u8], lun: Lun, attentions: &mut Attentions) -> Step {
     let mut bytes = [0; 16];
     bytes[..cdb.len()].copy_from_slice(cdb);
     let export = export();
-    let unit = LogicalUnit { export: &export, target_name: "iqn.2026-11.io.holdfast:demo", port: 1 };
+    let unit = LogicalUnit { export, target_name: "iqn.2026-11.io.holdfast:demo", port: 1 };
     execute(&Cdb(bytes), lun, unit, attentions)
 }
 

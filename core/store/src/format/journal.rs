@@ -10,8 +10,9 @@ use crate::ring::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, DedupState, Epoch, GatewayId, LogPosition, Lsn, MAX_RECORD_BYTES,
-    NodeId, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey, SessionId, WriteData,
+    BLOCK_BYTES, BlockIndex, BlockRange, Boundary, DedupState, Epoch, GatewayId, LogPosition, Lsn,
+    MAX_RECORD_BYTES, NodeId, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey, SessionId,
+    WriteData,
 };
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +75,9 @@ pub struct SegmentState {
     pub floor: Lsn,
     /// The deduplication state as of `trim`.
     pub repeats: DedupState,
+    /// The boundaries of snapshots up to `commit`. They follow the other fields, and only if there are any.
+    #[serde(skip)]
+    pub boundaries: Vec<Boundary>,
 }
 
 const KIND_START: u8 = 1;
@@ -103,14 +107,31 @@ pub fn encode_entry(out: &mut Vec<u8>, key: SegmentKey, entry: &Entry) {
         }
         Entry::Seal(epoch) => out.u64(epoch.0),
         Entry::Cut(lsn) | Entry::Mark(lsn) => out.u64(lsn.0),
-        Entry::State(state) => match postcard::to_allocvec(state) {
-            Ok(bytes) => out.bytes(&bytes),
-            // Serialising plain numbers and maps into a vector cannot fail.
-            Err(_) => unreachable!("a segment's state has no part that cannot be encoded"),
-        },
+        Entry::State(state) => {
+            put_postcard(out, state);
+            if !state.boundaries.is_empty() {
+                put_postcard(out, &state.boundaries);
+            }
+        }
     }
     let len = (out.len() - start - ENTRY_HEADER_BYTES) as u32;
     out[start..start + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+fn put_postcard(out: &mut Vec<u8>, value: &impl Serialize) {
+    match postcard::to_allocvec(value) {
+        Ok(bytes) => out.bytes(&bytes),
+        // Serialising plain numbers and maps into a vector cannot fail.
+        Err(_) => unreachable!("a segment's state has no part that cannot be encoded"),
+    }
+}
+
+fn decode_state(body: &[u8]) -> Option<SegmentState> {
+    let (mut state, rest) = postcard::take_from_bytes::<SegmentState>(body).ok()?;
+    if !rest.is_empty() {
+        state.boundaries = postcard::from_bytes(rest).ok()?;
+    }
+    Some(state)
 }
 
 fn kind_and_flags(entry: &Entry) -> (u8, u8) {
@@ -189,7 +210,7 @@ fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
         KIND_SEAL => Entry::Seal(Epoch(r.u64()?)),
         KIND_CUT => Entry::Cut(Lsn(r.u64()?)),
         KIND_MARK => Entry::Mark(Lsn(r.u64()?)),
-        KIND_STATE => return Some((key, Entry::State(postcard::from_bytes(body).ok()?))),
+        KIND_STATE => return Some((key, Entry::State(decode_state(body)?))),
         _ => return None,
     };
     r.is_empty().then_some((key, entry))

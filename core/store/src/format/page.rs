@@ -6,11 +6,17 @@
 //! previous version, which journal replay brings up to date.
 //!
 //! The header has its own checksum, so a page that is damaged elsewhere still identifies its extent.
+//!
+//! The extents from [`VERSION_EXTENT`] onwards hold old versions of blocks. In their pages, the field for a
+//! block's LSN holds the version's block index and snapshot range instead.
 
 use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_checksum::crc32c;
-use holdfast_types::{BLOCK_BYTES, EXTENT_BLOCKS, ExtentIndex, Lsn, SEGMENT_EXTENTS, SegmentKey};
+use holdfast_types::{
+    BLOCK_BYTES, BlockIndex, EXTENT_BLOCKS, ExtentIndex, Lsn, STORED_BLOCKS, SegmentKey, SnapshotNumber,
+    VERSION_EXTENT, Version,
+};
 
 const MAGIC: &[u8; 8] = b"HFEXTENT";
 /// The page format version. Version 1 has no header checksum.
@@ -25,6 +31,9 @@ const TABLE_BYTES: usize = BLOCKS / 8 + BLOCKS * 4 + BLOCKS * 8;
 const _: () = assert!(TABLE_AT + TABLE_BYTES <= BLOCK_BYTES);
 /// On-disk encoding of a `location` of `None`.
 const NO_LOCATION: u32 = u32::MAX;
+/// Upper bound of extent indexes, which keeps their block indexes within 32 bits.
+pub(crate) const MAX_EXTENTS: u32 = 1 << 23;
+const _: () = assert!(STORED_BLOCKS.ilog2() + 1 + 2 * SnapshotNumber::BITS <= u64::BITS);
 
 /// A decoded extent page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,9 +88,24 @@ impl Page {
     pub fn present_count(&self) -> u32 {
         self.present.iter().map(|w| w.count_ones()).sum()
     }
-    /// Returns the highest LSN of any block.
+    /// Returns the highest LSN of any block. Versions have none.
     pub fn newest(&self) -> Lsn {
-        self.lsns.iter().copied().max().unwrap_or_default()
+        self.lsns.iter().copied().max().filter(|_| self.extent < VERSION_EXTENT).unwrap_or_default()
+    }
+    /// Returns the versions that the extent holds, each with its position in the extent.
+    pub fn versions(&self) -> impl Iterator<Item = (u32, Version)> {
+        let count = if self.extent < VERSION_EXTENT { 0 } else { EXTENT_BLOCKS };
+        (0..count).filter(|i| self.is_present(*i)).map(|i| {
+            let packed = self.lsns[i as usize].0;
+            let block = BlockIndex((packed >> (2 * SnapshotNumber::BITS)) as u32);
+            let first = SnapshotNumber::unpack(packed >> SnapshotNumber::BITS);
+            (i, Version { block, first, last: SnapshotNumber::unpack(packed), crc: self.crcs[i as usize] })
+        })
+    }
+    /// Stores a version at position `i`.
+    pub fn set_version(&mut self, i: u32, version: Version) {
+        let pack = |high: u64, low: SnapshotNumber| high << SnapshotNumber::BITS | u64::from(low.0);
+        self.set(i, Lsn(pack(pack(version.block.0.into(), version.first), version.last)), Some(version.crc));
     }
     /// Marks block `i` as present with checksum `crc`, or as absent if `crc` is `None`.
     pub fn set(&mut self, i: u32, lsn: Lsn, crc: Option<u32>) {
@@ -137,7 +161,7 @@ impl Page {
         }
         let sequence = r.u64()?;
         let (key, life, extent) = (r.key()?, r.u64()?, ExtentIndex(r.u32()?));
-        if extent.0 >= SEGMENT_EXTENTS {
+        if extent.0 >= MAX_EXTENTS {
             return None;
         }
         let mut page = Self::empty(key, life, extent);

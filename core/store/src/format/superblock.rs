@@ -19,7 +19,10 @@ const MAGIC: &[u8; 8] = b"HOLDFAST";
 /// - Version 3 changed no field. It locks out older builds, which would mistake a version 3 journal batch for
 ///   the end of the log.
 /// - Version 4 added the `HAS_TWINS` flag.
-pub(crate) const VERSION: u16 = 4;
+/// - Version 5 changed no field. It locks out older builds, which would overwrite the blocks of snapshots.
+pub(crate) const VERSION: u16 = 5;
+/// The version that is written until the cluster has agreed on snapshots, so that a node can be downgraded.
+const VERSION_WITHOUT_SNAPSHOTS: u16 = 4;
 /// The bit in the superblock's flags field that stores [`Superblock::has_twins`].
 const HAS_TWINS: u32 = 1;
 
@@ -39,6 +42,8 @@ pub struct Superblock {
     pub tail: BatchPosition,
     /// True if the first write of a page fills both slots. False on disks formatted before version 4.
     pub has_twins: bool,
+    /// True if the disk may hold snapshots and clones.
+    pub has_snapshots: bool,
 }
 
 /// The reason why a block is not a valid superblock.
@@ -58,7 +63,7 @@ impl Superblock {
         let mut b = Vec::with_capacity(BLOCK_BYTES);
         b.bytes(MAGIC);
         b.u32(0);
-        b.u16(VERSION);
+        b.u16(if self.has_snapshots { VERSION } else { VERSION_WITHOUT_SNAPSHOTS });
         b.u16(self.identity.node.0);
         b.u64(self.generation);
         b.u128(self.identity.cluster.0);
@@ -129,6 +134,7 @@ impl Superblock {
             page_limit,
             tail,
             has_twins: version > 3 && flags & HAS_TWINS != 0,
+            has_snapshots: version > VERSION_WITHOUT_SNAPSHOTS,
         })
     }
 
@@ -159,6 +165,7 @@ mod tests {
             page_limit: 64,
             tail: BatchPosition { sequence: 9, offset: 0x2_0000 },
             has_twins: true,
+            has_snapshots: false,
         }
     }
 
@@ -203,9 +210,9 @@ mod tests {
         assert_eq!(Superblock::decode(&[0; BLOCK_BYTES]), Err(SuperblockError::Blank));
         assert_eq!(Superblock::decode(&[1; BLOCK_BYTES]), Err(SuperblockError::Damaged));
         let mut newer = known().encode();
-        newer[12] = 5;
+        newer[12] = 6;
         write_checksum(&mut newer);
-        assert_eq!(Superblock::decode(&newer), Err(SuperblockError::Version(5)));
+        assert_eq!(Superblock::decode(&newer), Err(SuperblockError::Version(6)));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use super::{CHECK, FIXED_TIME_MS, Fake, answer};
 use crate::backend::Answer;
+use crate::bin::Deleted;
 use crate::console::Console;
 use crate::error::ApiError;
 use crate::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
@@ -72,8 +73,8 @@ impl Vms for Fake {
     fn create_vm(&self, request: CreateVm) -> Answer<'_, Task> {
         answer(Ok(a_task(format!("copy image {} to the disk of {}", request.image, request.name))))
     }
-    fn delete_vm(&self, name: String, _request: DeleteVm) -> Answer<'_, ()> {
-        answer(find(&name).map(drop))
+    fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, Deleted> {
+        answer(find(&name).map(|_| Deleted { bin_entry: (!request.now).then_some(41) }))
     }
     fn act_on_vm(&self, name: String, action: VmAction) -> Answer<'_, Vm> {
         let state = match action {

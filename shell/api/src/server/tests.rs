@@ -90,7 +90,7 @@ async fn every_call_answers_the_same_over_both_sockets() {
         let task = client.check_volume(name).await.unwrap();
         let report: CheckReport = serde_json::from_value(task.result.unwrap()).unwrap();
         assert_eq!(report.volume, name);
-        client.delete_volume(name, false).await.unwrap();
+        client.delete_volume(name, Default::default()).await.unwrap();
         assert!(client.volumes().await.unwrap().is_empty());
         let disk = AddDisk { path: "/srv/d".into(), ..AddDisk::default() };
         assert_eq!(client.add_disk(&disk).await.unwrap().path, "/srv/d");
@@ -321,7 +321,7 @@ async fn machines_images_networks_and_tasks_answer_the_same_over_both_sockets() 
         assert_eq!(client.add_network(&request).await.unwrap().bridge, "br0");
         client.delete_network("lan").await.unwrap();
         assert_eq!((client.images().await.unwrap().len(), client.tasks().await.unwrap().len()), (1, 1));
-        client.delete_vm("web", true).await.unwrap();
+        client.delete_vm("web", Default::default()).await.unwrap();
         let changes: Vec<_> = client.watch().await.unwrap().collect().await;
         assert!(matches!(
             changes[..],
@@ -373,7 +373,7 @@ async fn roles_limit_the_permitted_operations() {
     operator.act_on_vm("web", VmAction::Stop).await.unwrap();
     let last = served.fake.callers().pop().unwrap();
     assert_eq!((last.who.as_str(), last.from), ("night", Some("127.0.0.1".parse().unwrap())));
-    assert_eq!(operator.delete_vm("web", true).await.unwrap_err().kind, ErrorKind::Forbidden);
+    assert_eq!(operator.delete_vm("web", Default::default()).await.unwrap_err().kind, ErrorKind::Forbidden);
     assert_eq!(operator.api_tokens().await.unwrap_err().kind, ErrorKind::Forbidden);
     let request = CreateApiToken { name: "ci".into(), days: Some(1), ..CreateApiToken::default() };
     let made = served.tls().create_api_token(&request).await.unwrap();

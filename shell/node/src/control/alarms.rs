@@ -116,12 +116,12 @@ impl Notifier {
             }
             return;
         }
+        shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
         if !shared.control.is_leader() {
             self.debouncer = Debouncer::default();
             return;
         }
         self.poll_hosts().await;
-        shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
         let mut problems = self.problems(&map);
         // During an upgrade, some nodes cannot decode the newest codes yet.
         problems.retain(|problem| Format::of_alarm(problem.code) <= map.format);

@@ -84,7 +84,7 @@ impl NodeBackend {
 
     /// Returns the latest cluster map. Without quorum, fails instead of returning a possibly stale map, so
     /// the result is safe for checks before a destructive step.
-    async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, ApiError> {
+    pub(super) async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, ApiError> {
         self.check_membership()?;
         self.0.control.linearizable_map().await.ok_or_else(|| api_error(ProposeError::Unavailable))
     }
@@ -112,6 +112,13 @@ impl NodeBackend {
             true => self.simulate(command).await,
             false => self.0.control.propose(command).await.map_err(api_error),
         }
+    }
+
+    pub(super) async fn propose_one(&self, command: SingleCommand) -> Result<SingleResult, ApiError> {
+        let ResultOf::Batch(results) = self.propose(Command::Batch(vec![command])).await? else {
+            return Err(unexpected_result());
+        };
+        Ok(results.into_iter().next().ok_or_else(unexpected_result)??)
     }
 
     /// Simulates `command` for a dry run, by applying it to this request's private copy of the cluster map.

@@ -191,6 +191,10 @@ impl Events {
     pub fn task_failed(&self, task: TaskId, why: &str) {
         self.append(EventLevel::Error, "node", "task-failed", format!("task {} failed", task.0), why.into());
     }
+    pub fn snapshot_failed(&self, subject: &str, why: &str) {
+        let what = format!("the scheduled snapshot of {subject} failed");
+        self.append(EventLevel::Error, "node", "snapshot-failed", what, why.into());
+    }
     /// Logs a clean shutdown of the daemon and flushes the log.
     pub fn stopped(&self) {
         let (what, why) = ("daemon stops".into(), "on request".into());
@@ -520,6 +524,9 @@ impl Events {
                 self.append(EventLevel::Info, "control", "format-raised", what, why.into());
             }
             DirectorEvent::Started(starts) => starts.iter().for_each(|start| self.vm_started(start)),
+            DirectorEvent::Reclaimed(what) => {
+                self.append(EventLevel::Warning, "control", "space-reclaimed", what.clone(), String::new());
+            }
             DirectorEvent::Failed(error) => {
                 self.append(EventLevel::Warning, "control", "no-majority", error.to_string(), String::new());
             }

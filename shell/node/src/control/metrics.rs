@@ -211,6 +211,8 @@ impl Collector for NodeMetrics {
         gauge(e, "journal_used", "Journal space in use", Some(&Unit::Bytes), sum(|u| u.journal_used))?;
         let help = "Committed data in memory that is not in its extents yet";
         gauge(e, "dirty", help, Some(&Unit::Bytes), sum(|u| u.dirty_bytes))?;
+        let help = "Reads of snapshots, and of the origins of clones, that copies on this node served";
+        counter(e, "snapshot_reads", help, status.snapshot_reads)?;
         encode_times(e, status)
     }
 }

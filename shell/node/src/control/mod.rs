@@ -9,6 +9,7 @@ pub mod admin;
 pub mod alarms;
 pub mod api;
 mod ask;
+mod backups;
 pub mod check;
 mod curl;
 pub mod disk_reports;
@@ -27,12 +28,14 @@ pub mod refusals;
 mod repeats;
 pub mod scrub;
 pub mod sessions;
+mod snapshots;
 pub mod stop;
 mod usage;
 pub mod view;
 pub mod vms;
 pub mod watch;
 mod why;
+mod worker;
 
 use crate::config::{Bootstrap, BootstrapMode, Config, DataDir};
 use crate::liveness::{Liveness, PeerWork, heartbeat::Heartbeats, rpc::RpcClient};
@@ -95,6 +98,7 @@ pub struct Shared {
     pub checks: Mutex<BTreeMap<u64, oneshot::Sender<Option<holdfast_replication::CheckReport>>>>,
     /// Session fences that the engine is writing to segment logs.
     pub fences: fences::Fences,
+    pub snapshot_queries: snapshots::queries::Queries,
     /// This node's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
     /// The disk that is being added through the API. `Weak::upgrade` returns `None` when no disk is being
@@ -241,6 +245,8 @@ pub async fn run(
     tasks.spawn(refusals::report_browsers(shared.clone()));
     tasks.spawn(shared.events.clone().log_repeats());
     tasks.spawn(scrub::run(shared.clone()));
+    tasks.spawn(snapshots::schedules::take_snapshots(shared.clone()));
+    tasks.spawn(snapshots::schedules::start_backup_jobs(shared.clone()));
     tasks.spawn(api::serve(shared.clone()));
     tasks.spawn(vms::run(shared.clone()));
     tasks.spawn(vms::networks::maintain_bridges(shared.clone()));
@@ -536,6 +542,7 @@ async fn handle_reports(
                     let _ = check.send(report);
                 }
             }
+            Report::SnapshotsQueried { number, answer } => shared.snapshot_queries.complete(number, answer),
             Report::Event(event) => {
                 shared.events.engine(&event);
                 disk_reports::note_damage(&shared, &event);

@@ -5,7 +5,7 @@ use super::ask::REPORT_TIMEOUT;
 use super::check::{self, SegmentCheckResult};
 use super::preparing::{self, PreparingDisk};
 use super::vms::{ProcessReport, guest_agent};
-use super::{Shared, admin, fences, members, sessions, unix_ms, why};
+use super::{Shared, admin, fences, members, sessions, snapshots, unix_ms, why};
 use crate::liveness::rpc::RpcKind;
 use bytes::Bytes;
 use holdfast_api::event_log::{LogQuery, StoredEvent};
@@ -54,6 +54,8 @@ pub(super) enum NodeRequest {
     Host,
     /// Asks the receiver to register a daemon that has a new address and cannot find the leader.
     Announce(members::Announcement),
+    /// Takes a snapshot, and freezes the guest for it if the guest runs on the node.
+    Snapshot(holdfast_cluster::NewSnapshot),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,6 +87,7 @@ pub(super) enum NodeAnswer {
     },
     /// The announcement was proposed. Its sender learns the outcome from the leader.
     Announced,
+    Snapshot(Result<Vec<holdfast_types::SnapshotId>, ApiError>),
     NotUnderstood,
 }
 
@@ -156,6 +159,9 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
             let _ = shared.control.propose(announcement.command()).await;
             NodeAnswer::Announced
         }
+        Ok(NodeRequest::Snapshot(new)) => {
+            NodeAnswer::Snapshot(snapshots::take_here(shared.clone(), new).await)
+        }
         Err(_) => NodeAnswer::NotUnderstood,
     };
     serde_json::to_vec(&answer).unwrap_or_default().into()
@@ -180,7 +186,7 @@ async fn report(shared: &Shared) -> NodeReport {
             FrontEndKind::Nbd => "nbd".into(),
         },
         initiator: s.initiator.clone(),
-        volume: s.volume.and_then(|v| map.volumes.get(&v)).map(|v| v.name.clone()),
+        volume: s.volume.and_then(|volume| map.export_name(volume)),
         node: shared.node.0,
     };
     let resyncs = status.owned.iter().flat_map(|(segment, owner)| {

@@ -108,18 +108,28 @@ fn disk_with(
 pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
     let pool = |name: &String| {
         let disks = || map.disks.values().filter(|d| d.pool == *name);
-        let volumes = || map.volumes.values().filter(|v| v.pool == *name);
+        let volumes = || map.volumes.values().filter(|v| v.pool == *name && !v.is_hidden());
         api_pools::Pool {
             name: name.clone(),
             disks: disks().count() as u32,
             size: disks().map(|d| d.size).sum(),
             free: disks().map(|d| d.free).sum(),
+            used: disks().map(|d| d.used()).sum(),
+            full_ms: None,
             provisioned: volumes().map(|v| v.size * u64::from(v.copies)).sum(),
             volumes: volumes().count() as u32,
             balance: rebalancing::state(map, name).0,
         }
     };
     map.pools.keys().map(pool).collect()
+}
+
+/// Sets the time when each pool will be full, from this node's history of free space.
+pub fn add_forecasts(shared: &Shared, map: &ClusterMap, pools: &mut [api_pools::Pool]) {
+    let history = shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner());
+    for pool in pools {
+        pool.full_ms = history.pool_full_at(super::unix_seconds(), map, &pool.name).map(|at| at.as_millis());
+    }
 }
 
 fn copy_state(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> CopyState {
@@ -151,14 +161,21 @@ pub fn segment(map: &ClusterMap, info: &SegmentInfo) -> volumes::Segment {
 
 /// Returns the API representation of all volumes.
 pub fn volumes(map: &ClusterMap, segments: &SegmentHealth) -> impl Iterator<Item = volumes::Volume> {
-    map.volumes.values().map(|volume| volume_with_health(volume, segments.of_volume(volume.id)))
+    let listed = map.volumes.values().filter(|volume| !volume.is_hidden());
+    listed.map(|volume| volume_with_health(map, volume, segments.of_volume(volume.id)))
 }
 
 pub fn volume(map: &ClusterMap, volume: &holdfast_cluster::Volume) -> volumes::Volume {
-    volume_with_health(volume, UnhealthySegments::of_volume(map, volume.id).health())
+    volume_with_health(map, volume, UnhealthySegments::of_volume(map, volume.id).health())
 }
 
-fn volume_with_health(volume: &holdfast_cluster::Volume, health: Health) -> volumes::Volume {
+fn volume_with_health(
+    map: &ClusterMap,
+    volume: &holdfast_cluster::Volume,
+    health: Health,
+) -> volumes::Volume {
+    let lineage = map.lineages.get(&volume.id);
+    let origin = lineage.and_then(|lineage| map.export_name(lineage.origin?.export_id()));
     volumes::Volume {
         id: volume.id.0,
         name: volume.name.clone(),
@@ -169,6 +186,8 @@ fn volume_with_health(volume: &holdfast_cluster::Volume, health: Health) -> volu
         created_ms: volume.created.as_millis(),
         iqn: [holdfast_iscsi::IQN_PREFIX, &volume.name].concat(),
         revision: volume_revision(volume),
+        snapshots: lineage.map_or(0, |lineage| lineage.listed().count() as u32),
+        origin: origin.map(|name| name.trim_end_matches('@').into()),
     }
 }
 

@@ -67,7 +67,11 @@ fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
     ok(&mut map, start(1, Some(first.process), 2));
     let second = run_of(&map);
     assert!(second.process > first.process && second.generation > first.generation);
-    let writer = VolumeWriter { generation: second.generation, process: Some(second.process), next: None };
+    let writer = VolumeWriter {
+        generation: second.generation,
+        process: Some(second.process),
+        ..VolumeWriter::default()
+    };
     assert_eq!(map.writers.values().map(|w| **w).collect::<Vec<_>>(), [writer, writer]);
     // Reports about the superseded first process are ignored.
     let before = map.version;

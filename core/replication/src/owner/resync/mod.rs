@@ -10,6 +10,8 @@
 //!      └─────else: Learn──> Learning ──> Listing ──> Copying ┴─> Listing/Comparing ──equal──> Finishing ──> Proposing
 //! ```
 //!
+//! If the segment has snapshots, the stage `Versions` precedes `Finishing`.
+//!
 //! A learner keeps its installed images if a restart, a lost connection or an owner change interrupts it. The
 //! next attempt compares the extents first and copies only the differences.
 //!
@@ -19,6 +21,7 @@
 
 mod compare;
 mod digests;
+mod versions;
 
 use super::requests::is_recent;
 use super::{Owner, OwnerOutput, StoreUse};
@@ -64,6 +67,8 @@ enum Stage {
     Copying,
     /// The learner's checksums are being compared with those of the local copy.
     Comparing,
+    /// The learner receives the versions that snapshots read.
+    Versions,
     /// The learner is marking itself as complete.
     Finishing,
     /// The learner is complete and waits for the grant that adds it to the in-sync set S.
@@ -107,6 +112,7 @@ pub(crate) struct Resync {
     /// Extent count and start LSN of the last `ResyncStarted` event. Kept across attempts to avoid duplicate
     /// events.
     reported: Option<(u32, Lsn)>,
+    versions: Option<super::versions::VersionSync>,
 }
 
 #[derive(Debug, Default)]
@@ -143,6 +149,7 @@ impl Resync {
             step_until: now + STEP_TIMEOUT,
             step_timeout: STEP_TIMEOUT,
             reported: None,
+            versions: None,
         }
     }
     pub(crate) fn status(&self) -> super::status::ResyncStatus {
@@ -394,7 +401,12 @@ impl Owner {
                     self.send(copy, Body::Digest { number, extent }, out);
                     self.store(StoreUse::Digest { copy, extent }, StoreOrder::Digest { extent }, out);
                 }
-                Stage::Tail | Stage::Learning | Stage::Listing | Stage::Finishing | Stage::Proposing => {
+                Stage::Tail
+                | Stage::Learning
+                | Stage::Listing
+                | Stage::Versions
+                | Stage::Finishing
+                | Stage::Proposing => {
                     return;
                 }
             }
@@ -471,7 +483,6 @@ impl Owner {
         // Adding the learner would end this owner and its repairs. A comparison with an incomplete local copy
         // proves nothing.
         let must_wait = self.repairs.any_for_resync() || self.own_is_lost();
-        let repeats = self.dedup.state_at(self.commit);
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
         if must_wait && resync.to_copy.is_empty() {
             resync.not_before = now + self.config.resend;
@@ -492,12 +503,17 @@ impl Owner {
             resync.not_before = now + self.config.resend;
             return resync.step(now, Stage::Copying);
         }
-        if resync.learned {
-            resync.step(now, Stage::Finishing);
-            self.send(copy, Body::Finish { dedup: repeats }, out);
-        } else {
-            self.complete(now, copy, out);
+        let has_learned = resync.learned;
+        match has_learned {
+            true if self.had_snapshots() => self.start_versions(now, copy, out),
+            true => self.finish(now, copy, out),
+            false => self.complete(now, copy, out),
         }
+    }
+
+    fn finish(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
+        self.resyncs.entry(copy).and_modify(|resync| resync.step(now, Stage::Finishing));
+        self.send(copy, Body::Finish { dedup: self.dedup.state_at(self.commit) }, out);
     }
 
     pub(super) fn resync_finished(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
@@ -584,6 +600,7 @@ impl Owner {
                 Stage::Copying | Stage::Comparing if resync.not_before <= now && !late => {
                     self.drive(now, copy, out)
                 }
+                Stage::Versions => self.drive_versions(now, copy, out),
                 Stage::Proposing if late => {
                     resync.note_progress(now);
                     self.propose_add(now, copy, out);
@@ -627,6 +644,7 @@ impl Owner {
             Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Finishing | Stage::Proposing => {
                 Some(r.step_until)
             }
+            Stage::Versions => r.versions.as_ref().map(|sync| sync.next_timer()),
             Stage::Tail => None,
         };
         let begin = if self.begin_resyncs_at.is_some() {

@@ -4,8 +4,9 @@ use super::{NodeBackend, default_copies, unexpected_result};
 use crate::config::DEFAULT_POOL;
 use crate::control::ask::Answers;
 use crate::control::node_requests::NodeReport;
-use crate::control::{unix_seconds, view};
+use crate::control::{snapshots, unix_seconds, view};
 use holdfast_api::backend::Answer;
+use holdfast_api::bin::Deleted;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::pools::{Pool, Pools};
 use holdfast_api::tasks::Task;
@@ -13,15 +14,27 @@ use holdfast_api::volumes::{
     CreateVolume, DeleteVolume, ResizeVolume, Session, Volume, VolumeDetail, Volumes,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, TaskWork};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, Subject, TaskWork,
+};
 use holdfast_health::SegmentHealth;
 use holdfast_types::{NodeId, VolumeId};
 use std::collections::BTreeMap;
 
 impl NodeBackend {
     fn find_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
-        let map = self.0.map();
-        map.volume_named(name).cloned().ok_or_else(|| ApiError::not_found("volume", name))
+        let volume = self.find_stored_volume(name)?;
+        let deleted = || {
+            ApiError::new(ErrorKind::Conflict, format!("volume {name} is already deleted"))
+                .hint("its data stays while it is in `holdfast bin ls`, or has clones")
+        };
+        if volume.is_hidden() { Err(deleted()) } else { Ok(volume) }
+    }
+
+    /// Also finds a deleted volume whose data is still stored, by its name `NAME~ID`. Its clones may need it repaired.
+    fn find_stored_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
+        let found = self.0.map().volumes.values().find(|volume| volume.name == name).cloned();
+        found.ok_or_else(|| ApiError::not_found("volume", name))
     }
 
     /// Asks all nodes that have ever run for their reports.
@@ -106,7 +119,7 @@ impl Volumes for NodeBackend {
     }
     fn volume(&self, name: String) -> Answer<'_, VolumeDetail> {
         Box::pin(async move {
-            let volume = self.find_volume(&name)?;
+            let volume = self.find_stored_volume(&name)?;
             let map = view::observed_map(&self.0);
             // Show what is known. The status of the cluster names the nodes that are down.
             let reports = self.reports(&map).await.answered;
@@ -159,25 +172,26 @@ impl Volumes for NodeBackend {
             map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
         })
     }
-    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, ()> {
+    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, Deleted> {
         Box::pin(async move {
             let volume = self.find_volume(&name)?.id;
             if !request.disconnect {
                 self.check_unused(volume, "--disconnect").await?;
             }
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-            self.propose_if_match(revision, SingleCommand::DeleteVolume { volume }).await?;
+            self.propose_if_match(revision, self.delete_command(Subject::Volume(volume), request.now)?)
+                .await?;
             self.audit("volume-deleted", format!("volume {name} deleted"));
-            // Update the local map, so that the next request to this node no longer finds the volume, even on
-            // a follower.
-            self.newest_map().await;
-            Ok(())
+            Ok(self.show_deleted(Subject::Volume(volume)).await)
         })
     }
     fn salvage_volume(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
-            let volume = self.find_volume(&name)?.id;
+            let volume = self.find_stored_volume(&name)?.id;
             self.propose(Command::Salvage { volume }).await?;
+            if !self.caller().dry_run {
+                tokio::spawn(snapshots::restore_boundary(self.0.clone(), volume));
+            }
             let what = format!("volume {name} was salvaged from its remaining copies");
             self.audit("volume-salvaged", what);
             Ok(())
@@ -185,7 +199,7 @@ impl Volumes for NodeBackend {
     }
     fn check_volume(&self, name: String) -> Answer<'_, Task> {
         Box::pin(async move {
-            let (map, volume) = (self.newest_map().await, self.find_volume(&name)?.id);
+            let (map, volume) = (self.newest_map().await, self.find_stored_volume(&name)?.id);
             let task = NewTask {
                 work: TaskWork::Check(volume),
                 ..self.new_task(&map, format!("check volume {name}"))
@@ -203,7 +217,9 @@ impl Pools for NodeBackend {
     fn pools(&self, query: ListQuery) -> Answer<'_, List<Pool>> {
         Box::pin(async move {
             let map = view::observed_map(&self.0);
-            query.page(view::pools(&map), map.version, |pool| pool.name.clone())
+            let mut pools = view::pools(&map);
+            view::add_forecasts(&self.0, &map, &mut pools);
+            query.page(pools, map.version, |pool| pool.name.clone())
         })
     }
 }

@@ -7,6 +7,7 @@ use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
+use holdfast_api::bin::Deleted;
 use holdfast_api::console::Console;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::size::show;
@@ -18,7 +19,7 @@ use holdfast_api::vms::{
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, Definition, DesiredState, Interface, NewDisk, NewVm,
-    SingleCommand, USER_NETWORK, VmExit, VmExitKind,
+    SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind,
 };
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, usable_mib};
@@ -54,7 +55,7 @@ impl NodeBackend {
         (reports.into_iter().map(|(node, report)| (node, report.vms)).collect(), progress)
     }
 
-    pub(super) fn find_vm<'a>(
+    pub(in crate::control) fn find_vm<'a>(
         &self,
         map: &'a ClusterMap,
         name: &str,
@@ -103,8 +104,15 @@ impl NodeBackend {
             true => Some(disk(format!("{}-uefi", request.name), uefi_bytes().await?)),
             false => None,
         };
+        let origin = match disks.first().filter(|_| !request.image.is_empty() && !request.full_copy) {
+            Some(disk) => self.image_origin(&request.image, disk).await?,
+            None => None,
+        };
+        // The image's snapshot may be new.
+        let map = if origin.is_some() { self.newest_map().await } else { map };
         let what = match request.image.as_str() {
             "" => format!("create the disks of virtual machine {}", request.name),
+            image if origin.is_some() => format!("clone image {image} for virtual machine {}", request.name),
             image => format!("copy image {image} to the disk of virtual machine {}", request.name),
         };
         let new = NewVm {
@@ -128,6 +136,8 @@ impl NodeBackend {
             created: unix_seconds(),
             priority: request.priority,
             uefi,
+            origins: origin.map(Some).into_iter().collect(),
+            places: Vec::new(),
         };
         if !request.overcommit && !has_failover_capacity_for(&map, &new, unix_seconds()) {
             let what = "with this VM, the cluster could not restart all VMs after a host failure";
@@ -144,17 +154,13 @@ impl NodeBackend {
         };
         let made = format!("virtual machine {} {of}", request.name);
         self.audit_with("vm-created", made, [("vm", &request.name)]);
-        let map = self.newest_map().await;
-        // Find the task that creates the VM's disks. Search finished tasks too, because an empty disk is
-        // created almost instantly.
-        let task = map.tasks.values().rfind(|task| task.description == what).ok_or_else(unexpected_result)?;
-        Ok(view::task(task, None))
+        self.show_task_described(&what).await
     }
 
-    async fn remove_vm(&self, name: &str, force: bool) -> Result<(), ApiError> {
+    async fn remove_vm(&self, name: &str, DeleteVm { force, now }: DeleteVm) -> Result<Deleted, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
-        let id = vm.id;
+        let (id, delete) = (vm.id, self.delete_command(Subject::Vm(vm.id), now)?);
         if vm.run.is_some() && !force {
             return Err(CommandError::VmRuns { name: name.into() }.into());
         }
@@ -165,15 +171,22 @@ impl NodeBackend {
         let want =
             SingleCommand::SetVmDesiredState { vm: id, wanted: DesiredState::Stopped, now: unix_seconds() };
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
+        self.wait_for_exit(id, "deleted by force").await?;
+        self.propose_one(delete).await?;
+        self.audit("vm-deleted", format!("virtual machine {name} and its own disks deleted"));
+        Ok(self.show_deleted(Subject::Vm(id)).await)
+    }
+
+    /// Waits until a VM that was told to stop has no process. `why` is recorded if its host does not answer.
+    pub(in crate::control) async fn wait_for_exit(&self, id: VmId, why: &str) -> Result<(), ApiError> {
         let until = Instant::now() + EXIT_TIMEOUT;
         while let Some(process) = self.process_of(id).await {
             if Instant::now() >= until {
                 // The VM's host has not reported the exit in time, so record it on the host's behalf. This is
                 // safe, because after `VmEnded` the disks reject all I/O from the process.
-                let why = "deleted by force".to_owned();
                 let ended = VmExit {
                     ending: VmExitKind::Stopped,
-                    reason: why,
+                    reason: why.into(),
                     at: unix_seconds(),
                     ..VmExit::default()
                 };
@@ -181,9 +194,6 @@ impl NodeBackend {
             }
             sleep(POLL_INTERVAL).await;
         }
-        self.propose(Command::DeleteVm { vm: id }).await?;
-        self.audit("vm-deleted", format!("virtual machine {name} and its own disks deleted"));
-        self.newest_map().await;
         Ok(())
     }
 
@@ -269,7 +279,7 @@ pub(super) fn does_not_run(name: &str) -> ApiError {
 
 /// Returns the cloud-init seed as JSON for the cluster map, and the size of the seed disk. Returns an empty
 /// string and zero without cloud-init.
-fn seed(name: &str, uuid: u128, told: Option<&CloudInit>) -> Result<(String, u64), ApiError> {
+pub(super) fn seed(name: &str, uuid: u128, told: Option<&CloudInit>) -> Result<(String, u64), ApiError> {
     let Some(told) = told else { return Ok((String::new(), 0)) };
     let CloudInit { user, ssh_keys, password_hash, user_data } = told.clone();
     let seed = Seed {
@@ -310,7 +320,7 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
 }
 
 /// Returns a random UUID (RFC 9562, version 4).
-fn new_uuid() -> u128 {
+pub(super) fn new_uuid() -> u128 {
     let mut random = [0; 16];
     holdfast_net::pin::random(&mut random);
     u128::from_be_bytes(random) & !(0xf << 76) & !(0x3 << 62) | 4 << 76 | 2 << 62
@@ -416,8 +426,8 @@ impl Vms for NodeBackend {
     fn create_vm(&self, request: CreateVm) -> Answer<'_, Task> {
         Box::pin(self.make_vm(request))
     }
-    fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, ()> {
-        Box::pin(async move { self.remove_vm(&name, request.force).await })
+    fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, Deleted> {
+        Box::pin(async move { self.remove_vm(&name, request).await })
     }
     fn act_on_vm(&self, name: String, action: VmAction) -> Answer<'_, Vm> {
         Box::pin(self.act(name, action))

@@ -175,7 +175,7 @@ impl NodeBackend {
         }
         if delete {
             self.check_unused(id, &format!("--disconnect to `holdfast volume rm {volume}`")).await?;
-            self.propose(Command::DeleteVolume { volume: id }).await?;
+            self.propose_one(self.delete_command(holdfast_cluster::Subject::Volume(id), false)?).await?;
             self.audit("volume-deleted", format!("volume {volume} deleted"));
         }
         Ok(vm)

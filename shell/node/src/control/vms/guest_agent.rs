@@ -13,10 +13,15 @@ use holdfast_qemu::Process;
 use holdfast_types::{Duration as Pace, ProcessId};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
 
 /// Maximum duration of a freeze, because programs in the guest block until the thaw.
 const MAX_FREEZE: Duration = Duration::from_secs(60);
+const MAX_SNAPSHOT_FREEZE: Duration = Duration::from_secs(2);
+/// Time for a guest to flush its file systems, after which a snapshot is taken without a freeze.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between attempts to thaw a guest's file systems. The number of attempts is limited, because the
 /// guest agent may never reply again.
 const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -44,7 +49,49 @@ pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> R
 /// Thaws a local guest's file systems. Returns the number of thawed file systems.
 pub(crate) async fn thaw(shared: &Shared, process: ProcessId) -> Result<u64, String> {
     let process = shared.vms.process(process).ok_or("the VM has no process yet")?;
-    process.thaw().await.map_err(|e| e.to_string())
+    let thawed = process.thaw().await.map_err(|e| e.to_string())?;
+    let timer = shared.vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).remove(&process.launch().process);
+    timer.inspect(AbortHandle::abort);
+    Ok(thawed)
+}
+
+/// A freeze for a snapshot. The guest is thawed when this is dropped, and after [`MAX_SNAPSHOT_FREEZE`] at the latest.
+pub(in crate::control) struct SnapshotFreeze {
+    /// The sender whose drop thaws the guest. `None` if the guest was not frozen in time.
+    hold: Option<oneshot::Sender<()>>,
+}
+
+impl SnapshotFreeze {
+    /// Tries to freeze a guest. Does nothing if it runs elsewhere, has no agent, or was frozen by `vm freeze`.
+    pub async fn begin(shared: &Shared, process: Option<ProcessId>) -> Self {
+        let is_frozen = |id: &ProcessId| {
+            shared
+                .vms
+                .thaws
+                .lock()
+                .unwrap_or_else(|e| e.into_inner())
+                .get(&id.0)
+                .is_some_and(|t| !t.is_finished())
+        };
+        let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| shared.vms.process(id)) else {
+            return Self { hold: None };
+        };
+        let ((hold, released), (tell, frozen)) = (oneshot::channel(), oneshot::channel());
+        tokio::spawn(async move {
+            // A freeze that fails has thawed the guest already.
+            if process.freeze().await.is_ok() {
+                let _ = tell.send(());
+                let _ = timeout(MAX_SNAPSHOT_FREEZE, released).await;
+                thaw_with_retries(process).await;
+            }
+        });
+        Self { hold: matches!(timeout(FLUSH_TIMEOUT, frozen).await, Ok(Ok(()))).then_some(hold) }
+    }
+
+    /// Thaws the guest. Returns true if it was frozen until now.
+    pub fn end(self) -> bool {
+        self.hold.is_some_and(|hold| !hold.is_closed())
+    }
 }
 
 /// Thaws a guest's file systems, retrying if the guest agent fails. A guest without an agent cannot be frozen

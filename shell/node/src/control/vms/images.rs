@@ -217,7 +217,8 @@ fn volumes_to_fill(map: &ClusterMap, task: TaskId) -> Option<Vec<(Target, Conten
     if !vm.seed.is_empty() {
         all.push((volume(disks.last()?.volume)?, Content::Seed(vm.seed.clone())));
     }
-    if !vm.definition.image.is_empty() {
+    let is_clone = map.lineages.get(&disks.first()?.volume).is_some_and(|lineage| lineage.origin.is_some());
+    if !vm.definition.image.is_empty() && !is_clone {
         // An unfinished image can only be a later one with the same name.
         let image = map.images.get(&vm.definition.image).filter(|image| image.creation_task.is_none())?;
         let image = map.volumes.get(&image.volume)?;
@@ -250,7 +251,7 @@ fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
 
 /// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the
 /// task is cancelled or one of the volumes is deleted.
-pub(super) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
+pub(in crate::control) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
     let all = volumes_to_fill(map, task).ok_or("the volume or image to copy no longer exists")?;
     let copy = async {
         for (volume, content) in &all {

@@ -164,12 +164,16 @@ async fn transfer_disks(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Res
     shared.propose_until_done(command).await.map_err(|e| e.to_string())?;
     let map = shared.wait_for_newest_map().await;
     let vm = map.vms.get(&leaves.vm);
-    let run =
-        vm.and_then(|vm| vm.run).filter(|run| run.process == process).ok_or("the migration was aborted")?;
-    let disks = vm.into_iter().flat_map(|vm| vm.definition.volumes());
-    let segments: Vec<SegmentKey> = disks.flat_map(|disk| map.segments_of(disk)).map(|s| s.key).collect();
-    let fence = FenceTarget { gateway: run.generation.fence(), session: SessionId(0) };
-    sessions::fence_everywhere(shared, segments.into_iter(), fence).await;
+    let vm = vm
+        .filter(|vm| vm.run.is_some_and(|run| run.process == process))
+        .ok_or("the migration was aborted")?;
+    let fence = |volume| {
+        let generation = map.writers.get(&volume).map(|writer| writer.generation).unwrap_or_default();
+        let segments: Vec<SegmentKey> = map.segments_of(volume).map(|segment| segment.key).collect();
+        let target = FenceTarget { gateway: generation.fence(), session: SessionId(0) };
+        sessions::fence_everywhere(shared, segments.into_iter(), target)
+    };
+    futures::future::join_all(vm.definition.volumes().map(fence)).await;
     Ok(())
 }
 

@@ -8,6 +8,7 @@
 //! possibly stale map.
 
 pub mod backend;
+pub(super) mod blueprint;
 pub mod boots;
 mod catalogue;
 pub mod console;

@@ -2,7 +2,8 @@
 
 use super::{images, migration, view};
 use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::{Shared, check, unix_seconds, view as cluster_view};
+use crate::control::snapshots::rollback;
+use crate::control::{Shared, backups, check, unix_seconds, view as cluster_view};
 use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
@@ -35,6 +36,14 @@ impl NodeBackend {
     pub(in crate::control) async fn show_new_task(&self, id: TaskId) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         map.tasks.get(&id).map(|task| view::task(task, None)).ok_or_else(unexpected_result)
+    }
+
+    /// Returns the latest task with this description. It may have ended already, because an empty disk is created
+    /// almost instantly.
+    pub(in crate::control) async fn show_task_described(&self, what: &str) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        let task = map.tasks.values().rfind(|task| task.description == what);
+        task.map(|task| view::task(task, None)).ok_or_else(unexpected_result)
     }
 
     async fn wait_for_task(&self, id: u64, wait: Wait) -> Result<Task, ApiError> {
@@ -70,6 +79,12 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
     let work = map.tasks.get(&task).map(|task| task.work).unwrap_or_default();
     let done = match (work, migration::find_by_task(&map, task)) {
         (TaskWork::Check(volume), _) => check::volume(&shared, volume, task).await,
+        (TaskWork::Rollback(subject), _) => {
+            until_ended(&shared, task, rollback::execute(&shared, subject, task))
+                .await
+                .map(|()| String::new())
+        }
+        (TaskWork::Backup, _) => until_ended(&shared, task, backups::execute(&shared, &map, task)).await,
         (TaskWork::Implicit, Some(leaves)) => migration::send(&shared, &leaves).await.map(|()| String::new()),
         (TaskWork::Implicit, None) => images::fill(&shared, &map, task).await.map(|()| String::new()),
     };
@@ -89,6 +104,19 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
     // it again.
     shared.wait_for_newest_map().await;
     shared.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
+}
+
+/// Runs `work`, and drops it if the task is cancelled.
+async fn until_ended<T>(
+    shared: &Shared,
+    task: TaskId,
+    work: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, String> {
+    let mut maps = shared.control.map();
+    tokio::select! {
+        done = work => done.map_err(|error| error.to_string()),
+        _ = maps.wait_for(|map| map.tasks.get(&task).is_none_or(|task| task.ended.is_some())) => Err("cancelled".into()),
+    }
 }
 
 impl Tasks for NodeBackend {

@@ -48,7 +48,8 @@ pub(crate) fn vm(
         state,
         reason,
         node: vm.run.map(|run| run.node.0),
-        generation: writer.map_or(0, |writer| writer.generation.0),
+        generation: writer
+            .map_or(0, |writer| if writer.since.0 > 0 { writer.since } else { writer.generation }.version()),
         cpus: vm.definition.cpus,
         memory: u64::from(vm.definition.memory_mib) << 20,
         high_availability: !vm.pinned,
@@ -119,7 +120,7 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
 }
 
 /// Returns the boot order, or the default order if none is configured.
-fn boot(from: &[BootFrom]) -> Vec<BootDevice> {
+pub(super) fn boot(from: &[BootFrom]) -> Vec<BootDevice> {
     let device = |from: &BootFrom| match from {
         BootFrom::Disk => BootDevice::Disk,
         BootFrom::Cdrom => BootDevice::Cdrom,
@@ -243,7 +244,10 @@ pub(crate) fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) ->
         started_ms: task.started.as_millis(),
         ended_ms: task.ended.map(|at| at.as_millis()),
         actor: Some(task.actor.clone()).filter(|who| !who.is_empty()),
-        result: crate::control::check::api_report(&task.result),
+        result: match task.work {
+            holdfast_cluster::TaskWork::Check(_) => crate::control::check::api_report(&task.result),
+            _ => serde_json::from_str(&task.result).ok(),
+        },
     }
 }
 

@@ -1,0 +1,333 @@
+//! `holdfast backup`.
+
+mod target;
+
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::schedule::{self, ScheduleOptions};
+use crate::volume::require_confirmation;
+use crate::{output, task, value};
+use clap::{Args, Subcommand};
+use holdfast_api::backups::{
+    self, BackupAttempt, BackupReport, BackupSchedule, BackupStatus, RestoreBackup, VerifyReport,
+};
+use holdfast_api::size::show;
+use holdfast_api::snapshots::SubjectType;
+use holdfast_api::{ApiError, Client, ErrorKind};
+use serde::de::DeserializeOwned;
+
+/// Number of digits of a backup's ID that are shown, and that a command needs at least.
+const SHORT_ID: usize = 8;
+
+/// Back up virtual machines and volumes to a place outside the cluster, and restore them
+#[derive(Subcommand)]
+pub enum Backup {
+    #[command(subcommand)]
+    Target(target::Target),
+    /// Back up a virtual machine or a volume; only the changes since its last backup are read
+    #[command(after_help = "Examples:
+  holdfast backup now web
+  holdfast backup now volume:web --target offsite
+
+Retention never deletes these backups; `holdfast backup rm` does.")]
+    Now {
+        /// Name of a virtual machine or volume; volume:NAME if both exist
+        name: String,
+        #[command(flatten)]
+        target: TargetOption,
+    },
+    /// Back up a virtual machine or a volume regularly, and delete its old backups
+    #[command(after_help = "Examples:
+  holdfast backup schedule web --every 24h --keep-daily 14
+  holdfast backup schedule db --every 1d --at 02:30 --keep-daily 7 --keep-weekly 8
+  holdfast backup schedule web --off")]
+    Schedule {
+        /// Name of a virtual machine or volume; volume:NAME if both exist
+        name: String,
+        #[command(flatten)]
+        options: ScheduleOptions,
+        #[command(flatten)]
+        target: TargetOption,
+    },
+    /// Show the schedule and the last outcome of everything that is backed up
+    #[command(after_help = "Examples:
+  holdfast backup status")]
+    Status,
+    /// List the backups, oldest first
+    #[command(after_help = "Examples:
+  holdfast backup ls
+  holdfast backup ls web")]
+    Ls {
+        /// List only the backups with this name
+        name: Option<String>,
+        #[command(flatten)]
+        target: TargetOption,
+    },
+    /// Restore a backup as a new volume, or as a new, stopped virtual machine
+    #[command(after_help = "Examples:
+  holdfast backup restore web --as web-restored
+  holdfast backup restore 4f2a9c1e --as web-monday --network test
+
+A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-init ID.")]
+    Restore {
+        /// ID from `holdfast backup ls`, or a name for its latest backup
+        backup: String,
+        /// Name of the new object [default: the name in the backup]
+        #[arg(long = "as", value_name = "NAME", value_parser = value::name)]
+        name: Option<String>,
+        /// Pool for the volumes [default: default]
+        #[arg(long, value_parser = value::name)]
+        pool: Option<String>,
+        /// Number of copies of each volume [default: 3, or the number of nodes if smaller]
+        #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
+        copies: Option<u8>,
+        /// Network for all interfaces [default: the networks that they had]
+        #[arg(long, value_parser = value::name)]
+        network: Option<String>,
+        #[command(flatten)]
+        target: TargetOption,
+    },
+    /// Read a backup back and compare it with the cluster's data; this also happens once a week
+    #[command(after_help = "Examples:
+  holdfast backup verify
+  holdfast backup verify web")]
+    Verify {
+        /// ID from `holdfast backup ls`, or a name for its latest backup [default: one backup in each target]
+        backup: Option<String>,
+        #[command(flatten)]
+        target: TargetOption,
+    },
+    /// Delete a backup; its space is freed within two days
+    #[command(after_help = "Examples:
+  holdfast backup rm 4f2a9c1e")]
+    Rm {
+        /// ID from `holdfast backup ls`
+        id: String,
+        /// Skip the confirmation prompt; required without a terminal
+        #[arg(long, short)]
+        yes: bool,
+        #[command(flatten)]
+        target: TargetOption,
+    },
+}
+
+/// The choice of a backup target.
+#[derive(Args)]
+pub struct TargetOption {
+    /// Backup target, from `holdfast backup target ls`; needed only if there are several
+    #[arg(long, value_parser = value::name)]
+    target: Option<String>,
+}
+
+impl TargetOption {
+    /// Returns the chosen target, or else all targets. The list is never empty.
+    async fn all(&self, client: &Client) -> Result<Vec<String>, ApiError> {
+        let all: Vec<String> = match &self.target {
+            Some(name) => vec![name.clone()],
+            None => client.backup_targets().await?.into_iter().map(|target| target.name).collect(),
+        };
+        let none = || ApiError::new(ErrorKind::NotFound, "there is no backup target");
+        Some(all)
+            .filter(|all| !all.is_empty())
+            .ok_or_else(|| none().hint("add one with `holdfast backup target add`"))
+    }
+
+    async fn one(&self, client: &Client) -> Result<String, ApiError> {
+        match &self.all(client).await?[..] {
+            [name] => Ok(name.clone()),
+            all => Err(ApiError::new(
+                ErrorKind::Invalid,
+                format!("there are several targets: {}", all.join(", ")),
+            )
+            .hint("choose one with --target")),
+        }
+    }
+
+    /// Returns the backups of the chosen targets, oldest first.
+    async fn backups(&self, client: &Client) -> Result<Vec<backups::Backup>, ApiError> {
+        let mut all = Vec::new();
+        for target in self.all(client).await? {
+            all.extend(client.backups(&target).await?);
+        }
+        all.sort_by_key(|backup| backup.created_ms);
+        Ok(all)
+    }
+
+    /// Finds a backup by the start of its ID, or the latest one with a name. A VM comes before a volume.
+    async fn find(&self, client: &Client, text: &str, by_name: bool) -> Result<backups::Backup, ApiError> {
+        let all = self.backups(client).await?;
+        let named = all.iter().filter(|backup| by_name && has_name(backup, text));
+        let named = named.max_by_key(|backup| (backup.subject_type == SubjectType::Vm, backup.created_ms));
+        let by_id = || all.iter().find(|backup| text.len() >= SHORT_ID && backup.id.starts_with(text));
+        named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found("backup", text))
+    }
+}
+
+fn has_name(backup: &backups::Backup, text: &str) -> bool {
+    backup.name == text || format!("{}:{}", backup.subject_type.command(), backup.name) == text
+}
+
+fn describe(backup: &backups::Backup) -> String {
+    let (id, noun, time) = (&backup.id, backup.subject_type.noun(), output::time(backup.created_ms));
+    output::printable(&format!("Backup {id:.SHORT_ID$} of {noun} {} from {time}", backup.name))
+}
+
+fn attempt_text(attempt: Option<&BackupAttempt>) -> String {
+    match attempt {
+        Some(BackupAttempt { ended_ms, error: Some(error) }) => {
+            format!("{} failed: {error}", output::time(*ended_ms))
+        }
+        other => output::or_dash(other.map(|attempt| output::time(attempt.ended_ms))),
+    }
+}
+
+/// Waits for a task, and returns its result. `hint` replaces the advice after a failure.
+async fn report<T: DeserializeOwned + Default>(
+    client: &Client,
+    id: u64,
+    json: bool,
+    hint: &str,
+) -> Result<T, Failure> {
+    match task::follow(client, id, json).await {
+        Ok(task) => {
+            Ok(task.result.and_then(|result| serde_json::from_value(result).ok()).unwrap_or_default())
+        }
+        Err(Failure::Api(error)) if error.kind == ErrorKind::Refused => Err(error.hint(hint).into()),
+        Err(other) => Err(other),
+    }
+}
+
+impl Backup {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let (client, json) = (&context.client()?, context.json());
+        match self {
+            Backup::Target(target) => target.run(context),
+            Backup::Now { name, target } => context.block_on(now(client, &name, target, json)),
+            Backup::Schedule { name, options, target } => context.block_on(async {
+                let request = match options.schedule() {
+                    Some(schedule) => Some(BackupSchedule { target: target.one(client).await?, schedule }),
+                    None => None,
+                };
+                let done = client.schedule_backups(&name, request).await?;
+                output::done(
+                    json,
+                    &done,
+                    &schedule::outcome(&format!("Backups of {name}"), options.schedule()),
+                )
+            }),
+            Backup::Status => context.block_on(status(client, json)),
+            Backup::Ls { name, target } => context.block_on(list(client, name, target, json)),
+            Backup::Restore { backup, name, pool, copies, network, target } => context.block_on(async {
+                let backup = target.find(client, &backup, true).await?;
+                let request =
+                    RestoreBackup { name: name.unwrap_or(backup.name.clone()), pool, copies, network };
+                let done =
+                    task::follow(client, client.restore_backup(&backup, &request).await?.id, json).await?;
+                let start = (backup.subject_type == SubjectType::Vm)
+                    .then(|| format!(" `holdfast vm start {}` starts it.", request.name));
+                let text = format!(
+                    "{} is restored as {}.{}",
+                    describe(&backup),
+                    request.name,
+                    start.unwrap_or_default()
+                );
+                output::done(json, &done, &text)
+            }),
+            Backup::Verify { backup, target } => context.block_on(verify(client, backup, target, json)),
+            Backup::Rm { id, yes, target } => context.block_on(async {
+                let backup = target.find(client, &id, false).await?;
+                require_confirmation(yes, &backup.name, &format!("{} will be deleted.", describe(&backup)))?;
+                output::done(
+                    json,
+                    &client.delete_backup(&backup).await?,
+                    &format!("{} is deleted.", describe(&backup)),
+                )
+            }),
+        }
+    }
+}
+
+async fn now(client: &Client, name: &str, target: TargetOption, json: bool) -> Result<(), Failure> {
+    let task = client.create_backup(&target.one(client).await?, name).await?;
+    let done: BackupReport =
+        report(client, task.id, json, "the next attempt continues where this one stopped").await?;
+    let (read, added) = (show(done.read_bytes), show(done.added_bytes));
+    output::done(json, &done, &format!("{} is stored: {read} read, {added} added.", describe(&done.backup)))
+}
+
+async fn verify(
+    client: &Client,
+    backup: Option<String>,
+    target: TargetOption,
+    json: bool,
+) -> Result<(), Failure> {
+    let chosen = match backup {
+        Some(text) => {
+            target.find(client, &text, true).await.map(|backup| vec![(backup.target, Some(backup.id))])?
+        }
+        None => target.all(client).await?.into_iter().map(|target| (target, None)).collect(),
+    };
+    let mut all: Vec<VerifyReport> = Vec::new();
+    for (target, backup) in chosen {
+        let task = client.verify_backup(&target, backup).await?;
+        all.push(
+            report(client, task.id, json, "do not rely on this target until a verification succeeds").await?,
+        );
+    }
+    let line = |done: &VerifyReport| {
+        let outcome =
+            if done.compared { "equals the cluster's snapshot" } else { "all its checksums are right" };
+        format!("{} was read back, and {outcome}.", describe(&done.backup))
+    };
+    output::done(json, &all, &all.iter().map(line).collect::<Vec<_>>().join("\n"))
+}
+
+async fn list(
+    client: &Client,
+    name: Option<String>,
+    target: TargetOption,
+    json: bool,
+) -> Result<(), Failure> {
+    let mut all = target.backups(client).await?;
+    all.retain(|backup| name.as_ref().is_none_or(|name| has_name(backup, name)));
+    if json {
+        return output::json(&all);
+    }
+    let row = |b: backups::Backup| {
+        let (id, kind) = (format!("{:.SHORT_ID$}", b.id), if b.scheduled { "scheduled" } else { "manual" });
+        [
+            id,
+            b.subject_type.command().into(),
+            b.name,
+            output::time(b.created_ms),
+            show(b.size),
+            kind.into(),
+            b.target,
+        ]
+    };
+    let head = ["ID", "TYPE", "NAME", "CREATED", "SIZE", "KIND", "TARGET"];
+    output::table(
+        head,
+        all.into_iter().map(row).collect(),
+        "No backups; `holdfast backup now NAME` stores one.",
+    )
+}
+
+async fn status(client: &Client, json: bool) -> Result<(), Failure> {
+    let all = client.backup_status().await?;
+    if json {
+        return output::json(&all);
+    }
+    let row = |s: BackupStatus| {
+        let [last, next] = [s.last_ms, s.next_ms].map(|time| output::or_dash(time.map(output::time)));
+        let schedule = s.schedule.map(|its| format!("to {} {}", its.target, schedule::text(its.schedule)));
+        let error = s.attempt.and_then(|attempt| attempt.error).unwrap_or_default();
+        [s.name, s.subject_type.command().into(), last, next, output::or_dash(schedule), error]
+    };
+    let empty = "Nothing is backed up; see `holdfast backup schedule --help`.";
+    output::table(
+        ["NAME", "TYPE", "LAST", "NEXT", "SCHEDULE", "LAST ERROR"],
+        all.into_iter().map(row).collect(),
+        empty,
+    )
+}

@@ -1,0 +1,180 @@
+//! The commands for snapshots, clones and rollbacks that `holdfast volume` and `holdfast vm` share.
+
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::schedule::{self, ScheduleOptions};
+use crate::volume::require_confirmation;
+use crate::{output, task, value};
+use clap::Args;
+use holdfast_api::size::show;
+use holdfast_api::snapshots::{self, CreateClone, CreateSnapshot, Snapshot, SpaceUsage, SubjectType};
+
+/// Arguments of `snapshot`.
+#[derive(Args)]
+pub struct Take {
+    /// Name of the volume or virtual machine
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// Snapshot name [default: the current time]
+    #[arg(value_parser = value::name)]
+    snapshot: Option<String>,
+    /// Delete the snapshot instead; its clones stay
+    #[arg(long, requires = "snapshot")]
+    rm: bool,
+    /// With --rm: skip the confirmation prompt; required without a terminal
+    #[arg(long, short, requires = "rm")]
+    yes: bool,
+}
+
+impl Take {
+    pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let (name, noun) = (&self.name, of.noun());
+        if let Some(snapshot) = self.snapshot.as_ref().filter(|_| self.rm) {
+            require_confirmation(
+                self.yes,
+                snapshot,
+                &format!("This deletes snapshot {snapshot} of {noun} {name}."),
+            )?;
+            let done = context.call(|c| async move { c.delete_snapshot(of, name, snapshot).await })?;
+            return output::done(
+                context.json(),
+                &done,
+                &format!("Snapshot {snapshot} of {noun} {name} is deleted."),
+            );
+        }
+        let request = CreateSnapshot { name: self.snapshot };
+        let taken = context.call(|c| async move { c.create_snapshot(of, name, &request).await })?;
+        let frozen = if taken.frozen { ", with its file systems frozen" } else { "" };
+        output::done(
+            context.json(),
+            &taken,
+            &format!("Snapshot {} of {noun} {name} is taken{frozen}.", taken.name),
+        )
+    }
+}
+
+/// Arguments of `snapshots`.
+#[derive(Args)]
+pub struct List {
+    /// Name of the volume or virtual machine
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// Do not count the space of each snapshot, which takes a while for large volumes
+    #[arg(long)]
+    no_sizes: bool,
+}
+
+impl List {
+    pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let list = context.call(|c| async move { c.snapshots(of, &self.name, !self.no_sizes).await })?;
+        let row = |name: &str, created: String, kind: String, usage: Option<SpaceUsage>, notes: String| {
+            let size = |part: fn(SpaceUsage) -> u64| output::or_dash(usage.map(part).map(show));
+            [name.into(), created, kind, size(|u| u.total), size(|u| u.exclusive), size(|u| u.shared), notes]
+        };
+        let of_snapshot = |s: &Snapshot| {
+            row(&s.name, output::time(s.created_ms), output::api_name(&s.kind), s.usage, notes(s))
+        };
+        let current = row("(current)", "-".into(), "-".into(), list.current, String::new());
+        let head = ["SNAPSHOT", "CREATED", "KIND", "TOTAL", "EXCLUSIVE", "SHARED", "NOTES"];
+        let mut text =
+            output::table_text(head, list.items.iter().map(of_snapshot).chain([current]).collect());
+        text.extend(list.schedule.map(|its| format!("\n\nSchedule: {}.", schedule::text(its))));
+        output::done(context.json(), &list, &text)
+    }
+}
+
+fn notes(snapshot: &Snapshot) -> String {
+    let clones = match &snapshot.clones[..] {
+        [] => None,
+        [clone] => Some(format!("origin of {clone}")),
+        clones => Some(format!("origin of {} clones", clones.len())),
+    };
+    let frozen = snapshot.frozen.then(|| "file systems frozen".into());
+    let doubtful = snapshot.doubtful.then(|| "may be inconsistent after a salvage or recovery".into());
+    [frozen, clones, doubtful].into_iter().flatten().collect::<Vec<String>>().join(", ")
+}
+
+/// Arguments of `rollback`.
+#[derive(Args)]
+pub struct Rollback {
+    /// Name of the volume or virtual machine
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// The snapshot to return to
+    #[arg(value_parser = value::name)]
+    snapshot: String,
+    /// Proceed even if initiators are connected or a node does not answer; their caches are then wrong
+    #[arg(long)]
+    force: bool,
+}
+
+impl Rollback {
+    pub fn run(self, context: &Context, of: SubjectType, restart: bool) -> Result<(), Failure> {
+        let (Self { name, snapshot, force }, client) = (self, context.client()?);
+        context.block_on(async {
+            let begun =
+                client.roll_back(of, &name, &snapshot, snapshots::Rollback { restart, force }).await?;
+            let done =
+                task::follow(&client, begun.id, context.json()).await.map_err(|failure| match failure {
+                    Failure::Api(error) => error.hint("remove the cause, then run the rollback again").into(),
+                    other => other,
+                })?;
+            let all = client.snapshots(of, &name, false).await?.items;
+            let previous = all.iter().rfind(|snapshot| snapshot.kind == snapshots::SnapshotKind::Rollback);
+            let kept = previous.map(|kept| format!(" Its previous state is snapshot {}.", kept.name));
+            let text = format!(
+                "The {} {name} is back at snapshot {snapshot}.{}",
+                of.noun(),
+                kept.unwrap_or_default()
+            );
+            output::done(context.json(), &done, &text)
+        })
+    }
+}
+
+/// Arguments of `clone`.
+#[derive(Args)]
+pub struct Clone {
+    /// NAME for the current state, or NAME@SNAPSHOT
+    #[arg(value_parser = origin)]
+    origin: (String, Option<String>),
+    /// Name of the clone
+    #[arg(value_parser = value::name)]
+    name: String,
+}
+
+fn origin(text: &str) -> Result<(String, Option<String>), String> {
+    match text.split_once('@') {
+        Some((name, snapshot)) => Ok((value::name(name)?, Some(value::name(snapshot)?))),
+        None => Ok((value::name(text)?, None)),
+    }
+}
+
+impl Clone {
+    /// Returns the name of the original, and the request.
+    pub fn into_request(self) -> (String, CreateClone) {
+        (self.origin.0, CreateClone { name: self.name, snapshot: self.origin.1 })
+    }
+}
+
+/// Arguments of `schedule`.
+#[derive(Args)]
+pub struct Schedule {
+    /// Name of the volume or virtual machine
+    #[arg(value_parser = value::name)]
+    name: String,
+    #[command(flatten)]
+    options: ScheduleOptions,
+}
+
+impl Schedule {
+    pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let (name, schedule) = (&self.name, self.options.schedule());
+        let done = context.call(|c| async move { c.schedule_snapshots(of, name, schedule).await })?;
+        output::done(
+            context.json(),
+            &done,
+            &schedule::outcome(&format!("Snapshots of {} {name}", of.noun()), schedule),
+        )
+    }
+}

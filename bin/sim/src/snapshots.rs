@@ -1,0 +1,320 @@
+//! A simulated operator who takes, reads and deletes snapshots of all volumes that have clients.
+//!
+//! The first complete read of a snapshot enters [`crate::history`] as a read that was made while the snapshot was
+//! being taken. Every later read, through any node, must return the same values.
+
+use crate::client::value_of;
+use crate::event::Event;
+use crate::failure::{Checker, Failure};
+use crate::history::Value;
+use crate::machine::DISK_NUMBER;
+use crate::nbd::{Nbd, ServerMessage, Verb};
+use crate::options::FaultKind;
+use crate::world::{VOLUME, World};
+use holdfast_cluster::{Command, CommandResult, Format, NewSnapshot, SnapshotCommand, Subject, UnixSeconds};
+use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
+use holdfast_types::{
+    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentKey, SessionId, SnapshotId,
+    SnapshotKind, Time,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// The lowest number of a fence request for a snapshot. Sessions use lower ones.
+pub(crate) const FIRST_SNAPSHOT_FENCE: u64 = 1 << 48;
+/// Number of snapshots from which the operator deletes one before taking another.
+const MAX_KEPT: usize = 6;
+/// Maximum pause between two turns of the operator, in milliseconds.
+const MAX_PAUSE_MS: u64 = 100;
+/// Time after which a read is given up, because its node may have died.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Number of attempts to read a snapshot after all faults have healed.
+const ATTEMPTS: usize = 5;
+/// Time within which the stores must free the space of deleted snapshots.
+const FREED_WITHIN: Duration = Duration::from_secs(60);
+
+/// The state of the operator who works with snapshots.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    kept: BTreeMap<SnapshotId, Taken>,
+    taking: Option<Taking>,
+    reading: Option<Reading>,
+    /// Counter for the names of snapshots and the numbers of fences.
+    next: u64,
+}
+
+#[derive(Debug)]
+struct Taken {
+    /// The history's number for the volume's first cell.
+    first_cell: usize,
+    /// The history's logical times between which the snapshot was taken.
+    period: Range<u64>,
+    /// The value of each cell, once the snapshot has been read.
+    values: Option<Vec<Value>>,
+}
+
+#[derive(Debug)]
+struct Taking {
+    subject: Subject,
+    id: SnapshotId,
+    taken: Taken,
+    /// The segments that have not confirmed their fence, by the number of the request.
+    unfenced: BTreeMap<u64, SegmentKey>,
+}
+
+#[derive(Debug)]
+struct Reading {
+    id: SnapshotId,
+    node: NodeId,
+    /// The daemon incarnation that has the connection.
+    process: u64,
+    connection: ConnectionId,
+    nbd: Nbd,
+    since: Time,
+    values: BTreeMap<u64, Value>,
+}
+
+impl Snapshots {
+    pub(crate) fn is_reading_from(&self, connection: ConnectionId) -> bool {
+        self.reading.as_ref().is_some_and(|reading| reading.connection == connection)
+    }
+
+    pub(crate) fn fenced(&mut self, number: u64, done: bool) {
+        if let Some(taking) = self.taking.as_mut().filter(|_| done) {
+            taking.unfenced.remove(&number);
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn step_snapshots(&mut self) -> Result<(), Failure> {
+        let pause = Duration::from_millis(1 + self.rng.below(MAX_PAUSE_MS));
+        self.queue.after(pause, Event::SnapshotTurn);
+        let (map, now) = (self.map(), self.queue.now());
+        self.snapshots.kept.retain(|id, _| map.snapshot(*id).is_some_and(|snapshot| snapshot.is_listed()));
+        if self.snapshots.reading.as_ref().is_some_and(|reading| now.since(reading.since) > READ_TIMEOUT) {
+            self.stop_reading()?;
+        }
+        if self.snapshots.taking.is_some() {
+            return self.continue_snapshot();
+        }
+        if !self.faults.active || map.format < Format::SNAPSHOTS {
+            return Ok(());
+        }
+        let any = self.any_snapshot();
+        match (self.rng.below(12), any) {
+            (0..=5, Some(id)) if self.snapshots.reading.is_none() => {
+                let node = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
+                self.begin_reading(id, node)?;
+            }
+            (6 | 7, _) if self.snapshots.kept.len() < MAX_KEPT => self.begin_snapshot(),
+            (8, Some(id)) if self.snapshots.kept.len() >= MAX_KEPT || self.rng.one_in(2) => {
+                self.apply_snapshot_command(SnapshotCommand::Delete { snapshots: vec![id] });
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn any_snapshot(&mut self) -> Option<SnapshotId> {
+        let position = self.rng.below(self.snapshots.kept.len().max(1) as u64);
+        self.snapshots.kept.keys().nth(position as usize).copied()
+    }
+
+    /// Returns a random snapshot with its values, if these are known.
+    pub(crate) fn any_known_snapshot(&mut self) -> Option<(SnapshotId, Vec<Value>)> {
+        let id = self.any_snapshot()?;
+        Some((id, self.snapshots.kept[&id].values.clone()?))
+    }
+
+    /// Returns `None` if the control plane is unavailable or refuses.
+    pub(crate) fn apply_snapshot_command(&mut self, command: SnapshotCommand) -> Option<CommandResult> {
+        let result =
+            (!self.control.unavailable).then(|| self.control.apply(Command::Snapshot(command.clone())))?;
+        self.note(|| format!("operator: {command:?} -> {result:?}"));
+        result.ok()
+    }
+
+    fn begin_snapshot(&mut self) {
+        let mut subjects =
+            Vec::from_iter(self.map().volume_named(VOLUME).map(|v| (0, Subject::Volume(v.id))));
+        subjects.extend(self.operator.current.map(|(number, volume)| (number, Subject::Volume(volume))));
+        subjects.extend(self.machine.vm.map(|(vm, _)| (DISK_NUMBER, Subject::Vm(vm))));
+        let (number, subject) = subjects[self.rng.below(subjects.len() as u64) as usize];
+        self.snapshots.next += 1;
+        let name = format!("s{}", self.snapshots.next);
+        let new = NewSnapshot { subject, name, kind: SnapshotKind::Manual, now: UnixSeconds(0) };
+        let Some(CommandResult::Snapshots(ids)) =
+            self.apply_snapshot_command(SnapshotCommand::Begin(new.into()))
+        else {
+            return;
+        };
+        let mut unfenced = BTreeMap::new();
+        for segment in self.map().segments_of(ids[0].volume) {
+            self.snapshots.next += 1;
+            unfenced.insert(FIRST_SNAPSHOT_FENCE + self.snapshots.next, segment.key);
+        }
+        let (first_cell, begun) = (number as usize * self.layout.len(), self.history.moment());
+        let taken = Taken { first_cell, period: begun..begun, values: None };
+        self.snapshots.taking = Some(Taking { subject, id: ids[0], taken, unfenced });
+    }
+
+    /// Fences one more segment, or finishes the snapshot. Clients run between any two fences.
+    fn continue_snapshot(&mut self) -> Result<(), Failure> {
+        let (map, Some(taking)) = (self.map(), &self.snapshots.taking) else { return Ok(()) };
+        let (subject, id) = (taking.subject, taking.id);
+        let Some(snapshot) = map.snapshot(id) else {
+            self.snapshots.taking = None;
+            return Ok(());
+        };
+        let position = self.rng.below(taking.unfenced.len().max(1) as u64) as usize;
+        if let Some((&number, &segment)) = taking.unfenced.iter().nth(position) {
+            let (owner, gateway) = (self.owner_of(segment), snapshot.generation.fence());
+            return match self.nodes[&owner].is_running() {
+                true => {
+                    self.input(owner, Input::FenceSession { number, segment, gateway, session: SessionId(0) })
+                }
+                false => Ok(()),
+            };
+        }
+        let finish = SnapshotCommand::Finish { subject, snapshots: vec![id], was_frozen: false };
+        if self.apply_snapshot_command(finish).is_some()
+            && let Some(Taking { mut taken, .. }) = self.snapshots.taking.take()
+        {
+            taken.period.end = self.history.moment();
+            self.snapshots.kept.insert(id, taken);
+        }
+        Ok(())
+    }
+
+    fn begin_reading(&mut self, id: SnapshotId, node: NodeId) -> Result<(), Failure> {
+        let Some(name) = self.map().export_name(id.export_id()).filter(|_| self.nodes[&node].is_running())
+        else {
+            return Ok(());
+        };
+        let connection = ConnectionId(self.next_connection);
+        self.next_connection += 1;
+        self.note(|| format!("operator reads {name} through node {node}"));
+        let (process, since, nbd) = (self.nodes[&node].run, self.queue.now(), Nbd::new(name));
+        self.snapshots.reading =
+            Some(Reading { id, node, process, connection, nbd, since, values: BTreeMap::new() });
+        let (kind, client) = (FrontEndKind::Nbd, ClientKind::Trusted);
+        let opening = ConnectionInfo { kind, client, portal: String::new(), entropy: [0; 32] };
+        self.input(node, Input::SessionOpened { connection, opening })
+    }
+
+    fn is_connected(&self, reading: &Reading) -> bool {
+        self.nodes[&reading.node].is_running() && self.nodes[&reading.node].run == reading.process
+    }
+
+    fn stop_reading(&mut self) -> Result<(), Failure> {
+        match self.snapshots.reading.take().filter(|reading| self.is_connected(reading)) {
+            Some(reading) => self.input(reading.node, Input::SessionClosed(reading.connection)),
+            None => Ok(()),
+        }
+    }
+
+    /// Handles bytes from the gateway through which a snapshot is being read.
+    pub(crate) fn snapshot_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        let Some(mut reading) = self.snapshots.reading.take() else { return Ok(()) };
+        let is_listed = self.map().snapshot(reading.id).is_some_and(|snapshot| snapshot.is_listed());
+        let (mut send, mut has_ended) = (Vec::new(), !self.is_connected(&reading));
+        for message in reading.nbd.received(bytes, &mut send) {
+            match message {
+                ServerMessage::Ready => send.extend((0..self.layout.len()).map(|cell| {
+                    let (offset, size) = self.layout.cell(cell);
+                    reading.nbd.command(Verb::Read, cell as u64, offset, size as u32, &[])
+                })),
+                ServerMessage::Reply { cookie, error: 0, data } => {
+                    reading.values.extend([(cookie, value_of(&data)?)])
+                }
+                ServerMessage::Reply { cookie, .. } if !is_listed || self.is_destroyed(cookie as usize) => {
+                    has_ended = true
+                }
+                ServerMessage::NoExport => has_ended = true,
+                other => {
+                    return Err(Failure::new(
+                        Checker::NoError,
+                        format!("reading {:?}: {other:?}", reading.id),
+                    ));
+                }
+            }
+        }
+        if reading.values.len() == self.layout.len() {
+            self.compare_snapshot(reading.id, reading.values.values().copied().collect())?;
+            has_ended = true;
+        }
+        let (node, connection) = (reading.node, reading.connection);
+        self.snapshots.reading = Some(reading);
+        match has_ended {
+            true => self.stop_reading(),
+            false => send
+                .into_iter()
+                .try_for_each(|bytes| self.input(node, Input::SessionBytes { connection, bytes })),
+        }
+    }
+
+    fn compare_snapshot(&mut self, id: SnapshotId, values: Vec<Value>) -> Result<(), Failure> {
+        self.note(|| format!("operator has read {id:?}: {values:?}"));
+        self.watch.snapshots_read += 1;
+        let Some(taken) = self.snapshots.kept.get_mut(&id) else { return Ok(()) };
+        let known = taken.values.get_or_insert_with(|| {
+            self.history.snapshot(taken.first_cell, &values, taken.period.clone());
+            values.clone()
+        });
+        match known.iter().zip(&values).enumerate().find(|(_, (before, now))| before != now) {
+            Some((cell, (before, now))) => Err(Failure::new(
+                Checker::Snapshots,
+                format!("cell {cell} of {id:?} was {before} and is {now}"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Reads every snapshot through every node.
+    pub(crate) fn read_every_snapshot(&mut self) -> Result<(), Failure> {
+        self.stop_reading()?;
+        let nodes: Vec<NodeId> = self.nodes.values().filter(|n| n.is_running()).map(|n| n.id).collect();
+        for id in self.snapshots.kept.keys().copied().collect::<Vec<_>>() {
+            for node in &nodes {
+                let (before, mut attempts) = (self.watch.snapshots_read, 0..ATTEMPTS);
+                while self.watch.snapshots_read == before && self.faults.destroyed.is_empty() {
+                    let detail = || format!("{id:?} cannot be read through node {node}");
+                    attempts.next().ok_or_else(|| Failure::new(Checker::Progress, detail()))?;
+                    self.begin_reading(id, *node)?;
+                    self.run_until(READ_TIMEOUT + READ_TIMEOUT, "a read ends", |w| {
+                        w.snapshots.reading.is_none()
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn delete_every_snapshot(&mut self) {
+        let snapshots = std::mem::take(&mut self.snapshots.kept).into_keys().collect();
+        self.apply_snapshot_command(SnapshotCommand::Delete { snapshots });
+    }
+
+    /// Deletes all snapshots and clones. No copy may then have more extents than its cells need.
+    pub(crate) fn check_that_deleted_snapshots_are_freed(&mut self) -> Result<(), Failure> {
+        if !self.options.faults.contains(&FaultKind::Snapshots) {
+            return Ok(());
+        }
+        self.delete_operators_volume();
+        self.delete_every_snapshot();
+        let offsets = (0..self.layout.len()).map(|cell| self.layout.cell(cell).0);
+        let extents: BTreeSet<(u64, u64)> =
+            offsets.map(|at| (at / SEGMENT_BYTES, at / EXTENT_BYTES as u64)).collect();
+        self.run_until(FREED_WITHIN, "the space of deleted snapshots is free", |w| {
+            w.control.map.segments.values().all(|info| {
+                let needed =
+                    extents.iter().filter(|(segment, _)| *segment == u64::from(info.key.segment.index));
+                info.active
+                    .set
+                    .iter()
+                    .all(|copy| w.extents_of(info.key, copy) <= needed.clone().count() as u64)
+            })
+        })
+    }
+}

@@ -1,0 +1,41 @@
+import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { ActionButtons } from "./actions.js";
+import { useAnswer, useList } from "./answer.js";
+import { bytes, count, minute, time } from "./format.js";
+import { Attempt, Facts, Section, State, Text } from "./parts.js";
+import { backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { scheduleText } from "./schedule.js";
+import { lastTaskEnd, one } from "./store.js";
+import { Table } from "./table.js";
+/** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Links to the volume if it still exists. */
+export function Origin({ of }) {
+    const [volume = ""] = of.split("@");
+    return one("volume", volume) ? _jsx("a", { href: `/volumes/${volume}`, children: of }) : _jsx(_Fragment, { children: of });
+}
+const notes = ({ frozen, clones }) => [frozen && "file systems frozen", clones.length && `origin of ${clones.length === 1 ? clones[0] : count(clones.length, "clone")}`].filter(Boolean).join(", ");
+export function Snapshots({ of, volumes, tools }) {
+    // Also reload each minute: a schedule that replaces a snapshot leaves the count as it is.
+    const again = [volumes.map((name) => one("volume", name)?.snapshots), lastTaskEnd.value, minute.value];
+    const list = useAnswer(`${pathOf(of)}/snapshots`, again);
+    const { items = [], schedule } = list.is ?? {};
+    // Fetch the sizes separately and less often, because counting them reads the metadata of every segment.
+    const sized = useAnswer(items.length ? `${pathOf(of)}/snapshots?sizes=true` : undefined, items.map(({ name }) => name));
+    const usage = new Map(sized.is?.items.map(({ name, usage }) => [name, usage]));
+    const size = (title, part) => ({
+        title, by: ({ name }) => usage.get(name)?.[part] ?? 0, right: true, wide: true,
+        show: ({ name }) => (usage.get(name) ? bytes(usage.get(name)[part]) : _jsx("span", { class: "dim", children: "\u2013" })),
+    });
+    return (_jsxs(Section, { title: "Snapshots", tools: _jsxs(_Fragment, { children: [tools, schedule && _jsx(ActionButtons, { of: [unscheduleSnapshots], it: of })] }), children: [schedule && _jsxs("p", { children: ["Scheduled ", scheduleText(schedule), "."] }), _jsx(Table, { rows: [...items].reverse(), id: (snapshot) => snapshot.name, empty: list.is ? "No snapshots." : _jsx(Text, { of: list.wrong?.message ?? "Loading…" }), act: (snapshot) => _jsx(ActionButtons, { of: snapshotActions(of), it: snapshot, name: snapshot.name }), columns: [
+                    { title: "Snapshot", by: (snapshot) => snapshot.name, show: ({ name, doubtful }) => _jsxs(_Fragment, { children: [name, " ", doubtful && _jsx(State, { of: "warning", children: "may be inconsistent" })] }) },
+                    { title: "Kind", by: (snapshot) => snapshot.kind, wide: true },
+                    { title: "Created", by: (snapshot) => snapshot.created_ms, show: (snapshot) => time(snapshot.created_ms), right: true },
+                    size("Exclusive", "exclusive"), size("Total", "total"),
+                    { title: "Notes", by: notes, wide: true, rare: true },
+                ] })] }));
+}
+export function BackupSummary({ of, tools }) {
+    const statuses = useList(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
+    const { schedule, last_ms, next_ms, attempt } = backupStatusOf(statuses.is ?? [], of) ?? {};
+    const link = _jsx("a", { href: `/backups?q=${encodeURIComponent(of.name)}`, children: "all backups" });
+    return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: of }), link] }), children: [schedule && _jsxs("p", { children: ["Scheduled to ", schedule.target, " ", scheduleText(schedule.schedule), "."] }), schedule || last_ms || attempt ? (_jsx(Facts, { of: [["Last backup", last_ms ? time(last_ms) : "none"], ["Last attempt", attempt && _jsx(Attempt, { of: attempt })], ["Next backup", next_ms && time(next_ms)]] })) : (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
+}

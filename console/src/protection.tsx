@@ -1,0 +1,178 @@
+// The actions that volumes and VMs share: snapshots, clones, backups and their schedules.
+import type { Action } from "./actions.js";
+import { Refused, allPages, callApi, pathSegment } from "./api.js";
+import { type Field, openDialog, showError } from "./dialog.js";
+import { time } from "./format.js";
+import { go } from "./place.js";
+import { readSchedule, scheduleFields } from "./schedule.js";
+import { one } from "./store.js";
+import type { BackupStatus, BackupTarget, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
+
+/** A volume or a VM, by its name. */
+export interface Named {
+  type: SubjectType;
+  name: string;
+}
+
+export const noun = (type: SubjectType) => (type === "vm" ? "VM" : "volume");
+/** Returns the object's path, both in the console and in the API. */
+export const pathOf = ({ type, name }: Named) => `/${type}s/${pathSegment(name)}`;
+export const targetPath = (name: string) => `/backup-targets/${pathSegment(name)}`;
+export const backupStatusOf = (all: BackupStatus[], of: Named) => all.find(({ type, name }) => type === of.type && name === of.name);
+
+/** Returns the name with its type, because a VM and a volume may have the same name. */
+const fullName = ({ type, name }: Named) => `${type}:${name}`;
+const backupSchedulePath = (of: Named) => `/backups/${pathSegment(fullName(of))}/schedule`;
+
+const takeSnapshot = (of: Named) =>
+  openDialog({
+    title: `Take a snapshot of ${of.name}`,
+    about: of.type === "vm" ? "The snapshot holds all disks at one instant, but not the memory." : undefined,
+    fields: [{ name: "name", label: "Name", hint: "defaults to the current time" }],
+    verb: "Take snapshot",
+    act: async (values) => {
+      const { name, frozen } = await callApi<Snapshot>("POST", `${pathOf(of)}/snapshots`, values);
+      return `Snapshot ${name} is taken${frozen ? ", with its file systems frozen" : ""}`;
+    },
+  });
+
+const clone = (of: Named, snapshot?: string) =>
+  openDialog({
+    title: snapshot ? `Clone snapshot ${snapshot} of ${of.name}` : `Clone ${of.name}`,
+    about: `The clone shares all blocks with its origin until it writes them.${of.type === "vm" ? " It is stopped, and has new MAC addresses and a new UUID." : ""}`,
+    fields: [{ name: "name", label: "Name of the clone", required: true }],
+    verb: "Clone",
+    act: async ({ name }) => {
+      await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot });
+      go(pathOf({ type: of.type, name: String(name) }));
+    },
+  });
+
+function rollBack(of: Named, snapshot: Snapshot) {
+  const isRunning = of.type === "vm" && !!one("vm", of.name)?.node;
+  const field: Field = isRunning
+    ? { name: "restart", label: "Stop the running VM as if its power were cut, and start it afterwards", kind: "check", required: true }
+    : { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
+  openDialog({
+    title: `Roll ${of.name} back to ${snapshot.name}?`,
+    about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
+    fields: [field], verb: "Roll back", isDangerous: true,
+    act: async (values) => {
+      await callApi("POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values);
+      return `Rolling ${of.name} back to ${snapshot.name}`;
+    },
+  });
+}
+
+const deleteSnapshot = (of: Named, { name, clones, kind }: Snapshot) =>
+  openDialog({
+    title: `Delete snapshot ${name} of ${of.name}?`,
+    about: `This cannot be undone.${clones.length ? " Its clones stay." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    typed: name, verb: "Delete", isDangerous: true,
+    act: async () => {
+      await callApi("DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`);
+      return `Snapshot ${name} is deleted`;
+    },
+  });
+
+export const snapshotActions = (of: Named): Action<Snapshot>[] => [
+  { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name) },
+  { label: "Roll back…", role: "admin", isDangerous: true, run: (snapshot) => rollBack(of, snapshot) },
+  { label: "Delete…", role: "admin", isDangerous: true, run: (snapshot) => deleteSnapshot(of, snapshot) },
+];
+
+async function scheduleSnapshots(of: Named) {
+  const { schedule } = await callApi<SnapshotList>("GET", `${pathOf(of)}/snapshots`);
+  openDialog({
+    title: `Schedule snapshots of ${of.name}`, about: "A scheduled snapshot is deleted when no rule keeps it, or when space runs out.",
+    fields: scheduleFields(schedule), verb: "Save",
+    act: async (values) => void (await callApi("PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values))),
+  });
+}
+
+/** Returns the choice of a backup target, and the object's backup schedule. Fails if there is no target. */
+async function backupSettings(of: Named) {
+  const [targets, statuses] = await Promise.all([allPages<BackupTarget>("/backup-targets"), allPages<BackupStatus>("/backups")]);
+  if (!targets.length) throw new Refused(0, "There is no backup target", "an admin can add one on the Backups page");
+  const current = backupStatusOf(statuses, of)?.schedule;
+  const target: Field = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target };
+  return { target, schedule: current?.schedule };
+}
+
+async function backUp(of: Named) {
+  const { target } = await backupSettings(of);
+  openDialog({
+    title: `Back up ${of.name}`, about: "Only the changes since the last backup are read. This backup stays until you delete it.",
+    fields: [target], verb: "Back up",
+    act: async ({ target }) => void (await callApi("POST", `${targetPath(String(target))}/backups`, { name: fullName(of) })),
+  });
+}
+
+async function scheduleBackups(of: Named) {
+  const { target, schedule } = await backupSettings(of);
+  openDialog({
+    title: `Schedule backups of ${of.name}`, about: "A scheduled backup is deleted when no rule keeps it.",
+    fields: [...scheduleFields(schedule), target], verb: "Save",
+    act: async ({ target, ...values }) => void (await callApi("PUT", backupSchedulePath(of), { target, schedule: readSchedule(values) })),
+  });
+}
+
+const unschedule = (what: string, path: (of: Named) => string): Action<Named> => ({
+  label: "Remove schedule…", role: "admin", isDangerous: true,
+  run: (of) =>
+    openDialog({
+      title: `End the scheduled ${what} of ${of.name}?`, about: `Existing ${what} stay.`, verb: "Remove schedule", isDangerous: true,
+      act: async () => void (await callApi("DELETE", path(of))),
+    }),
+});
+export const unscheduleSnapshots = unschedule("snapshots", (of) => `${pathOf(of)}/snapshot-schedule`);
+export const unscheduleBackups = unschedule("backups", backupSchedulePath);
+
+/** Returns the actions that protect the data of a volume or a VM. */
+export const protections = <T extends { name: string }>(type: SubjectType, fits?: (it: T) => boolean): Action<T>[] => [
+  { label: "Take snapshot…", role: "operator", part: "snapshots", fits, run: ({ name }) => takeSnapshot({ type, name }) },
+  { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name }) => void scheduleSnapshots({ type, name }).catch(showError) },
+  { label: "Clone…", role: "admin", fits, run: ({ name }) => clone({ type, name }) },
+  { label: "Back up now…", role: "operator", part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
+  { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
+];
+
+const showPassword = (name: string, password: string) =>
+  openDialog({
+    title: `Save the password of backup target ${name} now`,
+    about: <><b>Keep the password outside this cluster.</b> It is not shown again, and nothing can be restored without it.<code class="secret">{password}</code></>,
+    verb: "Done", act: async () => `Backup target ${name} is added`,
+  });
+
+/** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
+const addTarget = (label: string, about: string, hint: string, credentials: Field[] = []): Action<void> & { type: string } => ({
+  type: "backup-target", label, role: "admin",
+  run: () =>
+    openDialog({
+      title: label.replace("…", ""), about,
+      fields: [
+        { name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" },
+        { name: "location", label: "Location", required: true, hint }, ...credentials,
+        { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
+      ],
+      verb: "Add",
+      act: async ({ name, location, password, ...credentials }) => {
+        const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, credentials });
+        if (!added.password) return `Backup target ${added.name} is added`;
+        showPassword(added.name, added.password);
+      },
+    }),
+});
+
+export const targetCreations = [
+  addTarget("Add backup folder…", "Every host must reach the folder under the same path, so it must be a mounted share.", "like /mnt/backup/holdfast"),
+  addTarget("Add S3 backup target…", "S3 needs rclone on every host.", "s3:https://HOST/BUCKET[/PATH]", [
+    { name: "access-key", label: "Access key", required: true },
+    { name: "secret-key", label: "Secret key", kind: "secret", required: true },
+    { name: "region", label: "Region", isRare: true },
+  ]),
+  addTarget("Add SFTP backup target…", "SFTP needs rclone on every host.", "sftp:USER@HOST[:PORT]:/PATH", [
+    { name: "key-file", label: "Private key", required: true, hint: "the path of a file on every host" },
+    { name: "known-hosts-file", label: "Public key of the server", required: true, hint: "the path of a file from ssh-keyscan on every host" },
+  ]),
+];

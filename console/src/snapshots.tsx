@@ -1,0 +1,64 @@
+// The sections on snapshots and backups, for the page of a volume or a VM.
+import type { ComponentChildren } from "preact";
+import { ActionButtons } from "./actions.js";
+import { useAnswer, useList } from "./answer.js";
+import { bytes, count, minute, time } from "./format.js";
+import { Attempt, Facts, Section, State, Text } from "./parts.js";
+import { type Named, backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { scheduleText } from "./schedule.js";
+import { lastTaskEnd, one } from "./store.js";
+import { type Column, Table } from "./table.js";
+import type { BackupStatus, Snapshot, SnapshotList } from "./types.js";
+
+/** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Links to the volume if it still exists. */
+export function Origin({ of }: { of: string }) {
+  const [volume = ""] = of.split("@");
+  return one("volume", volume) ? <a href={`/volumes/${volume}`}>{of}</a> : <>{of}</>;
+}
+
+const notes = ({ frozen, clones }: Snapshot) =>
+  [frozen && "file systems frozen", clones.length && `origin of ${clones.length === 1 ? clones[0] : count(clones.length, "clone")}`].filter(Boolean).join(", ");
+
+export function Snapshots({ of, volumes, tools }: { of: Named; volumes: string[]; tools: ComponentChildren }) {
+  // Also reload each minute: a schedule that replaces a snapshot leaves the count as it is.
+  const again = [volumes.map((name) => one("volume", name)?.snapshots), lastTaskEnd.value, minute.value];
+  const list = useAnswer<SnapshotList>(`${pathOf(of)}/snapshots`, again);
+  const { items = [], schedule } = list.is ?? {};
+  // Fetch the sizes separately and less often, because counting them reads the metadata of every segment.
+  const sized = useAnswer<SnapshotList>(items.length ? `${pathOf(of)}/snapshots?sizes=true` : undefined, items.map(({ name }) => name));
+  const usage = new Map(sized.is?.items.map(({ name, usage }) => [name, usage]));
+  const size = (title: string, part: "exclusive" | "total"): Column<Snapshot> => ({
+    title, by: ({ name }) => usage.get(name)?.[part] ?? 0, right: true, wide: true,
+    show: ({ name }) => (usage.get(name) ? bytes(usage.get(name)![part]) : <span class="dim">–</span>),
+  });
+  return (
+    <Section title="Snapshots" tools={<>{tools}{schedule && <ActionButtons of={[unscheduleSnapshots]} it={of} />}</>}>
+      {schedule && <p>Scheduled {scheduleText(schedule)}.</p>}
+      <Table rows={[...items].reverse()} id={(snapshot) => snapshot.name} empty={list.is ? "No snapshots." : <Text of={list.wrong?.message ?? "Loading…"} />}
+        act={(snapshot) => <ActionButtons of={snapshotActions(of)} it={snapshot} name={snapshot.name} />}
+        columns={[
+          { title: "Snapshot", by: (snapshot) => snapshot.name, show: ({ name, doubtful }) => <>{name} {doubtful && <State of="warning">may be inconsistent</State>}</> },
+          { title: "Kind", by: (snapshot) => snapshot.kind, wide: true },
+          { title: "Created", by: (snapshot) => snapshot.created_ms, show: (snapshot) => time(snapshot.created_ms), right: true },
+          size("Exclusive", "exclusive"), size("Total", "total"),
+          { title: "Notes", by: notes, wide: true, rare: true },
+        ]} />
+    </Section>
+  );
+}
+
+export function BackupSummary({ of, tools }: { of: Named; tools: ComponentChildren }) {
+  const statuses = useList<BackupStatus>(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
+  const { schedule, last_ms, next_ms, attempt } = backupStatusOf(statuses.is ?? [], of) ?? {};
+  const link = <a href={`/backups?q=${encodeURIComponent(of.name)}`}>all backups</a>;
+  return (
+    <Section title="Backups" tools={<>{tools}{schedule && <ActionButtons of={[unscheduleBackups]} it={of} />}{link}</>}>
+      {schedule && <p>Scheduled to {schedule.target} {scheduleText(schedule.schedule)}.</p>}
+      {schedule || last_ms || attempt ? (
+        <Facts of={[["Last backup", last_ms ? time(last_ms) : "none"], ["Last attempt", attempt && <Attempt of={attempt} />], ["Next backup", next_ms && time(next_ms)]]} />
+      ) : (
+        <p class="empty">{statuses.is ? "Not backed up." : <Text of={statuses.wrong?.message ?? "Loading…"} />}</p>
+      )}
+    </Section>
+  );
+}

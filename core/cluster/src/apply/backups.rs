@@ -1,0 +1,218 @@
+//! Command handlers for backups.
+
+use super::{Changed, Outcome, check_limit, check_name, check_text, snapshots, tasks, vms, volumes};
+use crate::{
+    Attempt, BackupCommand, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError, NewTask, NewVm,
+    NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject, Task, TaskId, UnixSeconds,
+};
+use alloc::{format, string::String, vec, vec::Vec};
+use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
+
+const MAX_TARGETS: usize = 32;
+/// Maximum length of a location, a password or a credential.
+const MAX_TEXT_BYTES: usize = 1024;
+const MAX_CREDENTIALS: usize = 8;
+
+pub(super) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
+    match command {
+        BackupCommand::AddTarget { name, target } => add_target(map, name, target),
+        BackupCommand::RemoveTarget { name } => remove_target(map, name),
+        BackupCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
+        BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
+        BackupCommand::Restore { target, backup, new, task, now } => {
+            check_target(map, &target)?;
+            let before = map.clone();
+            let (task, volumes) = create(map, new, task, now).inspect_err(|_| *map = before)?;
+            map.backup_jobs.insert(task, BackupJob { target, work: BackupWork::Restore { backup, volumes } });
+            Ok((SingleResult::Task(task), Changed::Yes))
+        }
+        BackupCommand::Stored { subject, backup, is_scheduled } => stored(map, subject, backup, is_scheduled),
+        BackupCommand::Verified { subject, fault } => verified(map, subject, fault),
+        BackupCommand::Forget { backup } => forget(map, |last| last.id == backup),
+    }
+}
+
+fn check_target(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
+    match map.backup_targets.contains_key(name) {
+        true => Ok(()),
+        false => Err(CommandError::NoSuchName { what: "backup target".into(), name: name.into() }),
+    }
+}
+
+fn add_target(map: &mut ClusterMap, name: String, target: Growing<BackupTarget>) -> Outcome {
+    check_name("backup target", &name)?;
+    if let Some((other, _)) =
+        map.backup_targets.iter().find(|(n, t)| **n == name || t.location == target.location)
+    {
+        let what = if *other == name { "backup target" } else { "backup target with the same location" };
+        return Err(CommandError::NameTaken { what: what.into(), name: other.clone() });
+    }
+    check_limit("backup targets", map.backup_targets.len(), MAX_TARGETS)?;
+    check_limit("credentials", target.credentials.len(), MAX_CREDENTIALS)?;
+    let credentials = target.credentials.iter().flat_map(|(key, value)| [key, value]);
+    for text in [&target.location, &target.password].into_iter().chain(credentials) {
+        check_text("setting of a backup target", text, MAX_TEXT_BYTES)?;
+    }
+    map.backup_targets.insert(name, target);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
+    check_target(map, &name)?;
+    let mut scheduled =
+        map.backups.iter().filter(|(_, state)| state.schedule.as_ref().is_some_and(|s| s.0 == name));
+    let schedule = scheduled.next().map(|(subject, _)| format!("the schedule of {}", map.describe(*subject)));
+    let job =
+        map.backup_jobs.iter().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
+    if let Some(used_by) = schedule.or(job) {
+        return Err(CommandError::BackupTargetUsed { name, used_by });
+    }
+    map.backup_targets.remove(&name);
+    forget(map, |last| last.target == name)
+}
+
+/// Drops the records of some last backups, and their snapshots.
+fn forget(map: &mut ClusterMap, is_gone: impl Fn(&StoredBackup) -> bool) -> Outcome {
+    let mut unneeded = Vec::new();
+    for state in
+        map.backups.values_mut().filter(|state| state.last.as_ref().is_some_and(|last| is_gone(last)))
+    {
+        state.make_mut().fault.clear();
+        unneeded.extend(state.make_mut().last.take().iter().flat_map(|last| &last.snapshots));
+    }
+    delete_snapshots(map, unneeded);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Deletes snapshots, except those that a rollback needs.
+fn delete_snapshots(map: &mut ClusterMap, mut ids: Vec<SnapshotId>) {
+    ids.retain(|id| !map.rollback_needs(*id));
+    snapshots::delete(map, &ids);
+}
+
+fn set_schedule(
+    map: &mut ClusterMap,
+    subject: Subject,
+    schedule: Option<(String, Growing<Schedule>)>,
+) -> Outcome {
+    snapshots::check_exists(map, subject)?;
+    if let Some((target, schedule)) = &schedule {
+        check_target(map, target)?;
+        snapshots::check_schedule(schedule)?;
+    }
+    let state = map.backups.entry(subject).or_default().make_mut();
+    let old = state.schedule.take().filter(|old| schedule.as_ref().is_some_and(|new| new.0 == old.0));
+    if old.is_none() {
+        // The failures of another target must not delay this one.
+        state.attempt = Growing::default();
+    }
+    let last_run = old.map(|(_, old)| old.last_run).unwrap_or_default();
+    state.schedule = schedule.map(|(target, new)| (target, Schedule { last_run, ..*new }.into()));
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds) -> Outcome {
+    check_target(map, &job.target)?;
+    if let BackupWork::Store { subject, .. } = job.work {
+        snapshots::check_exists(map, subject)?;
+    }
+    if let Some(task) = map.conflicting_task(&job) {
+        return Err(CommandError::BackupRuns(task));
+    }
+    let task = tasks::begin(map, task, now)?;
+    map.backup_jobs.insert(task, job);
+    Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+/// Creates the object of a restore. Returns its task, and the volumes to fill.
+fn create(
+    map: &mut ClusterMap,
+    new: Restored,
+    task: Growing<NewTask>,
+    now: UnixSeconds,
+) -> Result<(TaskId, Vec<(VolumeId, u16)>), CommandError> {
+    let (new, positions) = match new {
+        Restored::Vm(new, positions) => (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions),
+        Restored::Volume(disk) => {
+            let volume = vms::create_volume(map, &disk, None, now)?;
+            vms::reserve_for_task(map, volume);
+            return Ok((tasks::begin(map, &task, now)?, vec![(volume, 0)]));
+        }
+    };
+    let taken = || CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() };
+    let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
+    let volumes = map.volumes_of(Subject::Vm(vm)).into_iter().zip(positions);
+    Ok((TaskId(map.last_task), volumes.filter_map(|(volume, position)| Some((volume, position?))).collect()))
+}
+
+fn stored(
+    map: &mut ClusterMap,
+    subject: Subject,
+    backup: Growing<StoredBackup>,
+    is_scheduled: bool,
+) -> Outcome {
+    snapshots::check_exists(map, subject)?;
+    // A VM and one of its volumes can both have backups. Each keeps its own snapshots.
+    let others = map.backups.iter().filter(|(of, _)| **of != subject).flat_map(|(_, state)| &state.last);
+    let kept: Vec<SnapshotId> = others.flat_map(|last| &last.snapshots).copied().collect();
+    let earlier = |new: &SnapshotId| {
+        let all = map.lineages.get(&new.volume).into_iter().flat_map(|lineage| lineage.listed());
+        let earlier = all.filter(|s| s.kind == SnapshotKind::Backup && s.number < new.number);
+        earlier.map(|s| SnapshotId { volume: new.volume, number: s.number }).collect::<Vec<_>>()
+    };
+    let mut unneeded: Vec<SnapshotId> = backup.snapshots.iter().flat_map(earlier).collect();
+    unneeded.retain(|id| !kept.contains(id));
+    delete_snapshots(map, unneeded);
+    let state = map.backups.entry(subject).or_default().make_mut();
+    if let Some((_, schedule)) = state.schedule.as_mut().filter(|s| is_scheduled && s.0 == backup.target) {
+        schedule.make_mut().last_run = backup.created;
+    }
+    map.backup_targets.entry(backup.target.clone()).and_modify(|target| target.make_mut().is_used = true);
+    state.last = Some(backup);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn verified(map: &mut ClusterMap, subject: Subject, fault: String) -> Outcome {
+    let Some(state) = map.backups.get_mut(&subject).map(Growing::make_mut) else {
+        return Ok((SingleResult::Done, Changed::No));
+    };
+    let base = state.last.as_mut().filter(|_| !fault.is_empty()).map(|last| &mut last.make_mut().snapshots);
+    let base = base.map(core::mem::take).unwrap_or_default();
+    state.fault = fault;
+    delete_snapshots(map, base);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Records the outcome of a task's job. A restored volume is released, or deleted after a failure.
+pub(super) fn task_ended(map: &mut ClusterMap, task: TaskId, error: &str, now: UnixSeconds) {
+    let Some(BackupJob { target, work }) = map.backup_jobs.remove(&task) else { return };
+    let attempt = Attempt { ended: now, error: error.into() }.into();
+    let is_running = |task: &Task| {
+        map.nodes.get(&task.node).is_some_and(|n| n.incarnation == task.run && n.state == NodeState::Up)
+    };
+    let was_cut_short = !error.is_empty() && !map.tasks.get(&task).is_some_and(|task| is_running(task));
+    match work {
+        // The end of a daemon says nothing about the repository. The job stays due, and another node starts it.
+        BackupWork::Verify { .. } | BackupWork::Prune if was_cut_short => {}
+        BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}
+        BackupWork::Store { subject, .. } => {
+            map.backups.entry(subject).or_default().make_mut().attempt = attempt
+        }
+        BackupWork::Verify { .. } => {
+            drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().verified = attempt))
+        }
+        BackupWork::Prune => {
+            drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().pruned = attempt))
+        }
+        BackupWork::Restore { volumes, .. } => {
+            for (volume, _) in volumes {
+                if error.is_empty() {
+                    vms::set_writer(map, volume, None);
+                } else {
+                    // Ignore the error: the volumes of a VM were deleted with it.
+                    let _ = volumes::delete_unused(map, volume);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Command handlers for the bin.
+
+use super::{Changed, Outcome, check_limit, check_name, networks, snapshots, vms, volumes};
+use crate::{
+    BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, SingleResult, Subject, UnixSeconds, Vm, slot,
+};
+use alloc::collections::BTreeSet;
+use alloc::{format, string::String, string::ToString, vec, vec::Vec};
+use holdfast_types::{Growing, VolumeId};
+
+pub(super) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
+    snapshots::check_exists(map, subject)?;
+    let name = map.name_of(subject).unwrap_or_default().to_string();
+    let (volumes, vm) = match subject {
+        Subject::Volume(id) => {
+            volumes::check_unattached(map, id)?;
+            (vec![id], None)
+        }
+        Subject::Vm(id) => {
+            let vm = vms::find(map, id)?;
+            if vm.run.is_some()
+                || vm.creation_task.is_some()
+                || vm.definition.disks.iter().all(|disk| disk.outlives_vm)
+            {
+                // The VM either cannot be deleted yet, or has no data of its own to keep.
+                return vms::delete(map, id);
+            }
+            (vm.definition.own_volumes().collect(), map.vms.remove(&id).map(without_attached_volumes))
+        }
+    };
+    map.forget_schedules(subject);
+    volumes.iter().for_each(|volume| volumes::hide(map, *volume));
+    map.bin.insert(map.version + 1, BinEntry { name, deleted: now, volumes, vm }.into());
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn without_attached_volumes(mut vm: Growing<Vm>) -> Growing<Vm> {
+    vm.make_mut().wanted = DesiredState::Stopped;
+    let disks = &mut vm.make_mut().definition.make_mut().disks;
+    for (position, disk) in disks.iter_mut().enumerate() {
+        disk.make_mut().place = slot(disk.place, position) + 1;
+    }
+    disks.retain(|disk| !disk.outlives_vm);
+    vm
+}
+
+pub(super) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
+    let entry = map.bin.get(&id).cloned();
+    let entry =
+        entry.ok_or_else(|| CommandError::NoSuchName { what: "bin entry".into(), name: id.to_string() })?;
+    let new_name = |volume: &VolumeId| {
+        let old = map.volumes[volume].plain_name();
+        old.strip_prefix(&entry.name).map_or_else(|| old.into(), |suffix| format!("{name}{suffix}"))
+    };
+    let names: Vec<String> = entry.volumes.iter().map(new_name).collect();
+    if let Some(vm) = &entry.vm {
+        check_vm(map, vm, name)?;
+    }
+    let mut seen = BTreeSet::new();
+    for name in &names {
+        check_name("volume", name)?;
+        if map.volume_named(name).is_some() || !seen.insert(name) {
+            return Err(CommandError::NameTaken { what: "volume".into(), name: name.clone() });
+        }
+    }
+    for (volume, name) in entry.volumes.iter().zip(names) {
+        map.volumes.entry(*volume).and_modify(|volume| volume.name = name);
+    }
+    if let Some(mut vm) = entry.vm.clone() {
+        vm.make_mut().name = name.into();
+        vm.make_mut().definition.make_mut().cdroms.retain(|image| map.images.contains_key(image));
+        map.vms.insert(vm.id, vm);
+    }
+    map.bin.remove(&id);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn check_vm(map: &ClusterMap, vm: &Vm, name: &str) -> Result<(), CommandError> {
+    check_name("virtual machine", name)?;
+    if let Some(other) = map.vms.values().find(|other| other.name == name || other.uuid == vm.uuid) {
+        let (what, name) =
+            if other.name == name { ("", name) } else { (" with the same UUID", other.name.as_str()) };
+        return Err(CommandError::NameTaken { what: format!("virtual machine{what}"), name: name.into() });
+    }
+    check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
+    let networks = vm.definition.interfaces.iter().map(|interface| &interface.network);
+    networks.filter(|name| !name.is_empty()).try_for_each(|name| networks::check_exists(map, name))
+}
+
+pub(super) fn delete(map: &mut ClusterMap, id: u64) -> (SingleResult, Changed) {
+    let Some(entry) = map.bin.remove(&id) else { return (SingleResult::Done, Changed::No) };
+    for volume in &entry.volumes {
+        // Ignore the error: the volumes of an entry always exist.
+        let _ = volumes::delete_unused(map, *volume);
+    }
+    (SingleResult::Done, Changed::Yes)
+}

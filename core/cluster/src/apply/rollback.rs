@@ -1,0 +1,74 @@
+//! Command handlers for rollbacks (docs/decisions/0058).
+//!
+//! The rollback's task is the only writer of the volumes. It takes a snapshot of their current state, and then
+//! overwrites the blocks that differ. If it is interrupted while writing, the volumes stay read-only until
+//! another rollback succeeds.
+
+use super::vms::set_writer;
+use super::{Changed, Outcome, tasks};
+use crate::{ClusterMap, CommandError, NewTask, Rollback, SingleResult, TaskId, UnixSeconds};
+use alloc::vec::Vec;
+use holdfast_types::{ProcessId, SnapshotId, VolumeId};
+
+/// Fails if the volume is being rolled back, or its rollback was interrupted.
+pub(super) fn check_none(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
+    let Some((rollback, volume)) = map.rollbacks.get(&volume).zip(map.volumes.get(&volume)) else {
+        return Ok(());
+    };
+    let name = volume.name.clone();
+    Err(if rollback.task.is_some() {
+        CommandError::RollbackRuns { name }
+    } else {
+        CommandError::RollbackUnfinished { name }
+    })
+}
+
+/// Fails if an unfinished rollback needs the snapshot.
+pub(super) fn check_unused(map: &ClusterMap, id: SnapshotId) -> Result<(), CommandError> {
+    if map.rollback_needs(id) { check_none(map, id.volume) } else { Ok(()) }
+}
+
+pub(super) fn begin(
+    map: &mut ClusterMap,
+    snapshots: &[SnapshotId],
+    task: &NewTask,
+    now: UnixSeconds,
+) -> Outcome {
+    for id in snapshots {
+        let volume = map.volumes.get(&id.volume).filter(|volume| !volume.is_hidden());
+        let name = volume.ok_or(CommandError::NoSuchVolume(id.volume))?.name.clone();
+        map.snapshot(*id).filter(|snapshot| snapshot.is_listed()).ok_or(CommandError::SnapshotGone)?;
+        let has_process = map.writers.get(&id.volume).is_some_and(|writer| writer.process.is_some());
+        match map.rollbacks.get(&id.volume) {
+            Some(rollback) if rollback.task.is_some() => return Err(CommandError::RollbackRuns { name }),
+            None if has_process => {
+                let used_by = map.used_by(id.volume).unwrap_or_else(|| "in use".into());
+                return Err(CommandError::VolumeUsed { name, used_by });
+            }
+            _ => {}
+        }
+    }
+    let task = tasks::begin(map, task, now)?;
+    for id in snapshots {
+        let has_begun = map.rollbacks.contains_key(&id.volume);
+        map.rollbacks.insert(id.volume, Rollback { snapshot: id.number, task: Some(task), has_begun }.into());
+        set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
+    }
+    Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+/// Takes the volumes from a task that has ended.
+pub(super) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
+    let of_task = map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task));
+    let of_task: Vec<(VolumeId, bool)> =
+        of_task.map(|(volume, rollback)| (*volume, rollback.has_begun)).collect();
+    for (volume, has_begun) in of_task {
+        if has_failed && has_begun {
+            map.rollbacks.entry(volume).and_modify(|rollback| rollback.make_mut().task = None);
+            set_writer(map, volume, Some(ProcessId::NOBODY));
+        } else {
+            map.rollbacks.remove(&volume);
+            set_writer(map, volume, None);
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Commands and queries for snapshots, clones and rollbacks (docs/replication.md §5).
+
+use crate::{ClusterMap, NewTask, Schedule, TaskId, UnixSeconds, Vm};
+use alloc::{format, string::String, vec, vec::Vec};
+use holdfast_types::{
+    Growing, SEGMENT_BYTES, SegmentId, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VmId, VolumeId,
+};
+use serde::{Deserialize, Serialize};
+
+/// The object of a snapshot or a schedule: one volume, or all volumes of a VM at the same instant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    Volume(VolumeId),
+    Vm(VmId),
+}
+
+/// A snapshot to be taken.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewSnapshot {
+    pub subject: Subject,
+    pub name: String,
+    pub kind: SnapshotKind,
+    pub now: UnixSeconds,
+}
+
+/// The return of a volume to a snapshot. A task copies the blocks that differ.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollback {
+    /// The snapshot to return to.
+    pub snapshot: SnapshotNumber,
+    /// The task that does the work. `None` after an interruption.
+    pub task: Option<TaskId>,
+    /// True once the task may have changed the volume. An interruption then leaves the volume read-only.
+    pub has_begun: bool,
+}
+
+/// A change to snapshots, clones, schedules or the bin. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SnapshotCommand {
+    /// Records a pending snapshot of each of the subject's volumes. The proposer must then fence all their
+    /// segments. Returns `Snapshots`.
+    Begin(Growing<NewSnapshot>),
+    /// Reports that all segments are fenced. Also applies the retention of the subject's schedule.
+    Finish { subject: Subject, snapshots: Vec<SnapshotId>, was_frozen: bool },
+    /// Deletes snapshots, pending or not. A snapshot with clones only loses its name.
+    Delete { snapshots: Vec<SnapshotId> },
+    /// Deletes those of the snapshots that are still pending.
+    Abort { snapshots: Vec<SnapshotId> },
+    /// Creates a clone of a snapshot, in the pool of its volume. Returns `Volume`.
+    Clone { origin: SnapshotId, name: String, now: UnixSeconds },
+    /// Reserves the volumes of `snapshots` for a task that rolls them back. Returns `Task`.
+    Rollback { snapshots: Vec<SnapshotId>, task: Growing<NewTask>, now: UnixSeconds },
+    /// Sets or removes the schedule of a subject.
+    SetSchedule { subject: Subject, schedule: Option<Growing<Schedule>> },
+    /// Moves a volume, or a stopped VM with its own volumes, to the bin.
+    MoveToBin { subject: Subject, now: UnixSeconds },
+    /// Takes an entry out of the bin, under this name.
+    RestoreFromBin { entry: u64, name: String },
+    /// Deletes an entry of the bin permanently.
+    DeleteFromBin { entry: u64 },
+}
+
+impl SnapshotCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        matches!(
+            self,
+            Self::Finish { .. }
+                | Self::Delete { .. }
+                | Self::Abort { .. }
+                | Self::SetSchedule { .. }
+                | Self::DeleteFromBin { .. }
+        )
+    }
+}
+
+impl ClusterMap {
+    pub fn snapshot(&self, id: SnapshotId) -> Option<&Snapshot> {
+        self.lineages.get(&id.volume)?.get(id.number)
+    }
+
+    /// Returns the snapshot from which a clone's segment inherits its blocks. Segments that were added to the
+    /// clone later have none.
+    pub fn origin_of(&self, segment: SegmentId) -> Option<SnapshotId> {
+        let origin = self.lineages.get(&segment.volume)?.origin?;
+        (u64::from(segment.index) * SEGMENT_BYTES < self.snapshot(origin)?.size).then_some(origin)
+    }
+
+    /// Returns each clone with its origin.
+    pub fn clones(&self) -> impl Iterator<Item = (VolumeId, SnapshotId)> {
+        self.lineages.iter().filter_map(|(volume, lineage)| Some((*volume, lineage.origin?)))
+    }
+
+    /// Returns the name of a volume, or `VOLUME@SNAPSHOT` for the export ID of a snapshot.
+    pub fn export_name(&self, id: VolumeId) -> Option<String> {
+        let Some(snapshot) = SnapshotId::from_export_id(id) else {
+            return Some(self.volumes.get(&id)?.name.clone());
+        };
+        Some(format!("{}@{}", self.volumes.get(&snapshot.volume)?.name, self.snapshot(snapshot)?.name))
+    }
+
+    /// Returns the subject's volumes. The list is empty if the subject does not exist.
+    pub fn volumes_of(&self, subject: Subject) -> Vec<VolumeId> {
+        match subject {
+            Subject::Volume(id) if self.volumes.get(&id).is_some_and(|volume| !volume.is_hidden()) => {
+                vec![id]
+            }
+            Subject::Volume(_) => Vec::new(),
+            Subject::Vm(id) => self.vms.get(&id).iter().flat_map(|vm| vm.definition.volumes()).collect(),
+        }
+    }
+
+    pub fn name_of(&self, subject: Subject) -> Option<&str> {
+        match subject {
+            Subject::Volume(id) => self.volumes.get(&id).map(|volume| volume.name.as_str()),
+            Subject::Vm(id) => self.vms.get(&id).map(|vm| vm.name.as_str()),
+        }
+    }
+
+    /// Describes the subject for messages, such as `virtual machine web`.
+    pub fn describe(&self, subject: Subject) -> String {
+        let kind = if matches!(subject, Subject::Vm(_)) { "virtual machine" } else { "volume" };
+        format!("{kind} {}", self.name_of(subject).unwrap_or("(deleted)"))
+    }
+
+    /// Returns the subject's listed snapshots, oldest first. Each has one ID for every volume that it includes.
+    ///
+    /// The snapshots of a VM are those of its first disk, with the snapshots of its other volumes that were taken
+    /// by the same command.
+    pub fn snapshots_of(&self, subject: Subject) -> Vec<(&Snapshot, Vec<SnapshotId>)> {
+        let volumes = self.volumes_of(subject);
+        let taken_with = |snapshot: &Snapshot, volume: &VolumeId| {
+            let all = &self.lineages.get(volume)?.snapshots;
+            let found =
+                all.binary_search_by_key(&snapshot.generation.version(), |other| other.generation.version());
+            found
+                .ok()
+                .filter(|i| all[*i].is_listed())
+                .map(|i| SnapshotId { volume: *volume, number: all[i].number })
+        };
+        let first = volumes.first().and_then(|volume| self.lineages.get(volume));
+        let listed = first.into_iter().flat_map(|lineage| lineage.listed());
+        listed
+            .filter(|snapshot| matches!(subject, Subject::Volume(_)) || !snapshot.group.is_empty())
+            .map(|snapshot| (snapshot, volumes.iter().filter_map(|v| taken_with(snapshot, v)).collect()))
+            .collect()
+    }
+
+    /// Removes the schedules of a subject that is being deleted, and the record of its backups.
+    pub(crate) fn forget_schedules(&mut self, subject: Subject) {
+        self.snapshot_schedules.remove(&subject);
+        self.backups.remove(&subject);
+    }
+
+    /// Returns true if an unfinished rollback returns to the snapshot, or is comparing with it.
+    pub fn rollback_needs(&self, id: SnapshotId) -> bool {
+        let Some((rollback, lineage)) = self.rollbacks.get(&id.volume).zip(self.lineages.get(&id.volume))
+        else {
+            return false;
+        };
+        rollback.snapshot == id.number || rollback.task.is_some() && lineage.last == id.number
+    }
+
+    /// Returns the rollback that keeps a VM from starting.
+    pub fn rollback_of(&self, vm: &Vm) -> Option<&Rollback> {
+        let volumes = vm.definition.volumes().take_while(|_| !self.rollbacks.is_empty());
+        volumes.filter_map(|volume| self.rollbacks.get(&volume)).next().map(|rollback| &**rollback)
+    }
+}

@@ -1,0 +1,72 @@
+//! Decides when scheduled snapshots, backups, verifications and prunings are due, and which node starts them.
+
+use alloc::vec::Vec;
+use holdfast_cluster::{Attempt, BackupJob, BackupWork, ClusterMap, NodeState, Subject, UnixSeconds};
+use holdfast_types::NodeId;
+
+const HOUR_SECONDS: u64 = 3600;
+const PRUNE_SECONDS: u64 = 24 * HOUR_SECONDS;
+pub const VERIFY_SECONDS: u64 = 7 * 24 * HOUR_SECONDS;
+/// Longest pause before a failed backup is tried again.
+const RETRY_SECONDS: u64 = 15 * 60;
+/// Number of jobs on a node from which it starts no further ones by itself.
+const MAX_JOBS_PER_NODE: usize = 2;
+
+/// Returns the subjects of which `node` must take a snapshot now.
+pub fn due_snapshots(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Subject> {
+    let up = nodes_up(map);
+    let mine =
+        map.snapshot_schedules.iter().filter(|(subject, _)| node_for(map, **subject, &up) == Some(node));
+    mine.filter(|(_, schedule)| schedule.due() <= now).map(|(s, _)| *s).collect()
+}
+
+/// Returns the job that `node` must start now. The one that has been due longest comes first.
+pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Option<BackupJob> {
+    let running = map.backup_jobs.keys().filter(|id| map.tasks.get(id).is_some_and(|task| task.node == node));
+    if running.count() >= MAX_JOBS_PER_NODE {
+        return None;
+    }
+    let up = nodes_up(map);
+    let mut all: Vec<(u64, BackupJob)> = Vec::new();
+    for (&subject, state) in
+        map.backups.iter().filter(|(subject, _)| node_for(map, **subject, &up) == Some(node))
+    {
+        let Some((target, schedule)) = &state.schedule else { continue };
+        let retry = next(&state.attempt, 0, RETRY_SECONDS.min(schedule.every_seconds));
+        let work = BackupWork::Store { subject, is_scheduled: true };
+        all.push((schedule.due().0.max(retry), BackupJob { target: target.clone(), work }));
+    }
+    for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&node)) {
+        let job = |work| BackupJob { target: name.clone(), work };
+        let first = target.created.0 + HOUR_SECONDS;
+        if target.is_used {
+            let verify = next(&target.verified, VERIFY_SECONDS, 6 * HOUR_SECONDS).max(first);
+            all.push((verify, job(BackupWork::Verify { backup: None })));
+            all.push((
+                next(&target.pruned, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first),
+                job(BackupWork::Prune),
+            ));
+        }
+    }
+    all.retain(|(due, job)| *due <= now.0 && map.conflicting_task(job).is_none());
+    all.into_iter().min_by_key(|(due, _)| *due).map(|(_, job)| job)
+}
+
+/// Returns the earliest time for the attempt after `last`, given the pauses after a success and a failure.
+fn next(last: &Attempt, after_success: u64, after_failure: u64) -> u64 {
+    last.ended.0 + if last.error.is_empty() { after_success } else { after_failure }
+}
+
+fn nodes_up(map: &ClusterMap) -> Vec<NodeId> {
+    map.nodes.values().filter(|node| node.state == NodeState::Up).map(|node| node.id).collect()
+}
+
+/// Returns the node that does a subject's scheduled work. A running VM's host does it, because it can freeze the
+/// guest. Other subjects are spread over the nodes that are up.
+fn node_for(map: &ClusterMap, subject: Subject, up: &[NodeId]) -> Option<NodeId> {
+    let (host, number) = match subject {
+        Subject::Vm(id) => (map.vms.get(&id)?.run.map(|run| run.node), id.0),
+        Subject::Volume(id) => (None, id.0),
+    };
+    host.filter(|host| up.contains(host)).or_else(|| up.get(number as usize % up.len().max(1)).copied())
+}

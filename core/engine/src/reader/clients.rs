@@ -1,0 +1,201 @@
+//! Turns the requests of owners, sessions and the shell into tasks, and delivers their results.
+
+use super::Reader;
+use super::layers::{Assembled, LayeredRead};
+use super::task::{Done, Task};
+use crate::gateway::split;
+use crate::io::{Output, Outputs, SnapshotQuery};
+use crate::{Engine, Work};
+use alloc::{vec, vec::Vec};
+use holdfast_replication::{SegmentOp, data_reply, status_reply};
+use holdfast_types::{
+    BlockError, BlockRange, BlockRequest, BlockResult, DISCARD_EXTENT, DiskId, Duration, Epoch, OrderSource,
+    OrderToken, SegmentId, SegmentKey, SessionId, SnapshotAnswer, SnapshotId, SnapshotNumber, StoreOrder,
+    StoreOutcome, StoreRefusal, Time,
+};
+
+/// Time after which a query of the shell fails.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The receiver of a task's result.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Client {
+    /// The owner of a clone's segment, which expects the outcome of its store order `number`.
+    Owner {
+        copy: (SegmentKey, DiskId),
+        epoch: Epoch,
+        number: u64,
+    },
+    /// A part of a [`SessionRequest`], for `len` bytes at `offset` of its segment.
+    Session {
+        request: u64,
+        part: usize,
+        offset: u64,
+        len: u64,
+    },
+    Shell {
+        number: u64,
+        until: Time,
+    },
+}
+
+/// An initiator's request to a snapshot.
+pub(super) struct SessionRequest {
+    session: SessionId,
+    tag: u64,
+    results: Vec<Option<BlockResult>>,
+}
+
+impl Client {
+    pub(super) fn has_expired(&self, now: Time) -> bool {
+        matches!(self, Client::Shell { until, .. } if now >= *until)
+    }
+}
+
+impl Reader {
+    pub(crate) fn forget_owner(&mut self, segment: SegmentKey) {
+        self.jobs.retain(|_, job| !matches!(job.client, Client::Owner { copy, .. } if copy.0 == segment));
+    }
+
+    pub(crate) fn forget_session(&mut self, session: SessionId) {
+        self.requests.retain(|_, request| request.session != session);
+        let is_orphan = |client| matches!(client, Client::Session { request, .. } if !self.requests.contains_key(&request));
+        self.jobs.retain(|_, job| !is_orphan(job.client));
+    }
+}
+
+impl Engine {
+    /// Executes an owner's read or status query if the segment has an origin. Returns false for any other order.
+    pub(crate) fn read_for_clone(
+        &mut self,
+        now: Time,
+        copy: (SegmentKey, DiskId),
+        (epoch, number): (Epoch, u64),
+        order: &StoreOrder,
+        out: &mut Outputs,
+    ) -> bool {
+        let (StoreOrder::Read { range } | StoreOrder::Status { range }) = order else { return false };
+        let segment = copy.0.segment;
+        if self.map.origin_of(segment).is_none() || range.start.extent() == DISCARD_EXTENT {
+            return false;
+        }
+        let live = SnapshotId { volume: segment.volume, number: SnapshotNumber::LIVE };
+        let read = LayeredRead::new(live, segment.index, *range, matches!(order, StoreOrder::Read { .. }));
+        self.start_task(now, Client::Owner { copy, epoch, number }, Task::Read(read), out);
+        true
+    }
+
+    pub(crate) fn read_for_session(
+        &mut self,
+        now: Time,
+        (session, tag): (SessionId, u64),
+        snapshot: SnapshotId,
+        request: BlockRequest,
+        out: &mut Outputs,
+    ) {
+        let size = self.map.snapshot(snapshot).map(|snapshot| snapshot.size).ok_or(BlockError::Gone);
+        let pieces = match size.and_then(|size| split::split(request, size)) {
+            Ok(pieces) if pieces.iter().any(|piece| !piece.op.is_read()) => Err(BlockError::InUse),
+            other => other,
+        };
+        let pieces = match pieces {
+            Ok(pieces) if !pieces.is_empty() => pieces,
+            other => {
+                let result = other.and_then(|_| split::join(Vec::new()));
+                return self.work.push_back(Work::Complete { session, tag, result });
+            }
+        };
+        let request = self.reader.number();
+        self.reader
+            .requests
+            .insert(request, SessionRequest { session, tag, results: vec![None; pieces.len()] });
+        for (part, piece) in pieces.into_iter().enumerate() {
+            let (offset, len) = piece.op.span();
+            let wants_data = matches!(piece.op, SegmentOp::Read { .. });
+            let read =
+                LayeredRead::new(snapshot, piece.segment, BlockRange::covering(offset, len), wants_data);
+            self.start_task(now, Client::Session { request, part, offset, len }, Task::Read(read), out);
+        }
+    }
+
+    pub(crate) fn query_snapshots(
+        &mut self,
+        now: Time,
+        number: u64,
+        segment: SegmentId,
+        query: SnapshotQuery,
+        out: &mut Outputs,
+    ) {
+        let task = match query {
+            SnapshotQuery::Changed { since, until } => Task::changes(segment, since, until),
+            SnapshotQuery::Usage => Task::Usage(segment),
+        };
+        self.start_task(now, Client::Shell { number, until: now + QUERY_TIMEOUT }, task, out);
+    }
+
+    pub(super) fn finish_task(
+        &mut self,
+        now: Time,
+        client: Client,
+        result: Result<Done, BlockError>,
+        out: &mut Outputs,
+    ) {
+        match (client, result) {
+            (Client::Shell { number, .. }, result) => {
+                let answer = if let Ok(Done::Query(answer)) = result { Some(answer) } else { None };
+                out.push(Output::SnapshotsQueried { number, answer });
+            }
+            (Client::Owner { .. }, Ok(Done::Read(Assembled::Data(data)))) => {
+                self.tell_owner(now, client, StoreOutcome::Read { data }, out);
+            }
+            (Client::Owner { .. }, Ok(Done::Read(Assembled::Status(runs)))) => {
+                self.tell_owner(now, client, StoreOutcome::Status { runs }, out);
+            }
+            // The owner reports this refusal as an unreadable block.
+            (Client::Owner { .. }, _) => {
+                self.tell_owner(now, client, StoreOutcome::Refused(StoreRefusal::Unknown), out)
+            }
+            (Client::Session { request, part, offset, len }, result) => {
+                let reply = |done| match done {
+                    Done::Read(Assembled::Data(data)) => Ok(data_reply(data, offset, len)),
+                    Done::Read(Assembled::Status(runs)) => Ok(status_reply(&runs, offset, len)),
+                    Done::Query(_) => Err(BlockError::Invalid),
+                };
+                self.finish_part(request, part, result.and_then(reply));
+            }
+        }
+    }
+
+    /// Passes a failure of a clone's own copy to its owner, which repairs the copy or hands the segment over.
+    pub(super) fn fail_own_read(
+        &mut self,
+        now: Time,
+        client: Client,
+        answer: SnapshotAnswer,
+        out: &mut Outputs,
+    ) {
+        let outcome = match answer {
+            SnapshotAnswer::Damaged(blocks) => StoreOutcome::BadBlocks { blocks },
+            SnapshotAnswer::Refused(refusal) => StoreOutcome::Refused(refusal),
+            _ => StoreOutcome::Refused(StoreRefusal::Unknown),
+        };
+        self.tell_owner(now, client, outcome, out);
+    }
+
+    fn tell_owner(&mut self, now: Time, client: Client, outcome: StoreOutcome, out: &mut Outputs) {
+        if let Client::Owner { copy, epoch, number } = client {
+            self.stored(now, copy, OrderToken { source: OrderSource::Owner(epoch), number }, outcome, out);
+        }
+    }
+
+    fn finish_part(&mut self, number: u64, part: usize, result: BlockResult) {
+        let Some(request) = self.reader.requests.get_mut(&number) else { return };
+        request.results[part] = Some(result);
+        if request.results.iter().all(Option::is_some)
+            && let Some(SessionRequest { session, tag, results }) = self.reader.requests.remove(&number)
+        {
+            let result = split::join(results.into_iter().flatten().collect());
+            self.work.push_back(Work::Complete { session, tag, result });
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The questions that the reader answers, each as a sequence of requests to copies.
+
+use super::layers::{Assembled, LayeredRead, expand};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use holdfast_cluster::ClusterMap;
+use holdfast_types::{
+    BLOCK_BYTES, BlockIndex, BlockRange, DISCARD_EXTENT, EXTENT_BLOCKS, ExtentIndex, SEGMENT_BLOCKS,
+    SegmentId, SnapshotAnswer, SnapshotId, SnapshotNumber, SnapshotOp,
+};
+
+#[derive(Debug)]
+pub(super) enum Task {
+    Read(LayeredRead),
+    Changes(Changes),
+    Usage(SegmentId),
+}
+
+/// The search for the extents in which two snapshots differ.
+#[derive(Debug)]
+pub(super) struct Changes {
+    segment: SegmentId,
+    since: SnapshotNumber,
+    until: SnapshotNumber,
+    /// The extents that the store listed.
+    extents: Option<BTreeSet<ExtentIndex>>,
+    /// The discard bits of `since`. A clone's discard of inherited blocks changes nothing else.
+    bits: Option<Vec<Bytes>>,
+}
+
+/// The result of a task.
+pub(super) enum Done {
+    Read(Assembled),
+    Query(SnapshotAnswer),
+}
+
+impl Task {
+    pub fn changes(segment: SegmentId, since: SnapshotNumber, until: SnapshotNumber) -> Task {
+        Task::Changes(Changes { segment, since, until, extents: None, bits: None })
+    }
+
+    /// Returns the segment to ask next, and the request.
+    pub fn request(&self) -> (SegmentId, SnapshotOp) {
+        match self {
+            Task::Read(read) => (SegmentId { volume: read.layer.volume, index: read.index }, read.request()),
+            Task::Usage(segment) => (*segment, SnapshotOp::Usage),
+            Task::Changes(changes) => (changes.segment, changes.request()),
+        }
+    }
+
+    /// Returns true if the task reads a snapshot that the map lacks.
+    pub fn is_gone(&self, map: &ClusterMap) -> bool {
+        let lacks = |volume, number| {
+            number != SnapshotNumber::LIVE && map.snapshot(SnapshotId { volume, number }).is_none()
+        };
+        match self {
+            Task::Read(read) => lacks(read.layer.volume, read.layer.number),
+            Task::Changes(c) => lacks(c.segment.volume, c.since) || lacks(c.segment.volume, c.until),
+            Task::Usage(_) => false,
+        }
+    }
+
+    /// Returns true if `answer` has the kind and the size that the request demands.
+    pub fn accepts(&self, answer: &SnapshotAnswer) -> bool {
+        let (_, op) = self.request();
+        match (&op, answer) {
+            (
+                SnapshotOp::Read { range, .. } | SnapshotOp::Status { range, .. },
+                SnapshotAnswer::Blocks { runs, data },
+            ) => {
+                let count = |all: bool| runs.iter().filter(|run| all || run.1).map(|run| run.0).sum::<u32>();
+                let blocks = if matches!(op, SnapshotOp::Read { .. }) { count(false) as usize } else { 0 };
+                count(true) == range.count
+                    && data.iter().map(Bytes::len).sum::<usize>() == blocks * BLOCK_BYTES
+            }
+            (SnapshotOp::Changed { .. }, SnapshotAnswer::Changed(_))
+            | (SnapshotOp::Usage, SnapshotAnswer::Usage(_)) => true,
+            _ => false,
+        }
+    }
+
+    /// Takes an answer that the task accepts. Returns `None` if another request is needed.
+    pub fn answered(&mut self, answer: SnapshotAnswer, map: &ClusterMap) -> Option<Done> {
+        match (self, answer) {
+            (Task::Read(read), SnapshotAnswer::Blocks { runs, data }) => {
+                read.answered(&runs, data, map).map(Done::Read)
+            }
+            (Task::Changes(changes), answer) => {
+                changes.answered(answer).map(SnapshotAnswer::Changed).map(Done::Query)
+            }
+            (_, answer) => Some(Done::Query(answer)),
+        }
+    }
+}
+
+impl Changes {
+    fn request(&self) -> SnapshotOp {
+        let range = BlockRange::new(BlockIndex(0), SEGMENT_BLOCKS).discard_bits();
+        match (&self.extents, &self.bits) {
+            (None, _) => SnapshotOp::Changed { since: self.since, until: self.until },
+            (Some(_), None) => SnapshotOp::Read { snapshot: self.since, range },
+            (Some(_), Some(_)) => SnapshotOp::Read { snapshot: self.until, range },
+        }
+    }
+
+    fn answered(&mut self, answer: SnapshotAnswer) -> Option<Vec<ExtentIndex>> {
+        let extents = self.extents.get_or_insert_default();
+        match (answer, &self.bits) {
+            (SnapshotAnswer::Changed(listed), _) => extents.extend(listed),
+            (SnapshotAnswer::Blocks { runs, data }, None) => self.bits = Some(expand(&runs, data)),
+            (SnapshotAnswer::Blocks { runs, data }, Some(before)) => {
+                let (before, after) = (before.concat(), expand(&runs, data).concat());
+                let pairs =
+                    before.chunks(EXTENT_BLOCKS as usize / 8).zip(after.chunks(EXTENT_BLOCKS as usize / 8));
+                extents.extend((0..).zip(pairs).filter(|(_, (a, b))| a != b).map(|(i, _)| ExtentIndex(i)));
+                extents.remove(&DISCARD_EXTENT);
+            }
+            _ => {}
+        }
+        (!extents.contains(&DISCARD_EXTENT)).then(|| extents.iter().copied().collect())
+    }
+}

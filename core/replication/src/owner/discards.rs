@@ -1,0 +1,28 @@
+//! Records discards in a clone (docs/decisions/0056).
+//!
+//! A clone reads its absent blocks from its origin, so a discard must leave a mark. The mark is a bit in
+//! [`holdfast_types::DISCARD_EXTENT`], which is written, replicated and repaired like any other data.
+//!
+//! The bits are logged before the discard. A set bit does not affect a present block, so every prefix of the
+//! records is a valid state.
+
+use super::write::write_data;
+use alloc::collections::BTreeMap;
+use bytes::{Bytes, BytesMut};
+use holdfast_types::{BlockIndex, BlockRange, DISCARD_BITS_PER_BLOCK, RecordBody};
+
+/// Returns the record that sets the bits of `range`, or `None` if they are all set. `blocks` holds the current
+/// content of the range's bits.
+pub(super) fn set_bits(range: BlockRange, blocks: &BTreeMap<BlockIndex, Bytes>) -> Option<RecordBody> {
+    let bits = range.discard_bits();
+    let mut data = BytesMut::with_capacity(bits.bytes());
+    blocks.range(bits.start..bits.end()).for_each(|(_, content)| data.extend_from_slice(content));
+    let first = range.start.0 % DISCARD_BITS_PER_BLOCK;
+    let mut has_changed = false;
+    for bit in first..first + range.count {
+        let (byte, mask) = (&mut data[bit as usize / 8], 1 << (bit % 8));
+        has_changed |= *byte & mask == 0;
+        *byte |= mask;
+    }
+    has_changed.then(|| write_data(bits, data.freeze()))
+}

@@ -1,0 +1,243 @@
+//! Compares the versions that snapshots read, and supplies those that a copy lacks (replication.md §5).
+//!
+//! Each copy stores its versions in its own order, so the copies are compared by content. The owner lists its
+//! versions in groups. For each group and each copy:
+//!
+//! ```text
+//! Missing ──none──> next copy
+//!    └─some──> Fetch from a source ──> Install ──> next source, while some are unreadable
+//! ```
+//!
+//! A resync first gives the learner the boundaries. From then on the learner keeps new versions itself, so the
+//! list of missing versions does not grow.
+
+use super::{Owner, OwnerOutput};
+use crate::message::Body;
+use alloc::{vec, vec::Vec};
+use bytes::Bytes;
+use holdfast_checksum::crc32c;
+use holdfast_types::{Duration, LOST_BLOCK, Lsn, ReplicaRef, SnapshotAnswer, SnapshotOp, Time, Version};
+
+/// Time after which an unanswered request is sent again.
+const RESEND_AFTER: Duration = Duration::from_secs(2);
+/// Pause before a refused request is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// Time without an answer after which a copy is given up.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
+
+/// A damaged or missing version on a copy.
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub copy: ReplicaRef,
+    pub version: Version,
+    /// The copy that supplied the version, or `None` if no copy could.
+    pub source: Option<ReplicaRef>,
+}
+
+/// The comparison of the owner's versions with those of some copies.
+#[derive(Debug)]
+pub(super) struct VersionSync {
+    own: ReplicaRef,
+    /// The in-sync set S.
+    set: Vec<ReplicaRef>,
+    targets: Vec<ReplicaRef>,
+    /// The LSN at which a resync began. `None` for a check, which also reads and verifies every version.
+    base: Option<Lsn>,
+    /// The LSN up to which the owner's copy must have written back before it lists its versions.
+    after: Lsn,
+    /// The position of the next group, and the store's count of moves when the listing began.
+    next: u32,
+    moves: Option<u64>,
+    group: Vec<Version>,
+    /// The copies that have not been compared with `group` yet. The last one is being compared.
+    waiting: Vec<ReplicaRef>,
+    /// The versions that this copy lacks, and the sources that have not been asked for them yet.
+    lacking: Vec<Version>,
+    sources: Vec<ReplicaRef>,
+    /// The current request. `None` when the comparison has ended.
+    request: Option<(ReplicaRef, SnapshotOp)>,
+    /// The number of the current request, or zero before it is sent.
+    number: u64,
+    send_at: Time,
+    give_up_at: Time,
+    /// Findings of a check that the caller has not taken yet.
+    pub findings: Vec<Finding>,
+    /// Copies that did not answer.
+    pub skipped: Vec<ReplicaRef>,
+    /// Number of versions that were listed.
+    pub listed: u64,
+}
+
+impl VersionSync {
+    /// Starts to supply the versions of a learner whose live blocks are current.
+    pub fn for_learner(now: Time, owner: &Owner, learner: ReplicaRef, base: Lsn) -> Self {
+        let mut sync = Self { base: Some(base), ..Self::for_check(now, owner, vec![learner]) };
+        sync.ask(now, owner.own, SnapshotOp::Boundaries);
+        sync
+    }
+
+    /// Starts to verify and repair the versions of in-sync copies.
+    pub fn for_check(now: Time, owner: &Owner, targets: Vec<ReplicaRef>) -> Self {
+        Self {
+            own: owner.own,
+            set: owner.set.clone(),
+            targets,
+            base: None,
+            after: owner.commit,
+            next: 0,
+            moves: None,
+            group: Vec::new(),
+            waiting: Vec::new(),
+            lacking: Vec::new(),
+            sources: Vec::new(),
+            request: Some((owner.own, SnapshotOp::List { from: 0, after: owner.commit })),
+            number: 0,
+            send_at: now,
+            give_up_at: now + GIVE_UP_AFTER,
+            findings: Vec::new(),
+            skipped: Vec::new(),
+            listed: 0,
+        }
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.request.is_none()
+    }
+
+    pub fn awaits(&self, number: u64) -> bool {
+        self.number == number
+    }
+
+    pub fn next_timer(&self) -> Time {
+        self.send_at
+    }
+
+    /// Sends the current request if it is due. Gives up a copy that is unreachable or does not answer.
+    pub fn send(&mut self, now: Time, owner: &mut Owner, out: &mut Vec<OwnerOutput>) {
+        while let Some((copy, op)) = self.request.as_ref().filter(|_| self.send_at <= now) {
+            if now >= self.give_up_at || owner.copies.get(copy).is_none_or(|c| !c.up) {
+                self.give_up(now);
+                continue;
+            }
+            if self.number == 0 {
+                self.number = owner.number();
+            }
+            owner.send(*copy, Body::Snapshot { number: self.number, op: op.clone() }, out);
+            self.send_at = now + RESEND_AFTER;
+        }
+    }
+
+    /// Handles the answer to the current request. `pause` is the time to wait before the next group.
+    pub fn answered(&mut self, now: Time, answer: &SnapshotAnswer, pause: Duration) {
+        let Some((copy, op)) = &self.request else { return };
+        match (op, answer) {
+            (SnapshotOp::Boundaries, SnapshotAnswer::Boundaries(boundaries)) => {
+                let op = SnapshotOp::Resume {
+                    base: self.base.unwrap_or_default(),
+                    boundaries: boundaries.clone(),
+                };
+                self.ask(now, self.targets[0], op);
+            }
+            (SnapshotOp::Resume { .. }, SnapshotAnswer::Resumed(at)) => {
+                self.after = self.after.max(*at);
+                self.compare_next(now);
+            }
+            (SnapshotOp::List { .. }, SnapshotAnswer::Listed { versions, next, moves }) => {
+                if self.moves.replace(*moves).is_some_and(|before| before != *moves) {
+                    (self.next, self.listed) = (0, 0);
+                    return self.compare_next(now);
+                }
+                if versions.is_empty() {
+                    return self.request = None;
+                }
+                self.listed += versions.len() as u64;
+                (self.group, self.next, self.waiting) = (versions.clone(), *next, self.targets.clone());
+                self.compare_next(now + pause);
+            }
+            (SnapshotOp::Missing { .. }, SnapshotAnswer::Versions { versions, .. }) => {
+                self.lacking = versions.clone();
+                self.sources = self.set.iter().copied().filter(|source| source != copy).collect();
+                self.sources.sort_by_key(|source| *source == self.own);
+                self.fetch_next(now);
+            }
+            (SnapshotOp::Fetch { .. }, SnapshotAnswer::Versions { versions, data }) => {
+                self.fetched(now, *copy, versions, data);
+            }
+            (SnapshotOp::Install { .. }, SnapshotAnswer::Installed) => self.fetch_next(now),
+            _ => self.send_at = now + RETRY_AFTER,
+        }
+    }
+
+    fn ask(&mut self, at: Time, copy: ReplicaRef, op: SnapshotOp) {
+        (self.request, self.number, self.send_at, self.give_up_at) =
+            (Some((copy, op)), 0, at, at + GIVE_UP_AFTER);
+    }
+
+    fn compare_next(&mut self, at: Time) {
+        match self.waiting.last() {
+            Some(copy) => self.ask(
+                at,
+                *copy,
+                SnapshotOp::Missing { versions: self.group.clone(), verify: self.base.is_none() },
+            ),
+            None => self.ask(at, self.own, SnapshotOp::List { from: self.next, after: self.after }),
+        }
+    }
+
+    fn fetch_next(&mut self, now: Time) {
+        let Some(&copy) = self.waiting.last() else { return };
+        if !self.lacking.is_empty()
+            && let Some(source) = self.sources.pop()
+        {
+            return self.ask(now, source, SnapshotOp::Fetch { versions: self.lacking.clone() });
+        }
+        let versions = core::mem::take(&mut self.lacking);
+        if self.base.is_some() && !versions.is_empty() {
+            // The learner must report these versions as damaged, instead of reading zeros.
+            let data = vec![Bytes::from_static(&LOST_BLOCK); versions.len()];
+            return self.ask(now, copy, SnapshotOp::Install { versions, data });
+        }
+        self.findings.extend(versions.into_iter().map(|version| Finding { copy, version, source: None }));
+        self.waiting.pop();
+        self.compare_next(now);
+    }
+
+    fn fetched(&mut self, now: Time, source: ReplicaRef, versions: &[Version], data: &[Bytes]) {
+        let Some(&copy) = self.waiting.last().filter(|_| versions.len() == data.len()) else { return };
+        let all = versions.iter().copied().zip(data.iter().cloned());
+        let (intact, unreadable): (Vec<_>, Vec<_>) =
+            all.partition(|(version, data)| crc32c(data) == version.crc);
+        self.lacking = unreadable.into_iter().map(|(version, _)| version).collect();
+        let (versions, data): (Vec<Version>, Vec<Bytes>) = intact.into_iter().unzip();
+        if versions.is_empty() {
+            return self.fetch_next(now);
+        }
+        if self.base.is_none() {
+            self.findings.extend(versions.iter().map(|&version| Finding {
+                copy,
+                version,
+                source: Some(source),
+            }));
+        }
+        self.ask(now, copy, SnapshotOp::Install { versions, data });
+    }
+
+    fn give_up(&mut self, now: Time) {
+        let Some((copy, op)) = self.request.take() else { return };
+        if !self.skipped.contains(&copy) {
+            self.skipped.push(copy);
+        }
+        self.set.retain(|source| *source != copy);
+        match op {
+            _ if copy == self.own => {}
+            SnapshotOp::Fetch { .. } => self.fetch_next(now),
+            _ if self.base.is_some() => {}
+            _ => {
+                self.findings.retain(|finding| finding.copy != copy);
+                self.targets.retain(|target| *target != copy);
+                self.waiting.pop();
+                self.compare_next(now);
+            }
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Decides what a [`super::VersionPass`] does for one copy: which versions it adds, removes and moves, and which
+//! pages it needs for that. This module performs no I/O.
+
+use super::{Install, Summary};
+use crate::format::page::Page;
+use crate::layout::{BLOCK, Layout};
+use crate::segment::{ExtentEntry, Segment};
+use crate::slot::Source;
+use crate::writeback::RoundExtent;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{boxed::Box, vec::Vec};
+use bytes::Bytes;
+use holdfast_types::{BlockIndex, EXTENT_BLOCKS, KeptSnapshots, Lsn, SegmentKey, Version};
+
+/// Maximum number of pages that one pass checks for versions of deleted snapshots, per copy.
+const SWEEP_PAGES: usize = 64;
+/// Maximum number of partly filled extents that one pass adds versions to, per copy.
+const FILL_PAGES: usize = 64;
+
+/// A version that the pass stores.
+pub(super) struct NewVersion {
+    pub version: Version,
+    pub source: Source,
+    /// Index in the round of the extent that must not be overwritten without this version.
+    pub part: Option<usize>,
+    /// The version's disk offset, once it has one.
+    pub offset: u64,
+}
+
+/// The page of a version extent that the pass may change.
+pub(super) struct OpenPage {
+    /// The extent's entry before the pass. `None` if the page is new.
+    pub old: Option<ExtentEntry>,
+    pub number: u32,
+    /// The page's content, or `None` until it has been read.
+    pub page: Option<Box<Page>>,
+    pub is_changed: bool,
+}
+
+/// The work of a pass for one copy.
+pub(super) struct Work {
+    pub key: SegmentKey,
+    pub life: u64,
+    /// The kept snapshots when the work was planned.
+    pub kept: KeptSnapshots,
+    pub new: Vec<NewVersion>,
+    pub pages: BTreeMap<u32, OpenPage>,
+    /// The `Install` jobs that wait for the pass.
+    pub jobs: Vec<u64>,
+    /// Damaged versions that installed ones replace, as (extent, position, version).
+    replaced: Vec<(u32, u32, Version)>,
+    /// Damaged versions that get their right content in place.
+    rewritten: Vec<((u32, u32, Version), Bytes)>,
+    /// The extent whose versions move to other extents.
+    pub compacted: Option<u32>,
+    /// The extent that an earlier pass has vacated.
+    pub vacated: Option<u32>,
+    /// True if some of the new versions may exist already.
+    may_repeat: bool,
+    /// True if some versions found no space.
+    pub lacks_space: bool,
+}
+
+impl Work {
+    pub fn new(key: SegmentKey, s: &Segment) -> Work {
+        Work {
+            key,
+            life: s.life,
+            kept: s.versions.kept.clone(),
+            new: Vec::new(),
+            pages: BTreeMap::new(),
+            jobs: Vec::new(),
+            replaced: Vec::new(),
+            rewritten: Vec::new(),
+            compacted: None,
+            vacated: None,
+            may_repeat: false,
+            lacks_space: false,
+        }
+    }
+
+    /// Adds the blocks that snapshots need and that the round's extent number `part` overwrites or discards.
+    pub fn keep_overwritten(&mut self, part: usize, e: &RoundExtent, s: &Segment, layout: &Layout) {
+        let (Some(page), Some(old)) = (&e.page, e.old) else { return };
+        let written = e.blocks.iter().filter(|(_, b)| !b.image).map(|(i, b)| (*i, b.lsn));
+        let zeroed = e.zeroed_at.into_iter().flat_map(|lsn| (0..EXTENT_BLOCKS).map(move |i| (i, lsn)));
+        let successors: BTreeMap<u32, Lsn> = written.chain(zeroed).collect();
+        for (i, lsn) in successors.into_iter().filter(|(i, _)| page.is_present(*i)) {
+            let version = Version {
+                block: e.extent.first_block().plus(i),
+                first: s.versions.boundary_before(page.lsns[i as usize]).snapshot.next(),
+                last: s.versions.boundary_before(lsn).snapshot,
+                crc: page.crcs[i as usize],
+            };
+            if s.versions.last_reader(&version).is_some() {
+                self.may_repeat |= lsn <= s.versions.repeats_until;
+                let source = block_source(old, i, layout);
+                self.new.push(NewVersion { version, source, part: Some(part), offset: 0 });
+            }
+        }
+    }
+
+    pub fn install(&mut self, install: Install) {
+        self.jobs.push(install.job);
+        self.replaced.extend(install.replaced);
+        self.rewritten.extend(install.rewritten);
+        let new =
+            |(version, data)| NewVersion { version, source: Source::Memory(data), part: None, offset: 0 };
+        self.new.extend(install.versions.into_iter().map(new));
+    }
+
+    /// Chooses the pages to read. `upkeep` allows freeing and compaction.
+    pub fn choose_pages(&mut self, s: &mut Segment, upkeep: bool) {
+        let mut wanted: BTreeSet<u32> = self.replaced.iter().map(|(extent, ..)| *extent).collect();
+        wanted.extend(self.rewritten.iter().map(|((extent, ..), _)| *extent));
+        let versions = &mut s.versions;
+        // A damaged page belongs to the ordinary part of the round, which frees its extent.
+        let entry = |extent: u32| s.extents.get(&extent).filter(|_| !s.empty_extents.contains(&extent));
+        let fillable = versions.extents.keys().filter(|extent| versions.vacated != Some(**extent));
+        let partial = fillable
+            .filter_map(|extent| Some((entry(*extent).filter(|e| e.location.is_some())?.present, *extent)));
+        let mut partial: Vec<(u32, u32)> = partial.filter(|(present, _)| *present < EXTENT_BLOCKS).collect();
+        partial.sort_unstable();
+        partial.truncate(FILL_PAGES);
+        let mut needed = self.new.len() as u32;
+        if upkeep {
+            self.vacated = versions.vacated;
+            wanted.extend(core::iter::from_fn(|| versions.to_sweep.pop_first()).take(SWEEP_PAGES));
+        }
+        if upkeep && wanted.is_empty() && needed == 0 {
+            let room: u32 = partial.iter().skip(1).map(|(present, _)| EXTENT_BLOCKS - present).sum();
+            versions.is_fragmented = partial.first().is_some_and(|(present, _)| *present <= room);
+            if versions.is_fragmented {
+                let (present, extent) = partial.remove(0);
+                (needed, self.compacted) = (present, Some(extent));
+            }
+        }
+        for (present, extent) in partial {
+            if needed > 0 {
+                wanted.insert(extent);
+                needed = needed.saturating_sub(EXTENT_BLOCKS - present);
+            }
+        }
+        let readers =
+            self.new.iter().filter_map(|new| Some((new.version.block, versions.last_reader(&new.version)?)));
+        if self.may_repeat
+            && let Some(repeated) = Summary::of_all(readers.map(|(block, n)| (block.extent(), n, n)))
+        {
+            wanted.extend(
+                versions.extents.iter().filter(|(_, held)| held.overlaps(&repeated)).map(|(i, _)| *i),
+            );
+        }
+        for extent in wanted.into_iter().chain(self.compacted).chain(self.vacated) {
+            if let Some(old) = entry(extent).filter(|_| versions.extents.contains_key(&extent)) {
+                self.pages.insert(
+                    extent,
+                    OpenPage { old: Some(*old), number: old.page, page: None, is_changed: false },
+                );
+            }
+        }
+    }
+
+    /// Adds the writes that heal versions in place, for those that are still there. Call this after placing.
+    pub fn add_rewrites(&mut self, layout: &Layout) {
+        for ((extent, position, version), data) in core::mem::take(&mut self.rewritten) {
+            let Some(OpenPage { old: Some(old), page: Some(page), .. }) = self.pages.get(&extent) else {
+                continue;
+            };
+            if let Source::At(offset) = block_source(*old, position, layout)
+                && page.versions().any(|held| held == (position, version))
+            {
+                self.new.push(NewVersion { version, source: Source::Memory(data), part: None, offset });
+            }
+        }
+    }
+
+    /// Removes the versions that are no longer needed from the pages, and the new versions that exist already
+    /// from the work. Returns true if a version was removed from a page.
+    pub fn remove_unneeded(&mut self, s: &Segment, layout: &Layout) -> bool {
+        let (mut existing, mut has_removed) = (BTreeMap::<BlockIndex, Vec<Version>>::new(), false);
+        let compares = self.may_repeat || self.compacted.is_some();
+        for (extent, open) in &mut self.pages {
+            let (Some(page), Some(old)) = (&mut open.page, open.old) else { continue };
+            for (i, version) in page.versions().collect::<Vec<_>>() {
+                let is_gone = self.vacated == Some(*extent) || self.replaced.contains(&(*extent, i, version));
+                if is_gone || s.versions.last_reader(&version).is_none() {
+                    page.set(i, Lsn(0), None);
+                    (open.is_changed, has_removed) = (true, true);
+                } else if self.compacted == Some(*extent) {
+                    self.new.push(NewVersion {
+                        version,
+                        source: block_source(old, i, layout),
+                        part: None,
+                        offset: 0,
+                    });
+                } else if compares {
+                    existing.entry(version.block).or_default().push(version);
+                }
+            }
+        }
+        self.new.retain(|new| {
+            let Some(reader) = s.versions.last_reader(&new.version) else { return false };
+            let is_same = |v: &Version| v.covers(reader) && v.crc == new.version.crc;
+            !existing.get(&new.version.block).is_some_and(|all| all.iter().any(is_same))
+        });
+        has_removed
+    }
+}
+
+fn block_source(entry: ExtentEntry, i: u32, layout: &Layout) -> Source {
+    entry.location.map_or(Source::Lost, |l| Source::At(layout.extent_offset(l) + u64::from(i) * BLOCK))
+}

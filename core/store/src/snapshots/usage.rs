@@ -1,0 +1,58 @@
+//! Counts the blocks that each snapshot of a copy holds, by reading all of the copy's pages.
+
+use super::Versions;
+use super::search::MissingPage;
+use crate::pages::PageCache;
+use crate::segment::Segment;
+use alloc::{vec, vec::Vec};
+use holdfast_types::{DISCARD_EXTENT, EXTENT_BLOCKS, SnapshotNumber, SnapshotUsage, VERSION_EXTENT};
+
+/// The totals of the pages that were read so far.
+#[derive(Debug)]
+pub(super) struct Census {
+    /// The kept snapshots, and then [`SnapshotNumber::LIVE`].
+    numbers: Vec<SnapshotNumber>,
+    /// For each snapshot, the number of its blocks minus the number of the previous snapshot's blocks.
+    steps: Vec<i64>,
+    exclusive: Vec<u32>,
+    /// The next extent to count.
+    cursor: u32,
+}
+
+impl Census {
+    pub fn new(versions: &Versions) -> Self {
+        let numbers: Vec<_> = versions.kept.numbers.iter().copied().chain([SnapshotNumber::LIVE]).collect();
+        Self { steps: vec![0; numbers.len() + 1], exclusive: vec![0; numbers.len()], numbers, cursor: 0 }
+    }
+
+    pub fn run(&mut self, s: &Segment, cache: &mut PageCache) -> Result<Vec<SnapshotUsage>, MissingPage> {
+        let counts = |extent: u32| extent != DISCARD_EXTENT.0 && s.versions.vacated != Some(extent);
+        for (extent, entry) in s.extents.range(self.cursor..).filter(|(i, e)| e.present > 0 && counts(**i)) {
+            self.cursor = *extent;
+            let page = cache.get(entry.page).ok_or(MissingPage(*extent, *entry))?;
+            for (_, version) in page.versions().filter(|(_, v)| v.block.extent() != DISCARD_EXTENT) {
+                self.count(version.first, version.last);
+            }
+            for i in (0..EXTENT_BLOCKS).filter(|i| page.extent < VERSION_EXTENT && page.is_present(*i)) {
+                let first = s.versions.boundary_before(page.lsns[i as usize]).snapshot.next();
+                self.count(first, SnapshotNumber::LIVE);
+            }
+        }
+        let mut blocks = 0;
+        let usage = |(i, snapshot): (usize, &SnapshotNumber)| {
+            blocks += self.steps[i];
+            SnapshotUsage { snapshot: *snapshot, blocks: blocks as u32, exclusive: self.exclusive[i] }
+        };
+        Ok(self.numbers.iter().enumerate().map(usage).collect())
+    }
+
+    fn count(&mut self, first: SnapshotNumber, last: SnapshotNumber) {
+        let start = self.numbers.partition_point(|number| *number < first);
+        let end = self.numbers.partition_point(|number| *number <= last).max(start);
+        self.steps[start] += 1;
+        self.steps[end] -= 1;
+        if end == start + 1 {
+            self.exclusive[start] += 1;
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The control plane's records of snapshots and clones (docs/replication.md §5).
+
+use crate::{Generation, Growing, UnixSeconds, VolumeId};
+use alloc::{string::String, vec::Vec};
+use serde::{Deserialize, Serialize};
+
+/// The number of a snapshot within its volume. Numbers count from 1 and are never reused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct SnapshotNumber(pub u32);
+
+impl SnapshotNumber {
+    /// Width of a number in generations, export IDs and the store's pages.
+    pub const BITS: u32 = 22;
+    /// The number before the first snapshot.
+    pub const NONE: SnapshotNumber = SnapshotNumber(0);
+    /// The current content of a volume, which follows all snapshots.
+    pub const LIVE: SnapshotNumber = SnapshotNumber((1 << Self::BITS) - 1);
+
+    pub const fn next(self) -> SnapshotNumber {
+        SnapshotNumber(self.0 + 1)
+    }
+
+    /// Returns the number in the lowest [`Self::BITS`] bits of `packed`.
+    pub const fn unpack(packed: u64) -> SnapshotNumber {
+        SnapshotNumber(packed as u32 & Self::LIVE.0)
+    }
+}
+
+/// The identity of a snapshot in the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SnapshotId {
+    pub volume: VolumeId,
+    pub number: SnapshotNumber,
+}
+
+/// The bit that tells a snapshot's export ID from the ID of a volume.
+const EXPORT_FLAG: u64 = 1 << 63;
+
+impl SnapshotId {
+    /// Returns the ID under which sessions address the snapshot, as if it were a volume.
+    pub const fn export_id(self) -> VolumeId {
+        VolumeId(EXPORT_FLAG | self.volume.0 << SnapshotNumber::BITS | self.number.0 as u64)
+    }
+
+    /// Decodes [`Self::export_id`]. Returns `None` for the ID of a volume.
+    pub fn from_export_id(id: VolumeId) -> Option<SnapshotId> {
+        let volume = VolumeId((id.0 & !EXPORT_FLAG) >> SnapshotNumber::BITS);
+        (id.0 & EXPORT_FLAG != 0).then_some(SnapshotId { volume, number: SnapshotNumber::unpack(id.0) })
+    }
+}
+
+/// The reason why a snapshot was taken. It determines who may delete the snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SnapshotKind {
+    #[default]
+    Manual,
+    /// A schedule took the snapshot. Its retention, or a lack of space, deletes it.
+    Scheduled,
+    /// The snapshot holds the state that a rollback replaced.
+    Rollback,
+    /// The snapshot holds the content of the last backup, so that the next one can read only the changes.
+    Backup,
+    /// The snapshot exists only as the origin of clones. It has no name, and is deleted with its last clone.
+    Origin,
+}
+
+/// A read-only state of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub number: SnapshotNumber,
+    /// The name, unique within the volume. Empty for [`SnapshotKind::Origin`].
+    pub name: String,
+    pub kind: SnapshotKind,
+    /// The first writer generation whose writes are not in the snapshot.
+    pub generation: Generation,
+    pub created: UnixSeconds,
+    /// The volume's size in bytes when the snapshot was taken.
+    pub size: u64,
+    /// True until every segment has logged the snapshot's boundary.
+    pub is_pending: bool,
+    /// True if the guest's file systems were frozen.
+    pub was_frozen: bool,
+    /// True after a salvage or a recovery of the cluster. Parts of the snapshot may be from another instant.
+    pub is_doubtful: bool,
+    /// For a part of a VM's snapshot, all volumes of that snapshot. Otherwise empty.
+    pub group: Vec<VolumeId>,
+}
+
+impl Snapshot {
+    /// Returns true if users can see and read the snapshot.
+    pub fn is_listed(&self) -> bool {
+        !self.is_pending && self.kind != SnapshotKind::Origin
+    }
+}
+
+/// The origin and the snapshots of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The snapshot that supplies the blocks which the volume has never changed. `None` unless it is a clone.
+    pub origin: Option<SnapshotId>,
+    /// The highest number that was assigned, even if that snapshot is deleted.
+    pub last: SnapshotNumber,
+    /// The snapshots in ascending order of their numbers.
+    pub snapshots: Vec<Growing<Snapshot>>,
+}
+
+impl Lineage {
+    pub fn get(&self, number: SnapshotNumber) -> Option<&Snapshot> {
+        let position = self.snapshots.binary_search_by_key(&number, |snapshot| snapshot.number).ok()?;
+        Some(&self.snapshots[position])
+    }
+
+    /// Returns the snapshots that users can see, oldest first.
+    pub fn listed(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
+        self.snapshots.iter().map(|snapshot| &**snapshot).filter(|snapshot| snapshot.is_listed())
+    }
+
+    pub fn named(&self, name: &str) -> Option<&Snapshot> {
+        self.listed().find(|snapshot| snapshot.name == name)
+    }
+
+    /// Returns the snapshot that is being taken. A volume has at most one.
+    pub fn pending(&self) -> Option<&Snapshot> {
+        self.snapshots.last().map(|snapshot| &**snapshot).filter(|snapshot| snapshot.is_pending)
+    }
+
+    pub fn kept(&self) -> crate::KeptSnapshots {
+        let numbers = self.snapshots.iter().map(|snapshot| snapshot.number).collect();
+        crate::KeptSnapshots { known: self.last, numbers }
+    }
+}

@@ -1,0 +1,329 @@
+//! API types and endpoints for the snapshots, clones and rollbacks of volumes and VMs.
+
+use crate::backend::Answer;
+use crate::client::Client;
+use crate::endpoint::{Empty, Endpoint, Role, done};
+use crate::error::ApiError;
+use crate::routes::Routes;
+use crate::tasks::Task;
+use crate::volumes::Volume;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The kind of object that has snapshots or backups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum SubjectType {
+    /// A single volume.
+    #[default]
+    Volume,
+    /// A virtual machine with all its disks.
+    Vm,
+}
+
+/// The reason why a snapshot was taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum SnapshotKind {
+    /// Somebody asked for the snapshot. It stays until somebody deletes it.
+    #[default]
+    Manual,
+    /// A schedule took the snapshot. Its retention, or a lack of space, deletes it.
+    Scheduled,
+    /// The snapshot holds the state that a rollback replaced.
+    Rollback,
+    /// The snapshot holds the content of the last backup, so that the next one reads only the changes.
+    Backup,
+}
+
+/// The space that a state of a volume takes, for one copy. Blocks that a clone inherits count only for its origin.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SpaceUsage {
+    /// Bytes that this state has: `exclusive` plus `shared`.
+    pub total: u64,
+    /// Bytes that no other snapshot has, nor the current state. Deleting the snapshot frees them.
+    pub exclusive: u64,
+    /// Bytes that another snapshot or the current state has too.
+    pub shared: u64,
+}
+
+/// A read-only state of a volume, or of all disks of a virtual machine at one instant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Snapshot {
+    /// Snapshot name.
+    pub name: String,
+    /// The reason why the snapshot was taken.
+    pub kind: SnapshotKind,
+    /// Creation time.
+    pub created_ms: u64,
+    /// Names of the volumes that the snapshot includes.
+    pub volumes: Vec<String>,
+    /// True if the guest's file systems were frozen. Otherwise they are as after a power cut.
+    pub frozen: bool,
+    /// True after a salvage or a recovery of the cluster. Parts of the snapshot may be from another instant.
+    pub doubtful: bool,
+    /// Names of the volumes that were cloned from the snapshot.
+    pub clones: Vec<String>,
+    /// Space taken; null unless `sizes` was requested and every segment answered.
+    pub usage: Option<SpaceUsage>,
+}
+
+/// A schedule of snapshots or backups. A result is kept if any rule keeps it. Days and weeks are in UTC.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Schedule {
+    /// Interval in seconds.
+    pub every_seconds: u64,
+    /// Runs are due this many seconds after each multiple of the interval since 1970.
+    #[serde(default)]
+    pub offset_seconds: u64,
+    /// Keep this many of the latest results.
+    #[serde(default)]
+    pub keep: u16,
+    /// Keep the last result of this many days.
+    #[serde(default)]
+    pub keep_daily: u16,
+    /// Keep the last result of this many weeks.
+    #[serde(default)]
+    pub keep_weekly: u16,
+}
+
+/// The snapshots of a volume or a virtual machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SnapshotList {
+    /// The snapshots, oldest first.
+    pub items: Vec<Snapshot>,
+    /// Space taken by the current state; null unless `sizes` was requested and every segment answered.
+    pub current: Option<SpaceUsage>,
+    /// The schedule of snapshots, if there is one.
+    pub schedule: Option<Schedule>,
+}
+
+/// Options for listing snapshots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SnapshotQuery {
+    /// Count the space of each snapshot. This reads the metadata of every segment.
+    #[serde(default)]
+    pub sizes: bool,
+}
+
+/// A request to take a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateSnapshot {
+    /// Snapshot name: 1 to 63 characters from a-z, 0-9 and inner hyphens. Defaults to the current time.
+    #[serde(default)]
+    pub name: Option<String>,
+}
+
+/// A request to return to a snapshot. The current state is kept as a new snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Rollback {
+    /// Stop a running virtual machine like a power cut, and start it afterwards.
+    #[serde(default)]
+    pub restart: bool,
+    /// Proceed even if initiators are connected or a node does not answer. Their caches are then wrong.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// A request to create a clone, which shares all blocks with its origin until it writes them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateClone {
+    /// Name of the clone.
+    pub name: String,
+    /// The snapshot to clone. Defaults to the current state.
+    #[serde(default)]
+    pub snapshot: Option<String>,
+}
+
+/// The endpoints that volumes and VMs have in common.
+struct Endpoints {
+    list: Endpoint<String, SnapshotQuery, Empty, SnapshotList>,
+    create: Endpoint<String, Empty, CreateSnapshot, Snapshot>,
+    delete: Endpoint<(String, String), Empty, Empty, Empty>,
+    rollback: Endpoint<(String, String), Empty, Rollback, Task>,
+    schedule: Endpoint<String, Empty, Schedule, Empty>,
+    unschedule: Endpoint<String, Empty, Empty, Empty>,
+}
+
+macro_rules! endpoints {
+    ($path:literal, $noun:literal) => {
+        Endpoints {
+            list: Endpoint::get(concat!($path, "/snapshots"), concat!("List the snapshots of a ", $noun)),
+            create: Endpoint::post(
+                concat!($path, "/snapshots"),
+                Role::Operator,
+                concat!("Take a snapshot of a ", $noun),
+            ),
+            delete: Endpoint::delete(
+                concat!($path, "/snapshots/{snapshot}"),
+                Role::Admin,
+                concat!("Delete a snapshot of a ", $noun, "; its clones stay"),
+            ),
+            rollback: Endpoint::post(
+                concat!($path, "/snapshots/{snapshot}/rollback"),
+                Role::Admin,
+                concat!("Return a ", $noun, " to a snapshot"),
+            )
+            .starts_task(),
+            schedule: Endpoint::put(
+                concat!($path, "/snapshot-schedule"),
+                Role::Admin,
+                concat!("Take snapshots of a ", $noun, " regularly"),
+            ),
+            unschedule: Endpoint::delete(
+                concat!($path, "/snapshot-schedule"),
+                Role::Admin,
+                concat!("End the scheduled snapshots of a ", $noun, "; existing ones stay"),
+            ),
+        }
+    };
+}
+
+static OF_VOLUME: Endpoints = endpoints!("/v1/volumes/{volume}", "volume");
+static OF_VM: Endpoints = endpoints!("/v1/vms/{vm}", "virtual machine");
+const CLONE_VOLUME: Endpoint<String, Empty, CreateClone, Volume> =
+    Endpoint::post("/v1/volumes/{volume}/clone", Role::Admin, "Clone a volume or one of its snapshots");
+const CLONE_VM: Endpoint<String, Empty, CreateClone, Task> = Endpoint::post(
+    "/v1/vms/{vm}/clone",
+    Role::Admin,
+    "Clone a virtual machine; the clone is stopped, and has new MAC addresses and a new UUID",
+)
+.starts_task();
+
+impl SubjectType {
+    fn endpoints(self) -> &'static Endpoints {
+        match self {
+            SubjectType::Volume => &OF_VOLUME,
+            SubjectType::Vm => &OF_VM,
+        }
+    }
+
+    /// Returns the word for messages: `volume` or `virtual machine`.
+    pub const fn noun(self) -> &'static str {
+        match self {
+            SubjectType::Volume => "volume",
+            SubjectType::Vm => "virtual machine",
+        }
+    }
+
+    /// Returns the word for commands: `volume` or `vm`.
+    pub const fn command(self) -> &'static str {
+        match self {
+            SubjectType::Volume => "volume",
+            SubjectType::Vm => "vm",
+        }
+    }
+}
+
+/// Operations on snapshots. `of` and `name` select the volume or VM.
+pub trait Snapshots {
+    fn snapshots(&self, of: SubjectType, name: String, query: SnapshotQuery) -> Answer<'_, SnapshotList>;
+    /// Returns when the snapshot is complete.
+    fn create_snapshot(&self, of: SubjectType, name: String, request: CreateSnapshot)
+    -> Answer<'_, Snapshot>;
+    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, ()>;
+    fn roll_back(
+        &self,
+        of: SubjectType,
+        name: String,
+        snapshot: String,
+        request: Rollback,
+    ) -> Answer<'_, Task>;
+    /// Sets the schedule, or removes it.
+    fn schedule_snapshots(&self, of: SubjectType, name: String, schedule: Option<Schedule>)
+    -> Answer<'_, ()>;
+    fn clone_volume(&self, name: String, request: CreateClone) -> Answer<'_, Volume>;
+    fn clone_vm(&self, name: String, request: CreateClone) -> Answer<'_, Task>;
+}
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    let add = |routes: Routes, of: SubjectType| {
+        let Endpoints { list, create, delete, rollback, schedule, unschedule } = of.endpoints();
+        routes
+            .on(list, move |ask| async move { ask.node.snapshots(of, ask.path, ask.query).await })
+            .on(create, move |ask| async move { ask.node.create_snapshot(of, ask.path, ask.body).await })
+            .on(delete, move |ask| async move {
+                ask.node.delete_snapshot(of, ask.path.0, ask.path.1).await.map(done)
+            })
+            .on(
+                rollback,
+                move |ask| async move { ask.node.roll_back(of, ask.path.0, ask.path.1, ask.body).await },
+            )
+            .on(schedule, move |ask| async move {
+                ask.node.schedule_snapshots(of, ask.path, Some(ask.body)).await.map(done)
+            })
+            .on(unschedule, move |ask| async move {
+                ask.node.schedule_snapshots(of, ask.path, None).await.map(done)
+            })
+    };
+    [SubjectType::Volume, SubjectType::Vm]
+        .into_iter()
+        .fold(routes, add)
+        .on(&CLONE_VOLUME, |ask| async move { ask.node.clone_volume(ask.path, ask.body).await })
+        .on(&CLONE_VM, |ask| async move { ask.node.clone_vm(ask.path, ask.body).await })
+}
+
+impl Client {
+    /// See [`Snapshots::snapshots`].
+    pub async fn snapshots(
+        &self,
+        of: SubjectType,
+        name: &str,
+        sizes: bool,
+    ) -> Result<SnapshotList, ApiError> {
+        self.query(&of.endpoints().list, name.into(), &SnapshotQuery { sizes }).await
+    }
+    /// See [`Snapshots::create_snapshot`].
+    pub async fn create_snapshot(
+        &self,
+        of: SubjectType,
+        name: &str,
+        request: &CreateSnapshot,
+    ) -> Result<Snapshot, ApiError> {
+        self.send(&of.endpoints().create, name.into(), request).await
+    }
+    /// See [`Snapshots::delete_snapshot`].
+    pub async fn delete_snapshot(
+        &self,
+        of: SubjectType,
+        name: &str,
+        snapshot: &str,
+    ) -> Result<Empty, ApiError> {
+        self.ask(&of.endpoints().delete, (name.into(), snapshot.into())).await
+    }
+    /// See [`Snapshots::roll_back`].
+    pub async fn roll_back(
+        &self,
+        of: SubjectType,
+        name: &str,
+        snapshot: &str,
+        request: Rollback,
+    ) -> Result<Task, ApiError> {
+        self.send(&of.endpoints().rollback, (name.into(), snapshot.into()), &request).await
+    }
+    /// See [`Snapshots::schedule_snapshots`].
+    pub async fn schedule_snapshots(
+        &self,
+        of: SubjectType,
+        name: &str,
+        schedule: Option<Schedule>,
+    ) -> Result<Empty, ApiError> {
+        match schedule {
+            Some(schedule) => self.send(&of.endpoints().schedule, name.into(), &schedule).await,
+            None => self.ask(&of.endpoints().unschedule, name.into()).await,
+        }
+    }
+    /// See [`Snapshots::clone_volume`].
+    pub async fn clone_volume(&self, name: &str, request: &CreateClone) -> Result<Volume, ApiError> {
+        self.send(&CLONE_VOLUME, name.into(), request).await
+    }
+    /// See [`Snapshots::clone_vm`].
+    pub async fn clone_vm(&self, name: &str, request: &CreateClone) -> Result<Task, ApiError> {
+        self.send(&CLONE_VM, name.into(), request).await
+    }
+}

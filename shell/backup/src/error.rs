@@ -1,0 +1,59 @@
+//! The error of all operations: a kind to match on, and a message for an operator. No message has a secret.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The party at fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ErrorKind {
+    /// The location, the credentials or the request is not valid.
+    Invalid,
+    /// The location has no repository.
+    NoRepository,
+    WrongPassword,
+    /// The repository has no backup with this ID.
+    NoBackup,
+    /// The repository's storage failed, is full or is unreachable.
+    Storage,
+    /// The repository's content is missing or wrong.
+    Damaged,
+    /// The caller's reader or writer failed.
+    Disk,
+    /// The backup is intact, but differs from the expected disks.
+    Differs,
+}
+
+/// A failed operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Error {
+    pub kind: ErrorKind,
+    pub message: String,
+}
+
+impl Error {
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    pub(crate) fn damaged(detail: impl fmt::Display) -> Self {
+        let message =
+            format!("the repository is damaged: {detail}; examine it with `restic check --read-data`");
+        Self::new(ErrorKind::Damaged, message)
+    }
+
+    pub(crate) fn disk(action: &str, disk: &str, offset: u64, cause: &std::io::Error) -> Self {
+        Self::new(ErrorKind::Disk, format!("cannot {action} disk {disk} at offset {offset}: {cause}"))
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;

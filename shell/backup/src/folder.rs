@@ -1,0 +1,137 @@
+//! A repository in a local folder or on a mounted share.
+//!
+//! A file appears complete or not at all, and is durable when its write returns. Only `create` makes the
+//! repository's folder, so a backup never fills the empty mount point of a share.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use rustic_core::{ALL_FILE_TYPES, FileType, Id};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::storage::{Files, file_name};
+
+const FOLDER_MODE: u32 = 0o700;
+
+pub(crate) struct Folder(pub(crate) PathBuf);
+
+impl Folder {
+    fn path(&self, kind: FileType, id: &Id) -> PathBuf {
+        let hex = id.to_hex();
+        match kind {
+            FileType::Pack => self.0.join(kind.dirname()).join(&hex[..2]).join(hex),
+            _ => self.0.join(file_name(kind, id)),
+        }
+    }
+}
+
+impl Files for Folder {
+    fn create(&self) -> Result<()> {
+        let create = || {
+            for name in ALL_FILE_TYPES.map(FileType::dirname).into_iter().chain(["locks"]) {
+                DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(self.0.join(name))?;
+            }
+            sync_parent(&self.0)
+        };
+        create().map_err(|cause| failure("create", &self.0, &cause))
+    }
+
+    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+        let path = self.0.join(kind.dirname());
+        let mut found = Vec::new();
+        let result = match kind {
+            FileType::Config => {
+                fs::metadata(&path).map(|file| found.push((Id::default(), file.len() as u32)))
+            }
+            _ => list_into(&path, kind == FileType::Pack, &mut found),
+        };
+        // These two are listed to find out whether a repository exists.
+        let result =
+            if matches!(kind, FileType::Config | FileType::Key) { ignore_missing(result) } else { result };
+        result.map(|()| found).map_err(|cause| failure("list", &path, &cause))
+    }
+
+    fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+        let path = self.path(kind, id);
+        let read = || {
+            let Some((offset, length)) = range else { return fs::read(&path) };
+            let (mut file, mut data) = (File::open(&path)?, Vec::new());
+            file.seek(SeekFrom::Start(offset.into()))?;
+            file.take(length.into()).read_to_end(&mut data)?;
+            Ok(data)
+        };
+        read().map(Bytes::from).map_err(|cause| failure("read", &path, &cause))
+    }
+
+    fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
+        let path = self.path(kind, id);
+        let temporary = path.with_extension(format!("tmp-{}", Id::random()));
+        let write = || {
+            if let Some(folder) = path.parent().filter(|_| kind == FileType::Pack) {
+                match DirBuilder::new().mode(FOLDER_MODE).create(folder) {
+                    Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {}
+                    created => created.and_then(|()| sync_parent(folder))?,
+                }
+            }
+            let mut file = File::create_new(&temporary)?;
+            content.iter().try_for_each(|piece| file.write_all(piece))?;
+            file.sync_all()?;
+            fs::rename(&temporary, &path)?;
+            sync_parent(&path)
+        };
+        write().map_err(|cause| {
+            // The temporary file may not exist.
+            _ = fs::remove_file(&temporary);
+            failure("write", &path, &cause)
+        })
+    }
+
+    fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
+        let path = self.path(kind, id);
+        ignore_missing(fs::remove_file(&path).and_then(|()| sync_parent(&path)))
+            .map_err(|cause| failure("remove", &path, &cause))
+    }
+}
+
+fn list_into(folder: &Path, has_subfolders: bool, found: &mut Vec<(Id, u32)>) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let id = entry.file_name().to_str().and_then(|name| name.parse::<Id>().ok());
+        if let Some(id) = id {
+            // Another host may have removed the file meanwhile.
+            let size = entry.metadata().map(|file| u32::try_from(file.len()).unwrap_or(u32::MAX));
+            ignore_missing(size.map(|size| found.push((id, size))))?;
+        } else if has_subfolders && entry.file_name().len() == 2 {
+            list_into(&entry.path(), false, found)?;
+        }
+    }
+    Ok(())
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    match path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all()) {
+        // Some network file systems cannot sync a folder.
+        Err(cause) if matches!(cause.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|cause| if cause.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(cause) })
+}
+
+fn failure(action: &str, path: &Path, cause: &io::Error) -> Error {
+    let advice = match cause.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "add space there, or keep fewer backups",
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+            "check the folder's permissions"
+        }
+        _ => "check that the folder is mounted and complete",
+    };
+    Error::new(ErrorKind::Storage, format!("cannot {action} {}: {cause}; {advice}", path.display()))
+}

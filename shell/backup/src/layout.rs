@@ -1,0 +1,93 @@
+//! The files and tags of a backup inside a restic snapshot (docs/formats.md, "Backups").
+
+use std::ops::Range;
+
+use rustic_core::repofile::{Node, SnapshotFile};
+use rustic_core::{Id, StringList};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::{Backup, Manifest};
+
+/// Size of the files into which a disk is cut. A change anywhere in a part makes a backup read all of it.
+pub const PART_BYTES: u64 = 4 << 20;
+/// Number of parts in one folder, which is called a group.
+pub(crate) const GROUP_PARTS: u64 = 256;
+/// Limits that keep the numbers in names at a fixed width, so that names sort like numbers.
+pub(crate) const DISKS_MAX: usize = 99;
+pub(crate) const DISK_BYTES_MAX: u64 = 100_000 * GROUP_PARTS * PART_BYTES;
+pub(crate) const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+
+pub(crate) const VERSION: u32 = 1;
+pub(crate) const MANIFEST: &str = "manifest.json";
+pub(crate) const ZEROS: &str = "zeros";
+pub(crate) const LINK_TO_ZEROS: &str = "../../zeros";
+pub(crate) const COMPLETE: &str = "holdfast";
+pub(crate) const INCOMPLETE: &str = "holdfast-incomplete";
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ManifestFile {
+    pub(crate) version: u32,
+    #[serde(flatten)]
+    pub(crate) manifest: Manifest,
+}
+
+pub(crate) fn disk_name(disk: usize) -> String {
+    format!("disk-{:02}", disk + 1)
+}
+
+pub(crate) fn group_name(group: u64) -> String {
+    format!("{group:05}")
+}
+
+pub(crate) fn part_name(part: u64) -> String {
+    format!("{:03}", part % GROUP_PARTS)
+}
+
+pub(crate) fn part_count(size: u64) -> u64 {
+    size.div_ceil(PART_BYTES)
+}
+
+pub(crate) fn group_count(size: u64) -> u64 {
+    part_count(size).div_ceil(GROUP_PARTS)
+}
+
+pub(crate) fn parts_of_group(size: u64, group: u64) -> Range<u64> {
+    group * GROUP_PARTS..part_count(size).min((group + 1) * GROUP_PARTS)
+}
+
+pub(crate) fn part_length(size: u64, part: u64) -> u64 {
+    size.saturating_sub(part * PART_BYTES).min(PART_BYTES)
+}
+
+pub(crate) fn is_hole(node: &Node) -> bool {
+    node.is_symlink() && node.node_type.to_link().as_os_str() == LINK_TO_ZEROS
+}
+
+pub(crate) fn hash(data: &[u8]) -> Id {
+    Id::new(Sha256::digest(data).into())
+}
+
+/// Returns the tags of a backup or a checkpoint. Tags survive `restic copy`; rustic's own fields do not.
+pub(crate) fn tags(kind: &str, values: &[(&str, &str)]) -> StringList {
+    let mut tags = StringList::default();
+    tags.add(kind.to_owned());
+    values.iter().for_each(|(key, value)| tags.add(format!("{key}={value}")));
+    tags
+}
+
+/// Returns the backup that a snapshot holds, or `None` for a checkpoint or a foreign snapshot.
+pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
+    if !snapshot.tags.contains(COMPLETE) || snapshot.tags.contains(INCOMPLETE) {
+        return None;
+    }
+    let value = |key: &str| snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
+    Some(Backup {
+        id: snapshot.id.to_hex().to_string(),
+        name: snapshot.paths.iter().next()?.strip_prefix('/')?.to_owned(),
+        owner: value("owner")?.to_owned(),
+        source: value("source")?.to_owned(),
+        created: snapshot.time.timestamp().as_second().try_into().ok()?,
+        size: value("size")?.parse().ok()?,
+    })
+}

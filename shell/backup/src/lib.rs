@@ -1,0 +1,110 @@
+//! Backups of disks in restic's repository format, in a folder, on an SFTP server or in an S3 bucket.
+//!
+//! A listed backup is complete, and plain `restic` can restore it (docs/formats.md, "Backups"). Several hosts
+//! may use one repository at the same time. The crate knows nothing of volumes, schedules or retention.
+//!
+//! Every call blocks. Do not use or drop a [`Repository`] inside an asynchronous task.
+//! docs/decisions/0059-backups-use-restics-format.md explains the design.
+
+#![forbid(unsafe_code)]
+
+mod error;
+mod folder;
+mod layout;
+mod plan;
+mod rclone;
+mod read;
+mod repository;
+mod storage;
+mod target;
+mod write;
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub use error::{Error, ErrorKind};
+pub use layout::PART_BYTES;
+pub use repository::{Repository, Settings};
+pub use target::{Target, check_location};
+
+/// A disk that does not change while it is read. Several threads call it at the same time.
+pub trait DiskReader: Send + Sync {
+    /// Fills the whole buffer, which has at most [`PART_BYTES`].
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()>;
+    /// Returns false only if the whole range reads as zeros. The range has at most 1 GiB.
+    fn has_data(&self, offset: u64, len: u64) -> io::Result<bool>;
+}
+
+/// The destination of a restore. It must read as zeros at first, because zeros are not written.
+pub trait DiskWriter {
+    /// Writes at most [`PART_BYTES`]. Offsets ascend.
+    fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()>;
+}
+
+/// A request for a backup.
+#[derive(Clone)]
+pub struct NewBackup {
+    /// Name of the machine or volume, and of the backup's top folder.
+    pub name: String,
+    /// Identity of the machine or volume, which distinguishes those with the same name.
+    pub owner: String,
+    /// Identity of the disks' content. It must never be used for other content, because a backup resumes
+    /// from the checkpoints that have the same source.
+    pub source: String,
+    /// Time of the content, in seconds since 1970.
+    pub created: u64,
+    /// Text for the manifest, usually JSON. It is stored unchanged.
+    pub description: String,
+    /// ID of an earlier backup. It is ignored if it is missing, or has another name or owner.
+    pub parent: Option<String>,
+    pub disks: Vec<NewDisk>,
+}
+
+/// A disk in a request for a backup.
+#[derive(Clone)]
+pub struct NewDisk {
+    /// Name of the disk. The parent's content is reused only if its disk at this position has this name.
+    pub name: String,
+    pub size: u64,
+    pub reader: Arc<dyn DiskReader>,
+    /// Byte ranges that may differ from the parent, in any order. `None` means all.
+    pub changed: Option<Vec<Range<u64>>>,
+}
+
+/// A complete backup. The fields are those of its [`NewBackup`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// ID of the restic snapshot, as 64 hexadecimal digits.
+    pub id: String,
+    pub name: String,
+    pub owner: String,
+    pub source: String,
+    pub created: u64,
+    /// Sum of the disks' sizes in bytes.
+    pub size: u64,
+}
+
+/// The cost of one call of [`Repository::backup`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statistics {
+    pub read_bytes: u64,
+    /// Growth of the repository, after deduplication and compression.
+    pub added_bytes: u64,
+}
+
+/// The contents of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub description: String,
+    pub disks: Vec<Disk>,
+}
+
+/// A disk in a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    pub name: String,
+    pub size: u64,
+}

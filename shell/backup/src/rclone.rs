@@ -1,0 +1,322 @@
+//! A repository on S3 or SFTP, reached through `rclone serve restic --stdio`.
+//!
+//! The child process speaks restic's REST protocol over HTTP/2 on its standard input and output. It opens no
+//! port, and exits when this process dies. Credentials reach it only through its environment.
+
+use std::io::{self, BufRead, BufReader};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use http::{Method, StatusCode};
+use rustic_core::{FileType, Id};
+use serde::Deserialize;
+use tokio::runtime::Runtime;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::storage::{Files, file_name};
+use crate::target::Target;
+
+/// Limit for one request. It lets a slow line upload a whole pack; rclone notices a dead line much earlier.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Pauses before the repeats of a failed request.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
+/// Time for rclone's explanation of a failure to arrive on its standard error.
+const LOG_DELAY: Duration = Duration::from_millis(200);
+const WINDOW_BYTES: u32 = 8 << 20;
+const LOG_CHARACTERS_MAX: usize = 400;
+
+/// A credential of a [`Target`]: its key, the option of rclone, and whether it is required.
+type Credential = (&'static str, &'static str, bool);
+
+const S3_CREDENTIALS: &[Credential] = &[
+    ("access-key", "ACCESS_KEY_ID", true),
+    ("secret-key", "SECRET_ACCESS_KEY", true),
+    ("region", "REGION", false),
+];
+const SFTP_CREDENTIALS: &[Credential] =
+    &[("key-file", "KEY_FILE", true), ("known-hosts-file", "KNOWN_HOSTS_FILE", false)];
+
+pub(crate) struct Rclone {
+    remote: Remote,
+    sender: SendRequest<Bytes>,
+    runtime: Runtime,
+    /// Latest message on rclone's standard error, without secrets.
+    log: Arc<Mutex<String>>,
+    _process: Process,
+}
+
+/// The configuration of rclone for one target.
+#[derive(Clone)]
+struct Remote {
+    location: String,
+    path: String,
+    environment: Vec<(String, String)>,
+    secrets: Vec<String>,
+}
+
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process may have ended already.
+        _ = self.0.kill();
+        _ = self.0.wait();
+    }
+}
+
+struct Request<'a> {
+    method: Method,
+    path: String,
+    range: Option<(u32, u32)>,
+    body: &'a [Bytes],
+    /// Whether "not found" is an answer and not a failure.
+    may_be_missing: bool,
+}
+
+impl Request<'_> {
+    fn new(method: Method, path: String) -> Self {
+        Self { method, path, range: None, body: &[], may_be_missing: false }
+    }
+}
+
+impl Rclone {
+    pub(crate) fn s3(target: &Target, endpoint: &str, path: &str) -> Result<Self> {
+        let options = [("TYPE", "s3"), ("PROVIDER", "Other"), ("ENDPOINT", endpoint)];
+        Self::start(Remote::new(target, path, &options, S3_CREDENTIALS)?)
+    }
+
+    pub(crate) fn sftp(target: &Target, user: &str, host: &str, port: u16, path: &str) -> Result<Self> {
+        let port = port.to_string();
+        let options = [
+            ("TYPE", "sftp"),
+            ("USER", user),
+            ("HOST", host),
+            ("PORT", &port),
+            // Many backup accounts have no shell, and may not set times.
+            ("SHELL_TYPE", "none"),
+            ("DISABLE_HASHCHECK", "true"),
+            ("SET_MODTIME", "false"),
+        ];
+        Self::start(Remote::new(target, path, &options, SFTP_CREDENTIALS)?)
+    }
+
+    fn start(remote: Remote) -> Result<Self> {
+        Self::spawn(remote.clone()).map_err(|cause| {
+            let location = &remote.location;
+            let message = match cause.kind() {
+                io::ErrorKind::NotFound => {
+                    format!("{location} needs the program rclone; install it with `apt install rclone`")
+                }
+                _ => format!("cannot start rclone for {location}: {cause}"),
+            };
+            Error::new(ErrorKind::Storage, message)
+        })
+    }
+
+    fn spawn(remote: Remote) -> io::Result<Self> {
+        let mut command = remote.command(&["serve", "restic", "--stdio"], "");
+        let (ours, theirs) = UnixStream::pair()?;
+        command
+            .stdin(OwnedFd::from(theirs.try_clone()?))
+            .stdout(OwnedFd::from(theirs))
+            .stderr(Stdio::piped());
+        let mut process = Process(command.spawn()?);
+        // The command holds the child's end of the socket, which would hide the child's exit.
+        drop(command);
+
+        let log = Arc::new(Mutex::new(String::new()));
+        let stderr = process.0.stderr.take().expect("the standard error is piped");
+        let (latest, cleaner) = (log.clone(), remote.clone());
+        std::thread::Builder::new().name("rclone-log".into()).spawn(move || {
+            let lines = BufReader::new(stderr).split(b'\n').map_while(io::Result::ok);
+            // A message begins with its date. Other lines continue a message.
+            for line in lines.filter(|line| line.first().is_some_and(u8::is_ascii_digit)) {
+                *latest.lock().unwrap_or_else(PoisonError::into_inner) = cleaner.message(&line);
+            }
+        })?;
+
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        ours.set_nonblocking(true)?;
+        let sender = runtime.block_on(async {
+            let mut builder = h2::client::Builder::new();
+            builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+            let socket = tokio::net::UnixStream::from_std(ours)?;
+            let (sender, connection) = builder.handshake(socket).await.map_err(io::Error::other)?;
+            tokio::spawn(connection);
+            io::Result::Ok(sender)
+        })?;
+        Ok(Self { remote, sender, runtime, log, _process: process })
+    }
+
+    /// Sends a request, and repeats it after a failure. Returns `None` for a file that may be missing and is.
+    fn call(&self, request: &Request<'_>) -> Result<Option<Bytes>> {
+        let mut pauses = RETRY_PAUSES.into_iter();
+        let cause = loop {
+            let exchange = async { tokio::time::timeout(REQUEST_TIMEOUT, self.exchange(request)).await };
+            let cause = match self.runtime.block_on(exchange) {
+                Ok(Ok((status, body))) if status.is_success() => return Ok(Some(body)),
+                Ok(Ok((StatusCode::NOT_FOUND, _))) if request.may_be_missing => return Ok(None),
+                Ok(Ok((status, _))) => status.to_string(),
+                Ok(Err(_)) => break "rclone stopped answering".to_owned(),
+                Err(_) => break "timeout".to_owned(),
+            };
+            let Some(pause) = pauses.next() else { break cause };
+            std::thread::sleep(pause);
+        };
+        std::thread::sleep(LOG_DELAY);
+        let log = self.log.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        // The server's log has only a dump of pointers for a failed list.
+        let log = if log.contains("list failed") { self.remote.probe().unwrap_or(log) } else { log };
+        let cause = if log.is_empty() { cause } else { log };
+        let message = format!(
+            "{} {} failed at {}: {cause}; check the address, the credentials and the free space",
+            request.method, request.path, self.remote.location
+        );
+        Err(Error::new(ErrorKind::Storage, message))
+    }
+
+    async fn exchange(
+        &self,
+        request: &Request<'_>,
+    ) -> std::result::Result<(StatusCode, Bytes), Box<dyn std::error::Error>> {
+        let mut head = http::Request::builder()
+            .method(request.method.clone())
+            .uri(format!("http://localhost/{}", request.path))
+            .header("accept", "application/vnd.x.restic.rest.v2")
+            .header("content-length", request.body.iter().map(Bytes::len).sum::<usize>());
+        if let Some((offset, length)) = request.range {
+            let last = (u64::from(offset) + u64::from(length)).saturating_sub(1);
+            head = head.header("range", format!("bytes={offset}-{last}"));
+        }
+        let mut sender = self.sender.clone().ready().await?;
+        let (response, mut upload) = sender.send_request(head.body(())?, request.body.is_empty())?;
+        for (index, piece) in request.body.iter().enumerate() {
+            // The server may refuse before it has the whole body. The response then tells why.
+            if upload.send_data(piece.clone(), index + 1 == request.body.len()).is_err() {
+                break;
+            }
+        }
+        let (head, mut download) = response.await?.into_parts();
+        let mut body = Vec::new();
+        while head.status.is_success()
+            && let Some(piece) = download.data().await
+        {
+            // A broken download is worth a retry, like a failure of the server.
+            let Ok(piece) = piece else { return Ok((StatusCode::BAD_GATEWAY, Bytes::new())) };
+            download.flow_control().release_capacity(piece.len())?;
+            body.extend_from_slice(&piece);
+        }
+        Ok((head.status, body.into()))
+    }
+}
+
+impl Files for Rclone {
+    fn create(&self) -> Result<()> {
+        self.call(&Request::new(Method::POST, "?create=true".into())).map(drop)
+    }
+
+    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+        #[derive(Deserialize)]
+        struct Entry {
+            name: String,
+            size: u64,
+        }
+        if kind == FileType::Config {
+            let request =
+                Request { may_be_missing: true, ..Request::new(Method::GET, kind.dirname().into()) };
+            return Ok(self.call(&request)?.iter().map(|file| (Id::default(), file.len() as u32)).collect());
+        }
+        let body = self.call(&Request::new(Method::GET, format!("{}/", kind.dirname())))?.unwrap_or_default();
+        let entries: Option<Vec<Entry>> = serde_json::from_slice(&body).map_err(|cause| {
+            Error::new(
+                ErrorKind::Storage,
+                format!("rclone sent a wrong list for {}: {cause}", self.remote.location),
+            )
+        })?;
+        let file = |entry: Entry| Some((entry.name.parse().ok()?, entry.size.try_into().unwrap_or(u32::MAX)));
+        Ok(entries.into_iter().flatten().filter_map(file).collect())
+    }
+
+    fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+        self.call(&Request { range, ..Request::new(Method::GET, file_name(kind, id)) })
+            .map(Option::unwrap_or_default)
+    }
+
+    fn write(&self, kind: FileType, id: &Id, body: &[Bytes]) -> Result<()> {
+        self.call(&Request { body, ..Request::new(Method::POST, file_name(kind, id)) }).map(drop)
+    }
+
+    fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
+        let request = Request { may_be_missing: true, ..Request::new(Method::DELETE, file_name(kind, id)) };
+        // Rclone also answers "not found" when the server is unreachable. Pruning must not continue then.
+        if self.call(&request)?.is_none() && self.list(kind)?.iter().any(|(other, _)| other == id) {
+            return self.call(&Request { may_be_missing: false, ..request }).map(drop);
+        }
+        Ok(())
+    }
+}
+
+impl Remote {
+    fn new(target: &Target, path: &str, options: &[(&str, &str)], known: &[Credential]) -> Result<Self> {
+        let invalid =
+            |problem: String| Error::new(ErrorKind::Invalid, format!("{} {problem}", target.location));
+        if target.credentials.keys().any(|key| known.iter().all(|(name, ..)| name != key)) {
+            let names: Vec<&str> = known.iter().map(|(name, ..)| *name).collect();
+            return Err(invalid(format!("takes only these credentials: {}", names.join(", "))));
+        }
+        let credential = |name: &str| target.credentials.get(name).filter(|value| !value.is_empty());
+        let mut options = options.to_vec();
+        for (name, option, required) in known {
+            match credential(name) {
+                Some(value) => options.push((option, value)),
+                None if *required => return Err(invalid(format!("needs the credential {name}"))),
+                None => {}
+            }
+        }
+        let variable =
+            |(name, value): (&str, &str)| (format!("RCLONE_CONFIG_TARGET_{name}"), value.to_owned());
+        Ok(Self {
+            location: target.location.clone(),
+            path: path.to_owned(),
+            environment: options.into_iter().map(variable).collect(),
+            secrets: ["secret-key", "access-key"].into_iter().filter_map(credential).cloned().collect(),
+        })
+    }
+
+    fn command(&self, action: &[&str], suffix: &str) -> Command {
+        let mut command = Command::new("rclone");
+        command.args(action).arg(format!("target:{}{suffix}", self.path));
+        command.args(["--config=/dev/null", "--contimeout=15s", "--timeout=2m", "--low-level-retries=3"]);
+        // Only the target configures rclone. `AWS_CA_BUNDLE` would even stop it from starting.
+        for (name, _) in std::env::vars_os() {
+            if ["RCLONE_", "AWS_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+                command.env_remove(name);
+            }
+        }
+        command.envs(self.environment.iter().cloned());
+        command
+    }
+
+    /// Lists the repository's keys with a separate process, and returns its complaint if that fails.
+    fn probe(&self) -> Option<String> {
+        let output = self.command(&["lsf", "--retries=1"], "/keys").output().ok()?;
+        let line = output
+            .stderr
+            .split(|byte| *byte == b'\n')
+            .rfind(|line| line.first().is_some_and(u8::is_ascii_digit));
+        line.filter(|_| !output.status.success()).map(|line| self.message(line))
+    }
+
+    /// Returns a line of rclone's log without its date, its time and any secret.
+    fn message(&self, line: &[u8]) -> String {
+        let line = String::from_utf8_lossy(line);
+        let text = line.splitn(3, ' ').last().unwrap_or_default().to_owned();
+        let text = self.secrets.iter().fold(text, |text, secret| text.replace(secret, "(hidden)"));
+        text.trim_end_matches('.').chars().take(LOG_CHARACTERS_MAX).collect()
+    }
+}

@@ -1,0 +1,237 @@
+//! Opening a repository, and listing, forgetting and pruning its backups.
+//!
+//! Nothing is cached between calls and nothing is locked, so each call sees the work of other hosts.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustic_core::jiff::{Span, Timestamp};
+use rustic_core::repofile::{Chunker, SnapshotFile, SnapshotId};
+use rustic_core::{
+    ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, LimitOption, OpenStatus,
+    PruneOptions, RepositoryBackends, RepositoryOptions, RusticResult,
+};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::folder::Folder;
+use crate::rclone::Rclone;
+use crate::storage::{Files, Storage};
+use crate::target::{Location, Target};
+use crate::{Backup, layout};
+
+/// Size of the unit of deduplication. Data on a disk does not shift, so fixed sizes suffice.
+const CHUNK_SIZE: &str = "1MiB";
+/// Limit for a pack file, because a backup holds several of them in memory.
+const PACK_SIZE_MAX: &str = "64MiB";
+/// Attempts to load the index, whose files another host may be replacing.
+const INDEX_ATTEMPTS: usize = 3;
+const CENTURY_SECONDS: u64 = 100 * 365 * 24 * 3600;
+
+pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
+
+/// Settings that only tests usually change.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// Amount of reading between two checkpoints.
+    pub checkpoint_bytes: u64,
+    /// Age at which pruning removes a checkpoint.
+    pub keep_checkpoints: Duration,
+    /// Time for which pruning spares new data, and keeps data that it has marked as unused. Running backups
+    /// of other hosts depend on it.
+    pub keep_unused: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            checkpoint_bytes: 1 << 30,
+            keep_checkpoints: Duration::from_secs(7 * 24 * 3600),
+            keep_unused: Duration::from_secs(23 * 3600),
+        }
+    }
+}
+
+/// An open repository. Use it for one operation at a time; open it again for parallel work.
+pub struct Repository {
+    pub settings: Settings,
+    pub(crate) storage: Arc<Storage>,
+    /// The master key. Deriving it from the password is slow on purpose, so that happens once.
+    key: Credentials,
+}
+
+impl std::fmt::Debug for Repository {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Repository").field("location", &self.storage.location).finish_non_exhaustive()
+    }
+}
+
+impl Repository {
+    /// Opens a repository, and creates it first if the location has none. Use this only for a new target.
+    pub fn create_or_open(target: &Target) -> std::result::Result<Self, Error> {
+        contain_panics(|| Self::connect(target, true))
+    }
+
+    /// Opens an existing repository.
+    pub fn open(target: &Target) -> std::result::Result<Self, Error> {
+        contain_panics(|| Self::connect(target, false))
+    }
+
+    fn connect(target: &Target, may_create: bool) -> Result<Self> {
+        if target.password.is_empty() {
+            return Err(Error::new(ErrorKind::Invalid, "the repository's password must not be empty"));
+        }
+        let files: Box<dyn Files> = match Location::parse(&target.location)? {
+            Location::Folder(path) => Box::new(Folder(path)),
+            Location::S3 { endpoint, path } => Box::new(Rclone::s3(target, &endpoint, &path)?),
+            Location::Sftp { user, host, port, path } => {
+                Box::new(Rclone::sftp(target, &user, &host, port, &path)?)
+            }
+        };
+        let location = &target.location;
+        // The keys are listed first, because rclone reports every failure to read a file as "not found".
+        let has_keys = !files.list(FileType::Key)?.is_empty();
+        let has_config = !files.list(FileType::Config)?.is_empty();
+        if has_keys != has_config {
+            let message = format!(
+                "the repository at {location} lacks its keys or its file `config`; restore them, or use an \
+                 empty location"
+            );
+            return Err(Error::new(ErrorKind::Damaged, message));
+        }
+        if !has_config && !may_create {
+            let message = format!(
+                "there is no repository at {location}; check the location, and mount it if it is a share"
+            );
+            return Err(Error::new(ErrorKind::NoRepository, message));
+        }
+        let storage = Arc::new(Storage::new(location.clone(), files));
+        let password = Credentials::password(&target.password);
+        let opened = closed(&storage).and_then(|closed| {
+            if has_config {
+                return closed.open(&password);
+            }
+            let mut config = ConfigOptions::default();
+            config.set_chunker = Some(Chunker::FixedSize);
+            config.set_chunk_size = CHUNK_SIZE.parse().ok();
+            config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
+            closed.init(&password, &KeyOptions::default(), &config)
+        });
+        let key = Credentials::Masterkey(opened.map_err(|error| storage.explain(&error))?.key());
+        Ok(Self { settings: Settings::default(), storage, key })
+    }
+
+    /// Returns the backups, oldest first. It reads one small file for each snapshot, and skips damaged ones.
+    pub fn list(&self) -> std::result::Result<Vec<Backup>, Error> {
+        self.operation(|| {
+            let mut backups: Vec<Backup> = self.snapshots()?.iter().filter_map(layout::backup_of).collect();
+            backups.sort_by_key(|backup| backup.created);
+            Ok(backups)
+        })
+    }
+
+    /// Removes backups; [`Self::prune`] frees their space. IDs that name no backup are ignored.
+    pub fn forget(&self, ids: &[impl AsRef<str>]) -> std::result::Result<(), Error> {
+        let is_named = |backup: Backup| ids.iter().any(|id| id.as_ref() == backup.id);
+        self.operation(|| self.remove_snapshots(|snapshot| layout::backup_of(snapshot).is_some_and(is_named)))
+    }
+
+    /// Removes old checkpoints, marks unused data, and deletes data that was marked long enough ago.
+    ///
+    /// Other hosts may back up meanwhile. Only one host should prune at a time.
+    pub fn prune(&self) -> std::result::Result<(), Error> {
+        self.operation(|| {
+            let now = Timestamp::now();
+            self.remove_snapshots(|snapshot| {
+                let age = Duration::try_from(now.duration_since(snapshot.time.timestamp()));
+                snapshot.tags.contains(layout::INCOMPLETE)
+                    && age.is_ok_and(|age| age >= self.settings.keep_checkpoints)
+            })?;
+            self.run_prune(self.settings.keep_unused.as_secs(), PruneOptions::default())
+        })
+    }
+
+    /// Returns marked data to the index if a backup uses it. It deletes no data.
+    pub(crate) fn recover_marked_data(&self) -> Result<()> {
+        self.run_prune(CENTURY_SECONDS, PruneOptions::default().max_repack(LimitOption::Percentage(0)))
+    }
+
+    fn run_prune(&self, keep_seconds: u64, options: PruneOptions) -> Result<()> {
+        let keep = Span::new().seconds(keep_seconds.min(CENTURY_SECONDS) as i64);
+        let options = options.keep_pack(keep).keep_delete(keep);
+        let repository = self.opened()?;
+        let plan = self.explain(repository.prune_plan(&options))?;
+        self.explain(repository.prune(&options, plan))
+    }
+
+    fn remove_snapshots(&self, is_unwanted: impl Fn(&SnapshotFile) -> bool) -> Result<()> {
+        let ids: Vec<SnapshotId> = self.snapshots()?.into_iter().filter(is_unwanted).map(|s| s.id).collect();
+        self.explain(self.opened()?.delete_snapshots(&ids))
+    }
+
+    /// Returns all snapshots that can be decoded, including checkpoints and foreign ones.
+    pub(crate) fn snapshots(&self) -> Result<Vec<SnapshotFile>> {
+        let repository = self.opened()?;
+        let mut loaded: BTreeMap<SnapshotId, SnapshotFile> =
+            self.explain(repository.stream_files::<SnapshotFile>())?.flatten().collect();
+        if self.storage.take_failure().is_some() {
+            // Another host may have removed a snapshot meanwhile. Only the remaining ones must be readable.
+            for (id, _) in self.storage.files.list(FileType::Snapshot)? {
+                if !loaded.contains_key(&id.into()) {
+                    loaded.extend(
+                        repository.get_file::<SnapshotFile>(&id.into()).map(|file| (id.into(), file)),
+                    );
+                    self.storage.take_failure().map_or(Ok(()), Err)?;
+                }
+            }
+        }
+        Ok(loaded.into_iter().map(|(id, snapshot)| SnapshotFile { id, ..snapshot }).collect())
+    }
+
+    /// Returns a complete backup and its snapshot.
+    pub(crate) fn find(&self, id: &str) -> Result<(Backup, SnapshotFile)> {
+        let missing = || {
+            let message = format!("the repository at {} has no backup {id}", self.storage.location);
+            Error::new(ErrorKind::NoBackup, message)
+        };
+        let id: Id = id.parse().map_err(|_| missing())?;
+        if self.storage.files.list(FileType::Snapshot)?.iter().all(|(other, _)| *other != id) {
+            return Err(missing());
+        }
+        let mut snapshot: SnapshotFile = self.explain(self.opened()?.get_file(&SnapshotId::from(id)))?;
+        snapshot.id = id.into();
+        Ok((layout::backup_of(&snapshot).ok_or_else(missing)?, snapshot))
+    }
+
+    pub(crate) fn opened(&self) -> Result<rustic_core::Repository<OpenStatus>> {
+        self.explain(closed(&self.storage).and_then(|closed| closed.open(&self.key)))
+    }
+
+    pub(crate) fn indexed(&self) -> Result<Indexed> {
+        let load = || self.explain(self.opened()?.to_indexed());
+        (1..INDEX_ATTEMPTS).fold(load(), |result, _| result.or_else(|_| load()))
+    }
+
+    pub(crate) fn explain<T>(&self, result: RusticResult<T>) -> Result<T> {
+        result.map_err(|error| self.storage.explain(&error))
+    }
+
+    /// Runs a public operation, so that no failure of an earlier one is blamed for its errors.
+    pub(crate) fn operation<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.storage.take_failure();
+        contain_panics(work)
+    }
+}
+
+fn closed(storage: &Arc<Storage>) -> RusticResult<rustic_core::Repository<()>> {
+    let options = RepositoryOptions::default().no_cache(true);
+    rustic_core::Repository::new(&options, &RepositoryBackends::new(storage.clone(), None))
+}
+
+/// Converts a panic into an error. Rustic panics on some wrong content, such as a folder without a tree.
+fn contain_panics<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
+        Err(Error::damaged("its content caused an internal error, or Holdfast has a bug"))
+    })
+}

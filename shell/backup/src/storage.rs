@@ -1,0 +1,121 @@
+//! The adapter between rustic and a place that stores files.
+//!
+//! Rustic's worker threads often replace a storage error with "channel closed". The adapter therefore keeps
+//! the first error, and [`Storage::explain`] prefers it.
+
+use std::sync::{Mutex, PoisonError};
+
+use bytes::Bytes;
+use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use crate::error::{Error, ErrorKind, Result};
+
+/// The files of a repository. Failures must be reported: pruning after a partial listing would lose data.
+pub(crate) trait Files: Send + Sync {
+    fn create(&self) -> Result<()>;
+    /// Returns the IDs and sizes of all files of a type. The configuration has the default ID.
+    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>>;
+    /// Returns a whole file, or the range with the given offset and length.
+    fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes>;
+    fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()>;
+    /// Removes a file. A missing file is no error.
+    fn remove(&self, kind: FileType, id: &Id) -> Result<()>;
+}
+
+pub(crate) struct Storage {
+    pub(crate) location: String,
+    pub(crate) files: Box<dyn Files>,
+    failure: Mutex<Option<Error>>,
+}
+
+impl Storage {
+    pub(crate) fn new(location: String, files: Box<dyn Files>) -> Self {
+        Self { location, files, failure: Mutex::new(None) }
+    }
+
+    pub(crate) fn take_failure(&self) -> Option<Error> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Converts an error of rustic. If the storage did not fail, the content is at fault.
+    pub(crate) fn explain(&self, error: &RusticError) -> Error {
+        if let Some(failure) = self.take_failure() {
+            return failure;
+        }
+        if error.is_incorrect_password() {
+            let message = format!(
+                "the password does not open the repository at {}; give the password that it was created with",
+                self.location
+            );
+            return Error::new(ErrorKind::WrongPassword, message);
+        }
+        let text = error.display_log().replace('\n', " ");
+        let text = text.trim_start_matches("Error: ").split(" (kind: ").next().unwrap_or_default();
+        Error::damaged(text.trim_end_matches('.'))
+    }
+
+    fn record<T>(&self, result: Result<T>) -> RusticResult<T> {
+        result.map_err(|error| {
+            let converted = RusticError::new(rustic_core::ErrorKind::Backend, error.message.clone());
+            self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+            converted
+        })
+    }
+}
+
+impl ReadBackend for Storage {
+    fn location(&self) -> String {
+        self.location.clone()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        self.record(self.files.list(kind))
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        self.record(self.files.read(kind, id, None))
+    }
+
+    fn read_partial(
+        &self,
+        kind: FileType,
+        id: &Id,
+        _: bool,
+        offset: u32,
+        length: u32,
+    ) -> RusticResult<Bytes> {
+        self.record(self.files.read(kind, id, Some((offset, length))).and_then(|data| {
+            if data.len() == length as usize {
+                Ok(data)
+            } else {
+                Err(Error::damaged(format!("the file {} is too short", file_name(kind, id))))
+            }
+        }))
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        file_name(kind, id)
+    }
+}
+
+impl WriteBackend for Storage {
+    fn create(&self) -> RusticResult<()> {
+        self.record(self.files.create())
+    }
+
+    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
+        self.record(self.files.write(kind, id, content.slice()))
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
+        self.record(self.files.remove(kind, id))
+    }
+}
+
+/// Returns a file's name in restic's REST protocol.
+pub(crate) fn file_name(kind: FileType, id: &Id) -> String {
+    match kind {
+        FileType::Config => kind.dirname().to_owned(),
+        _ => format!("{}/{}", kind.dirname(), id.to_hex().as_str()),
+    }
+}

@@ -1,0 +1,98 @@
+//! The place of a repository and the secrets that open it. This module parses, and does no I/O.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, ErrorKind, Result};
+
+const SSH_PORT: u16 = 22;
+
+/// A repository's location and secrets. `Debug` hides the secrets; serialisation does not.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// `/folder`, `s3:https://host[:port]/bucket[/path]` or `sftp:user@host[:port]:/path`.
+    pub location: String,
+    pub password: String,
+    /// S3 needs `access-key` and `secret-key`, and accepts `region`. SFTP needs `key-file`. It checks the
+    /// server's identity only if `known-hosts-file` is given.
+    #[serde(default)]
+    pub credentials: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // An invalid location may contain a password.
+        let location = if check_location(&self.location).is_ok() { &self.location } else { "(invalid)" };
+        f.debug_struct("Target")
+            .field("location", &location)
+            .field("credentials", &self.credentials.keys())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Checks the syntax of a location, without contacting it.
+pub fn check_location(location: &str) -> std::result::Result<(), Error> {
+    Location::parse(location).map(drop)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Location {
+    Folder(PathBuf),
+    S3 { endpoint: String, path: String },
+    Sftp { user: String, host: String, port: u16, path: String },
+}
+
+impl Location {
+    /// Parses a location. The error does not repeat it, because a wrong location may contain a password.
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        let (location, form) = if let Some(rest) = text.strip_prefix("s3:") {
+            (Self::s3(rest), "s3:https://HOST[:PORT]/BUCKET[/PATH], without keys")
+        } else if let Some(rest) = text.strip_prefix("sftp:") {
+            (Self::sftp(rest), "sftp:USER@HOST[:PORT]:/PATH, without a password")
+        } else {
+            let folder = text.starts_with('/').then(|| Self::Folder(text.into()));
+            (folder, "/FOLDER, s3:https://HOST/BUCKET or sftp:USER@HOST:/PATH")
+        };
+        location.filter(|_| !text.contains(char::is_control)).ok_or_else(|| {
+            Error::new(ErrorKind::Invalid, format!("the location is not valid; write it as {form}"))
+        })
+    }
+
+    fn s3(text: &str) -> Option<Self> {
+        let (scheme, rest) =
+            text.split_once("://").filter(|(scheme, _)| ["http", "https"].contains(scheme))?;
+        let (server, path) = rest.split_once('/')?;
+        host_and_port(server)?;
+        let path = path.trim_end_matches('/');
+        let valid = path.split('/').all(|folder| !["", ".", ".."].contains(&folder)) && !path.contains('@');
+        valid.then(|| Self::S3 { endpoint: format!("{scheme}://{server}"), path: path.to_owned() })
+    }
+
+    fn sftp(text: &str) -> Option<Self> {
+        let (login, path) = text.split_once(":/")?;
+        let (user, server) = login.rsplit_once('@')?;
+        let (host, port) = host_and_port(server)?;
+        (!user.is_empty() && !user.contains([':', '/', ' '])).then(|| Self::Sftp {
+            user: user.to_owned(),
+            host: host.to_owned(),
+            port: port.unwrap_or(SSH_PORT),
+            path: format!("/{path}"),
+        })
+    }
+}
+
+/// Splits `host[:port]`. An IPv6 address keeps its brackets.
+fn host_and_port(text: &str) -> Option<(&str, Option<u16>)> {
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !text.ends_with(']') => (host, Some(port.parse().ok().filter(|p| *p != 0)?)),
+        _ => (text, None),
+    };
+    let valid = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)),
+    };
+    valid.then_some((host, port))
+}

@@ -1,0 +1,149 @@
+//! Stores a backup from snapshots, and applies the retention.
+//!
+//! The snapshots of the last backup stay. The storage tells what has changed since, whatever happened to the VM.
+
+use super::{Description, Repository, SCHEDULED_SOURCE, VM_OWNER};
+use crate::control::snapshots::{self, queries, timed_name};
+use crate::control::vms::blueprint::Blueprint;
+use crate::control::worker::{deleted, snapshot_export};
+use crate::worker::{Operation, Source, SourceDisk};
+use holdfast_api::backups::BackupReport;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup::{Backup, Statistics};
+use holdfast_cluster::{BackupCommand, ClusterMap, Command, StoredBackup, Subject, UnixSeconds};
+use holdfast_types::{SnapshotId, SnapshotKind};
+use serde_json::json;
+
+/// The starts of the names of snapshots for manual and for scheduled backups.
+const MANUAL_SNAPSHOT: &str = "backup-";
+const SCHEDULED_SNAPSHOT: &str = "auto-backup-";
+
+/// Returns the identity of a subject across all clusters that share a repository.
+fn owner(map: &ClusterMap, subject: Subject) -> String {
+    match subject {
+        Subject::Vm(id) => format!("{VM_OWNER}{}.{}", map.cluster, id.0),
+        Subject::Volume(id) => format!("volume.{}.{}", map.cluster, id.0),
+    }
+}
+
+/// Returns the snapshots of a backup that was begun and never recorded.
+fn interrupted(map: &ClusterMap, subject: Subject) -> Option<Vec<SnapshotId>> {
+    let (_, ids) =
+        map.snapshots_of(subject).into_iter().rfind(|(snapshot, _)| snapshot.kind == SnapshotKind::Backup)?;
+    let mut recorded = map.backups.values().flat_map(|state| &state.last).flat_map(|last| &last.snapshots);
+    let is_usable = ids.len() == map.volumes_of(subject).len()
+        && ids.iter().all(|id| map.snapshot(*id).is_some_and(|snapshot| !snapshot.is_doubtful));
+    (is_usable && !recorded.any(|id| ids.contains(id))).then_some(ids)
+}
+
+impl Repository<'_> {
+    /// Backs up the subject's current state. An interrupted backup is finished first, from its last checkpoint.
+    pub(super) async fn store(&self, subject: Subject, is_scheduled: bool) -> Result<BackupReport, ApiError> {
+        // Take no snapshot while the target is unreachable.
+        let existing = self.list().await?;
+        let map = self.shared.wait_for_newest_map().await;
+        let resumed = match interrupted(&map, subject) {
+            // Go on after a failure, because the old snapshot may be the cause.
+            Some(ids) => self.store_snapshots(subject, ids, &existing).await.unwrap_or_default(),
+            None => BackupReport::default(),
+        };
+        let name = timed_name(&map, subject, if is_scheduled { SCHEDULED_SNAPSHOT } else { MANUAL_SNAPSHOT });
+        let ids = snapshots::take(self.shared, subject, name, SnapshotKind::Backup).await?;
+        let mut report = self.store_snapshots(subject, ids, &existing).await?;
+        report.read_bytes += resumed.read_bytes;
+        report.added_bytes += resumed.added_bytes;
+        if is_scheduled {
+            self.apply_retention(subject).await?;
+        }
+        Ok(report)
+    }
+
+    async fn store_snapshots(
+        &self,
+        subject: Subject,
+        ids: Vec<SnapshotId>,
+        existing: &[Backup],
+    ) -> Result<BackupReport, ApiError> {
+        let source = self.source(&*self.shared.wait_for_newest_map().await, subject, &ids).await?;
+        let (backup, Statistics { read_bytes, added_bytes }) =
+            match existing.iter().find(|b| b.source == source.source) {
+                // The interruption came after the repository had the backup.
+                Some(backup) => (backup.clone(), Statistics::default()),
+                None => self.run(Operation::Store(source)).await?,
+            };
+        let (target, created) = (self.name.into(), UnixSeconds(backup.created));
+        let stored = StoredBackup { target, id: backup.id.clone(), snapshots: ids, created }.into();
+        let backup = self.show(backup);
+        let command = Command::Backup(BackupCommand::Stored {
+            subject,
+            backup: stored,
+            is_scheduled: backup.scheduled,
+        });
+        let recorded = self.shared.propose_until_done(command).await;
+        recorded.map_err(|e| ApiError::new(ErrorKind::Refused, format!("the backup is stored, but {e}")))?;
+        Ok(BackupReport { backup, read_bytes, added_bytes })
+    }
+
+    async fn source(
+        &self,
+        map: &ClusterMap,
+        subject: Subject,
+        ids: &[SnapshotId],
+    ) -> Result<Source, ApiError> {
+        let last = map
+            .backups
+            .get(&subject)
+            .and_then(|state| state.last.as_ref())
+            .filter(|last| last.target == self.name);
+        let mut disks = Vec::new();
+        for (position, &id) in ids.iter().enumerate() {
+            // The repository takes unchanged parts from the parent's disk at the same position.
+            let base =
+                last.and_then(|last| last.snapshots.get(position)).filter(|base| base.volume == id.volume);
+            let base = base.filter(|base| {
+                base.number < id.number && map.snapshot(**base).is_some_and(|s| !s.is_doubtful)
+            });
+            // Read everything if the changes are unknown.
+            let changed = match base {
+                Some(base) => queries::changed(self.shared, map, *base, id).await.ok(),
+                None => None,
+            };
+            let name = map.export_name(id.volume).ok_or_else(deleted)?;
+            disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed });
+        }
+        let volumes: Vec<_> = ids.iter().map(|id| id.volume).collect();
+        let vm = match subject {
+            Subject::Vm(id) => {
+                Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, &volumes)).ok_or_else(deleted)?)
+            }
+            Subject::Volume(_) => None,
+        };
+        let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
+        let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) { SCHEDULED_SOURCE } else { "" };
+        let owner = owner(map, subject);
+        Ok(Source {
+            name: map.name_of(subject).unwrap_or_default().into(),
+            source: format!("{kind}{owner}.{}.{}", snapshot.generation.version(), snapshot.created.0),
+            owner,
+            created: snapshot.created.0,
+            description: json!(Description { vm }).to_string(),
+            parent: last.map(|last| last.id.clone()),
+            disks,
+        })
+    }
+
+    /// Forgets the scheduled backups that the subject's schedule no longer keeps. The daily pruning frees their data.
+    async fn apply_retention(&self, subject: Subject) -> Result<(), ApiError> {
+        let map = self.shared.wait_for_newest_map().await;
+        let schedule = map.backups.get(&subject).and_then(|state| state.schedule.as_ref());
+        let Some((_, schedule)) = schedule.filter(|(target, _)| target == self.name) else { return Ok(()) };
+        let (mut all, owner) = (self.list().await?, owner(&map, subject));
+        all.retain(|backup| backup.owner == owner && backup.source.starts_with(SCHEDULED_SOURCE));
+        let keeps = schedule
+            .retention
+            .keeps(&all.iter().map(|backup| UnixSeconds(backup.created)).collect::<Vec<_>>());
+        let backups: Vec<String> =
+            all.into_iter().zip(keeps).filter(|(_, keeps)| !keeps).map(|(b, _)| b.id).collect();
+        if backups.is_empty() { Ok(()) } else { self.run(Operation::Forget { backups }).await }
+    }
+}

@@ -1,0 +1,199 @@
+//! API handlers for snapshots and their schedules.
+
+use super::{queries, take, timed_name};
+use crate::control::api::{NodeBackend, unexpected_result};
+use crate::control::unix_seconds;
+use holdfast_api::backend::Answer;
+use holdfast_api::snapshots::{
+    self as api, CreateClone, CreateSnapshot, Rollback, SnapshotList, SnapshotQuery, Snapshots, SpaceUsage,
+    SubjectType,
+};
+use holdfast_api::tasks::Task;
+use holdfast_api::volumes::Volume;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, Command, Retention, Schedule, SnapshotCommand, Subject};
+use holdfast_types::{Growing, SnapshotId, SnapshotKind, SnapshotNumber};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time after which snapshots are listed without their sizes.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(in crate::control) fn subject_type(subject: Subject) -> SubjectType {
+    if matches!(subject, Subject::Vm(_)) { SubjectType::Vm } else { SubjectType::Volume }
+}
+
+pub(in crate::control) fn api_schedule(schedule: &Schedule) -> api::Schedule {
+    let Schedule { every_seconds, offset_seconds, retention, .. } = *schedule;
+    api::Schedule {
+        every_seconds,
+        offset_seconds,
+        keep: retention.last,
+        keep_daily: retention.daily,
+        keep_weekly: retention.weekly,
+    }
+}
+
+pub(in crate::control) fn cluster_schedule(schedule: api::Schedule) -> Growing<Schedule> {
+    let api::Schedule { every_seconds, offset_seconds, keep, keep_daily, keep_weekly } = schedule;
+    let retention = Retention { last: keep, daily: keep_daily, weekly: keep_weekly };
+    Schedule { every_seconds, offset_seconds, retention, since: unix_seconds(), ..Schedule::default() }.into()
+}
+
+pub(super) fn find_subject(map: &ClusterMap, of: SubjectType, name: &str) -> Result<Subject, ApiError> {
+    let found = match of {
+        SubjectType::Volume => map.volume_named(name).map(|volume| Subject::Volume(volume.id)),
+        SubjectType::Vm => map.vm_named(name).map(|vm| Subject::Vm(vm.id)),
+    };
+    found.ok_or_else(|| ApiError::not_found(of.noun(), name))
+}
+
+/// Returns the IDs of a named snapshot, one for each volume that it includes.
+pub(super) fn find_snapshot(
+    map: &ClusterMap,
+    subject: Subject,
+    name: &str,
+) -> Result<Vec<SnapshotId>, ApiError> {
+    let found = map.snapshots_of(subject).into_iter().find(|(snapshot, _)| snapshot.name == name);
+    found.map(|(_, ids)| ids).ok_or_else(|| {
+        let (command, owner) = (subject_type(subject).command(), map.name_of(subject).unwrap_or_default());
+        ApiError::new(ErrorKind::NotFound, format!("{} has no snapshot {name:?}", map.describe(subject)))
+            .hint(format!("list them with `holdfast {command} snapshots {owner}`"))
+    })
+}
+
+/// Works like [`find_snapshot`], but fails if somebody has deleted the part of one of the VM's disks.
+pub(super) fn find_whole_snapshot(
+    map: &ClusterMap,
+    subject: Subject,
+    name: &str,
+) -> Result<Vec<SnapshotId>, ApiError> {
+    let ids = find_snapshot(map, subject, name)?;
+    let group = ids.first().and_then(|id| map.snapshot(*id)).map_or(&[][..], |snapshot| &snapshot.group);
+    let lacks = |volume: &_| group.contains(volume) && ids.iter().all(|id| id.volume != *volume);
+    let Some(volume) = map.volumes_of(subject).into_iter().find(lacks) else { return Ok(ids) };
+    let what = format!("snapshot {name} was deleted on {}", map.describe(Subject::Volume(volume)));
+    Err(ApiError::new(ErrorKind::Conflict, what)
+        .hint("use another snapshot, or use this one for single volumes"))
+}
+
+fn list(
+    map: &ClusterMap,
+    subject: Subject,
+    usage: Option<&BTreeMap<SnapshotId, SpaceUsage>>,
+) -> SnapshotList {
+    let sum = |ids: &[SnapshotId]| {
+        let add = |a: SpaceUsage, b: &SpaceUsage| SpaceUsage {
+            total: a.total + b.total,
+            exclusive: a.exclusive + b.exclusive,
+            shared: a.shared + b.shared,
+        };
+        usage.map(|usage| ids.iter().filter_map(|id| usage.get(id)).fold(SpaceUsage::default(), add))
+    };
+    let volumes = map.volumes_of(subject);
+    let mut clones: BTreeMap<SnapshotId, Vec<String>> = BTreeMap::new();
+    for (clone, origin) in map.clones().filter(|(_, origin)| volumes.contains(&origin.volume)) {
+        clones.entry(origin).or_default().extend(map.export_name(clone));
+    }
+    let items = map.snapshots_of(subject).into_iter().map(|(snapshot, ids)| api::Snapshot {
+        name: snapshot.name.clone(),
+        kind: match snapshot.kind {
+            SnapshotKind::Manual | SnapshotKind::Origin => api::SnapshotKind::Manual,
+            SnapshotKind::Scheduled => api::SnapshotKind::Scheduled,
+            SnapshotKind::Rollback => api::SnapshotKind::Rollback,
+            SnapshotKind::Backup => api::SnapshotKind::Backup,
+        },
+        created_ms: snapshot.created.as_millis(),
+        volumes: ids.iter().filter_map(|id| map.export_name(id.volume)).collect(),
+        frozen: snapshot.was_frozen,
+        doubtful: ids.iter().filter_map(|id| map.snapshot(*id)).any(|snapshot| snapshot.is_doubtful),
+        clones: ids.iter().filter_map(|id| clones.get(id)).flatten().cloned().collect(),
+        usage: sum(&ids),
+    });
+    let live: Vec<_> =
+        volumes.iter().map(|&volume| SnapshotId { volume, number: SnapshotNumber::LIVE }).collect();
+    let schedule = map.snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule));
+    SnapshotList { items: items.collect(), current: sum(&live), schedule }
+}
+
+impl Snapshots for NodeBackend {
+    fn snapshots(&self, of: SubjectType, name: String, query: SnapshotQuery) -> Answer<'_, SnapshotList> {
+        Box::pin(async move {
+            let map = self.newest_map().await;
+            let subject = find_subject(&map, of, &name)?;
+            let usage = match query.sizes {
+                true => {
+                    timeout(USAGE_TIMEOUT, queries::usage(&self.0, &map, &map.volumes_of(subject))).await.ok()
+                }
+                false => None,
+            };
+            Ok(list(&map, subject, usage.flatten().as_ref()))
+        })
+    }
+    fn create_snapshot(
+        &self,
+        of: SubjectType,
+        name: String,
+        request: CreateSnapshot,
+    ) -> Answer<'_, api::Snapshot> {
+        Box::pin(async move {
+            let map = self.newest_map().await;
+            let subject = find_subject(&map, of, &name)?;
+            let name = request.name.unwrap_or_else(|| timed_name(&map, subject, ""));
+            take(&self.0, subject, name.clone(), SnapshotKind::Manual).await?;
+            self.audit("snapshot-taken", format!("snapshot {name} of {} taken", map.describe(subject)));
+            let all = list(&self.0.map(), subject, None).items;
+            all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
+        })
+    }
+    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let map = self.newest_map().await;
+            let subject = find_subject(&map, of, &name)?;
+            let snapshots = find_snapshot(&map, subject, &snapshot)?;
+            self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots })).await?;
+            self.audit(
+                "snapshot-deleted",
+                format!("snapshot {snapshot} of {} deleted", map.describe(subject)),
+            );
+            Ok(())
+        })
+    }
+    fn roll_back(
+        &self,
+        of: SubjectType,
+        name: String,
+        snapshot: String,
+        request: Rollback,
+    ) -> Answer<'_, Task> {
+        let backend = self.clone();
+        // Continue even if the client goes away, so that a VM which was stopped for this is started again.
+        let begun = tokio::spawn(async move {
+            let subject = find_subject(&*backend.newest_map().await, of, &name)?;
+            backend.begin_rollback(subject, &snapshot, request).await
+        });
+        Box::pin(async { begun.await.map_err(|_| unexpected_result())? })
+    }
+    fn schedule_snapshots(
+        &self,
+        of: SubjectType,
+        name: String,
+        schedule: Option<api::Schedule>,
+    ) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let subject = find_subject(&*self.newest_map().await, of, &name)?;
+            let outcome = if schedule.is_some() { "set" } else { "removed" };
+            let schedule = schedule.map(cluster_schedule);
+            self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
+            self.audit("snapshots-scheduled", format!("snapshot schedule of {} {name} {outcome}", of.noun()));
+            Ok(())
+        })
+    }
+    fn clone_volume(&self, name: String, request: CreateClone) -> Answer<'_, Volume> {
+        Box::pin(self.make_volume_clone(name, request))
+    }
+    fn clone_vm(&self, name: String, request: CreateClone) -> Answer<'_, Task> {
+        Box::pin(self.make_vm_clone(name, request))
+    }
+}

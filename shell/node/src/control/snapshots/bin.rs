@@ -1,0 +1,99 @@
+//! API handlers for the bin.
+
+use crate::control::api::NodeBackend;
+use crate::control::{unix_seconds, view};
+use holdfast_api::backend::Answer;
+use holdfast_api::bin::{Bin, BinEntry, Deleted, RestoreFromBin};
+use holdfast_api::list::{List, ListQuery};
+use holdfast_api::snapshots::SubjectType;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{BIN_SECONDS, ClusterMap, Command, Format, SingleCommand, SnapshotCommand, Subject};
+
+fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
+    map.bin.iter().map(|(id, entry)| BinEntry {
+        id: *id,
+        subject_type: if entry.vm.is_some() { SubjectType::Vm } else { SubjectType::Volume },
+        name: entry.name.clone(),
+        size: entry
+            .volumes
+            .iter()
+            .filter_map(|volume| map.volumes.get(volume))
+            .map(|volume| volume.size)
+            .sum(),
+        deleted_ms: entry.deleted.as_millis(),
+        expires_ms: entry.deleted.as_millis() + BIN_SECONDS * 1000,
+    })
+}
+
+/// Finds an entry by its ID, or by a name that no other entry has.
+fn find(map: &ClusterMap, text: &str) -> Result<BinEntry, ApiError> {
+    let mut found: Vec<BinEntry> =
+        entries(map).filter(|e| e.id.to_string() == text || e.name == text).collect();
+    if found.len() > 1 {
+        let what = format!("{} entries of the bin are called {text:?}", found.len());
+        return Err(ApiError::new(ErrorKind::Conflict, what).hint("use an ID from `holdfast bin ls`"));
+    }
+    found.pop().ok_or_else(|| ApiError::not_found("bin entry", text))
+}
+
+impl NodeBackend {
+    /// Returns the command that deletes a subject. Fails if the bin is wanted, but not all nodes support it.
+    pub(in crate::control) fn delete_command(
+        &self,
+        subject: Subject,
+        is_permanent: bool,
+    ) -> Result<SingleCommand, ApiError> {
+        match subject {
+            Subject::Volume(volume) if is_permanent => Ok(SingleCommand::DeleteVolume { volume }),
+            Subject::Vm(vm) if is_permanent => Ok(SingleCommand::DeleteVm { vm }),
+            _ if self.0.map().format >= Format::SNAPSHOTS => {
+                Ok(SingleCommand::Snapshot(SnapshotCommand::MoveToBin { subject, now: unix_seconds() }))
+            }
+            _ => Err(ApiError::new(
+                ErrorKind::Unavailable,
+                "not all nodes have reported a version that has the bin",
+            )
+            .hint("try again when all nodes are upgraded, or delete permanently with --now")),
+        }
+    }
+
+    /// Reports where a deleted subject is. Also updates the local map, so that the next request to this node no
+    /// longer finds the subject.
+    pub(in crate::control) async fn show_deleted(&self, subject: Subject) -> Deleted {
+        let map = self.newest_map().await;
+        let found = map.bin.iter().find(|(_, entry)| match subject {
+            Subject::Volume(volume) => entry.volumes.contains(&volume),
+            Subject::Vm(id) => entry.vm.as_ref().is_some_and(|vm| vm.id == id),
+        });
+        Deleted { bin_entry: found.map(|(id, _)| *id) }
+    }
+}
+
+impl Bin for NodeBackend {
+    fn bin(&self, query: ListQuery) -> Answer<'_, List<BinEntry>> {
+        Box::pin(async move {
+            let map = view::observed_map(&self.0);
+            query.page(entries(&map).collect(), map.version, |entry: &BinEntry| format!("{:020}", entry.id))
+        })
+    }
+    fn restore_from_bin(&self, entry: String, request: RestoreFromBin) -> Answer<'_, BinEntry> {
+        Box::pin(async move {
+            let entry = find(&*self.newest_map().await, &entry)?;
+            let name = request.name.unwrap_or(entry.name.clone());
+            let command = SnapshotCommand::RestoreFromBin { entry: entry.id, name: name.clone() };
+            self.propose(Command::Snapshot(command)).await?;
+            self.audit("bin-restored", format!("{} {name} restored from the bin", entry.subject_type.noun()));
+            self.newest_map().await;
+            Ok(BinEntry { name, ..entry })
+        })
+    }
+    fn delete_from_bin(&self, entry: String) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let BinEntry { id, subject_type, name, .. } = find(&*self.newest_map().await, &entry)?;
+            self.propose(Command::Snapshot(SnapshotCommand::DeleteFromBin { entry: id })).await?;
+            self.audit("bin-deleted", format!("{} {name} deleted from the bin", subject_type.noun()));
+            self.newest_map().await;
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! Creates clones of volumes, VMs and images (docs/decisions/0056).
+
+use super::api::{find_snapshot, find_subject, find_whole_snapshot};
+use super::take;
+use crate::control::api::{NodeBackend, unexpected_result};
+use crate::control::vms::blueprint::{Blueprint, DiskSource};
+use crate::control::worker::deleted;
+use crate::control::{unix_seconds, view};
+use holdfast_api::ApiError;
+use holdfast_api::snapshots::{CreateClone, SubjectType};
+use holdfast_api::tasks::Task;
+use holdfast_api::volumes::Volume;
+use holdfast_cluster::{
+    ClusterMap, Command, CommandError, CommandResult, Format, NewDisk, NewVm, SnapshotCommand, Subject,
+};
+use holdfast_types::{SnapshotId, SnapshotKind};
+
+/// Name of the snapshot from which the disks of an image's VMs are cloned.
+const IMAGE_SNAPSHOT: &str = "image";
+
+impl NodeBackend {
+    /// Returns the named snapshot, or takes one of the current state. The latter disappears with its last clone.
+    async fn origin(
+        &self,
+        map: &ClusterMap,
+        subject: Subject,
+        request: &CreateClone,
+    ) -> Result<Vec<SnapshotId>, ApiError> {
+        if map.volume_named(&request.name).is_some() {
+            return Err(CommandError::NameTaken { what: "volume".into(), name: request.name.clone() }.into());
+        }
+        match &request.snapshot {
+            Some(name) => find_whole_snapshot(map, subject, name),
+            None => take(&self.0, subject, String::new(), SnapshotKind::Origin).await,
+        }
+    }
+
+    pub(super) async fn make_volume_clone(
+        &self,
+        name: String,
+        request: CreateClone,
+    ) -> Result<Volume, ApiError> {
+        let map = self.newest_map().await;
+        let origin = self.origin(&map, find_subject(&map, SubjectType::Volume, &name)?, &request).await?;
+        let (origin, now) = (*origin.first().ok_or_else(deleted)?, unix_seconds());
+        let command = Command::Snapshot(SnapshotCommand::Clone { origin, name: request.name.clone(), now });
+        let CommandResult::Volume(id) = self.propose(command).await? else { return Err(unexpected_result()) };
+        self.audit("volume-created", format!("volume {} created as a clone of {name}", request.name));
+        let map = self.newest_map().await;
+        map.volumes.get(&id).map(|volume| view::volume(&map, volume)).ok_or_else(deleted)
+    }
+
+    pub(super) async fn make_vm_clone(&self, name: String, request: CreateClone) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        let vm = self.find_vm(&map, &name)?;
+        let origins = self.origin(&map, Subject::Vm(vm.id), &request).await?;
+        let (map, volumes) = (self.newest_map().await, Vec::from_iter(origins.iter().map(|id| id.volume)));
+        let source = |origin: &SnapshotId| {
+            let (volume, size) = (map.volumes.get(&origin.volume)?, map.snapshot(*origin)?.size);
+            Some(DiskSource { size, pool: volume.pool.clone(), copies: volume.copies, origin: Some(*origin) })
+        };
+        let sources: Vec<DiskSource> =
+            origins.iter().map(source).collect::<Option<_>>().ok_or_else(deleted)?;
+        let (new, _) =
+            Blueprint::of(&map, vm, &volumes).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
+        let what = format!("clone virtual machine {name} as {}", request.name);
+        let new = NewVm { task: Some(self.new_task(&map, what.clone()).into()), ..new };
+        self.propose(Command::CreateVm(new.into())).await?;
+        let made = format!("virtual machine {} created as a clone of {name}", request.name);
+        self.audit_with("vm-created", made, [("vm", &request.name)]);
+        self.show_task_described(&what).await
+    }
+
+    /// Returns the snapshot from which `disk` is cloned, and takes it at the image's first use. Returns `None` if
+    /// the image must be copied, because a clone would be less safe than requested, or is not supported yet.
+    pub(in crate::control) async fn image_origin(
+        &self,
+        image: &str,
+        disk: &NewDisk,
+    ) -> Result<Option<SnapshotId>, ApiError> {
+        let map = self.newest_map().await;
+        let source = map.images.get(image).and_then(|image| map.volumes.get(&image.volume));
+        let source = source.filter(|source| source.pool == disk.pool && source.copies >= disk.copies);
+        let Some(subject) = source.filter(|_| map.format >= Format::SNAPSHOTS).map(|v| Subject::Volume(v.id))
+        else {
+            return Ok(None);
+        };
+        let found = match find_snapshot(&map, subject, IMAGE_SNAPSHOT) {
+            Ok(found) => found,
+            Err(_) if self.caller().dry_run => return Ok(None),
+            Err(_) => match take(&self.0, subject, IMAGE_SNAPSHOT.into(), SnapshotKind::Manual).await {
+                Ok(taken) => taken,
+                // Another request may have taken the snapshot meanwhile.
+                Err(error) => {
+                    find_snapshot(&*self.newest_map().await, subject, IMAGE_SNAPSHOT).map_err(|_| error)?
+                }
+            },
+        };
+        Ok(found.first().copied())
+    }
+}

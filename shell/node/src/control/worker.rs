@@ -1,0 +1,87 @@
+//! Runs a [`crate::worker`] process, and names the exports that it uses.
+
+use super::Shared;
+use crate::worker::{Job, Operation, Report};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup::ErrorKind as BackupError;
+use holdfast_cluster::{ClusterMap, TaskId};
+use holdfast_engine::Input;
+use holdfast_types::{SnapshotId, VolumeId};
+use serde::de::DeserializeOwned;
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+
+/// The daemon's own program. This path still works after an upgrade has replaced the file.
+const PROGRAM: &str = "/proc/self/exe";
+/// Time without progress after which a worker is killed. Its target may be a share that never answers again.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The same for pruning, which reports no progress.
+const PRUNE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+/// The kind of the error for a backup whose content is wrong.
+pub(super) const DAMAGED: ErrorKind = ErrorKind::Conflict;
+
+/// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
+pub(super) async fn run<T: DeserializeOwned>(
+    shared: &Shared,
+    job: &Job,
+    task: Option<TaskId>,
+) -> Result<T, ApiError> {
+    // The engine must know the exports before the worker asks for them.
+    shared.data.input(Input::Map(shared.map()));
+    let failed = |e| ApiError::new(ErrorKind::Internal, format!("the worker process failed: {e}"));
+    let result = converse(shared, job, task).await.map_err(failed)?.map_err(|error| {
+        let kind = match error.kind {
+            BackupError::Invalid | BackupError::WrongPassword => ErrorKind::Invalid,
+            BackupError::NoBackup => ErrorKind::NotFound,
+            BackupError::Damaged | BackupError::Differs => DAMAGED,
+            _ => ErrorKind::Refused,
+        };
+        ApiError::new(kind, error.message)
+    })?;
+    serde_json::from_value(result).map_err(|e| failed(e.into()))
+}
+
+async fn converse(
+    shared: &Shared,
+    job: &Job,
+    task: Option<TaskId>,
+) -> io::Result<Result<serde_json::Value, holdfast_backup::Error>> {
+    let mut command = tokio::process::Command::new(PROGRAM);
+    command.arg0("holdfast").arg("worker").current_dir(shared.dir.vms()).kill_on_drop(true);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+    input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await?;
+    let mut lines = BufReader::new(output).lines();
+    let limit =
+        if matches!(job, Job::Repository(_, Operation::Prune)) { PRUNE_TIMEOUT } else { STALL_TIMEOUT };
+    let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
+    while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {
+        match serde_json::from_str(&line)? {
+            Report::Progress(progress) => {
+                task.into_iter().for_each(|task| shared.vms.set_progress(task, progress))
+            }
+            Report::Done(result) => return Ok(result),
+        }
+    }
+    Err(io::Error::other(child.wait().await?.to_string()))
+}
+
+/// Returns the NBD export of a snapshot. The name includes the ID, so it never opens another snapshot.
+pub(super) fn snapshot_export(map: &ClusterMap, id: SnapshotId) -> Result<String, ApiError> {
+    let name = map.export_name(id.export_id()).ok_or_else(deleted)?;
+    Ok(format!("{name}={}", id.export_id().0))
+}
+
+/// Returns the NBD export through which the task that holds a volume writes it.
+pub(super) fn task_export(map: &ClusterMap, volume: VolumeId) -> Result<String, ApiError> {
+    let writer = map.writers.get(&volume).and_then(|writer| writer.process);
+    let (name, process) = map.export_name(volume).zip(writer).ok_or_else(deleted)?;
+    Ok(format!("{name}={}@task.{}", volume.0, process.0))
+}
+
+pub(super) fn deleted() -> ApiError {
+    ApiError::new(ErrorKind::NotFound, "the volume or the snapshot was deleted meanwhile")
+}

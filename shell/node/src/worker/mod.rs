@@ -1,0 +1,122 @@
+//! The worker: a child process of the daemon that moves bulk data for one backup, restore or rollback.
+//!
+//! A worker may need much memory, and may hang on a dead share. As a process, it can be killed, and cannot harm the
+//! daemon. It reads one [`Job`] from its standard input, and writes [`Report`]s as JSON lines. It exits when its
+//! input closes, so it never outlives the daemon. It reaches volumes over NBD, like any other client.
+
+mod nbd;
+mod repository;
+mod rollback;
+
+use holdfast_api::tasks::Progress;
+use holdfast_backup::{Error, ErrorKind, Target};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::io::{self, Read, Write};
+use std::ops::Range;
+
+/// The worker's scheduling priority, below that of the daemon and the guests.
+const NICENESS: i32 = 10;
+
+/// The work of one process. Exports are NBD export names on the daemon's trusted socket.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Job {
+    /// Result: `()`.
+    Rollback(Vec<VolumeRollback>),
+    Repository(Target, Operation),
+}
+
+/// The return of one volume to a snapshot.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct VolumeRollback {
+    /// The export to write.
+    pub volume: String,
+    /// The export with the volume's current content.
+    pub current: String,
+    /// The export with the wanted content. It reads as zeros after its end.
+    pub wanted: String,
+    /// The byte ranges in which the two may differ.
+    pub changed: Vec<Range<u64>>,
+}
+
+/// An operation on a backup repository. The docs name the result.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Operation {
+    /// Creates the repository unless it exists: `()`.
+    Create,
+    /// `Vec<Backup>`.
+    List,
+    /// `Manifest`.
+    Manifest { backup: String },
+    /// `(Backup, Statistics)`.
+    Store(Source),
+    /// Writes each disk, given by its position, to an export: `()`.
+    Restore { backup: String, disks: Vec<(usize, String)> },
+    /// Reads a backup back, and compares its disks with exports if there are any: `()`.
+    Verify { backup: String, expected: Option<Vec<String>> },
+    /// `()`.
+    Forget { backups: Vec<String> },
+    /// `()`.
+    Prune,
+}
+
+/// The content of a new backup. See [`holdfast_backup::NewBackup`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Source {
+    pub name: String,
+    pub owner: String,
+    pub source: String,
+    pub created: u64,
+    pub description: String,
+    pub parent: Option<String>,
+    pub disks: Vec<SourceDisk>,
+}
+
+/// A disk of a new backup. See [`holdfast_backup::NewDisk`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SourceDisk {
+    pub name: String,
+    pub export: String,
+    pub changed: Option<Vec<Range<u64>>>,
+}
+
+/// A line of the worker's output.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Report {
+    Progress(Progress),
+    Done(Result<Value, Error>),
+}
+
+/// Runs the job on the standard input. The working directory must be that of the VMs.
+pub fn run() -> io::Result<()> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    // Do not show the parser's message, because it may quote a secret.
+    let job: Job =
+        serde_json::from_str(&line).map_err(|_| io::Error::other("only the daemon runs this command"))?;
+    // Give up the daemon's privileges, as far as the host permits.
+    let _ = rustix::process::setpriority_process(None, NICENESS);
+    let _ = std::fs::write("/proc/self/oom_score_adj", "500");
+    std::thread::spawn(|| {
+        let _ = io::stdin().read(&mut [0]);
+        std::process::exit(1);
+    });
+    let done = match job {
+        Job::Rollback(volumes) => rollback::run(&volumes).map(|()| Value::Null).map_err(volume_error),
+        Job::Repository(target, operation) => repository::run(&target, operation),
+    };
+    send(&Report::Done(done))
+}
+
+fn send(report: &Report) -> io::Result<()> {
+    writeln!(io::stdout(), "{}", serde_json::to_string(report)?)
+}
+
+fn report_progress(done_bytes: u64, total_bytes: u64) {
+    // If the daemon is gone, the closed input ends this process.
+    let _ = send(&Report::Progress(Progress { done_bytes, total_bytes }));
+}
+
+fn volume_error(error: io::Error) -> Error {
+    Error { kind: ErrorKind::Disk, message: error.to_string() }
+}

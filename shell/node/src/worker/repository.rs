@@ -1,0 +1,90 @@
+//! Connects a backup repository to the volumes of the cluster.
+
+use super::nbd::Nbd;
+use super::{Operation, Source, SourceDisk, report_progress, volume_error};
+use holdfast_backup::{DiskReader, DiskWriter, Error, NewBackup, NewDisk, Repository, Target};
+use serde_json::{Value, json};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+/// Longest pause after a read.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// Environment variable with which tests shorten the distance between checkpoints, in bytes.
+const CHECKPOINT_BYTES: &str = "HOLDFAST_BACKUP_CHECKPOINT_BYTES";
+
+/// A reader that is idle half of the time, and so yields more to clients the busier the disks are.
+struct PacedReader(Mutex<Nbd>);
+
+impl PacedReader {
+    fn connect(export: &str) -> Result<Arc<PacedReader>, Error> {
+        Ok(Arc::new(PacedReader(Mutex::new(Nbd::connect(export).map_err(volume_error)?))))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Nbd> {
+        self.0.lock().unwrap_or_else(|e| e.into_inner())
+    }
+}
+
+impl DiskReader for PacedReader {
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let mut nbd = self.lock();
+        let began = Instant::now();
+        nbd.read(offset, buffer)?;
+        std::thread::sleep(began.elapsed().min(MAX_PAUSE));
+        Ok(())
+    }
+
+    fn has_data(&self, offset: u64, len: u64) -> io::Result<bool> {
+        self.lock().has_data(offset, len)
+    }
+}
+
+impl DiskWriter for Nbd {
+    fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.write(offset, data)
+    }
+}
+
+pub(super) fn run(target: &Target, operation: Operation) -> Result<Value, Error> {
+    let mut repository = match operation {
+        Operation::Create => Repository::create_or_open(target)?,
+        _ => Repository::open(target)?,
+    };
+    if let Some(bytes) = std::env::var(CHECKPOINT_BYTES).ok().and_then(|text| text.parse().ok()) {
+        repository.settings.checkpoint_bytes = bytes;
+    }
+    match operation {
+        Operation::Create => {}
+        Operation::List => return Ok(json!(repository.list()?)),
+        Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),
+        Operation::Store(source) => {
+            return Ok(json!(repository.backup(new_backup(source)?, report_progress)?));
+        }
+        Operation::Restore { backup, disks } => {
+            for (position, export) in disks {
+                let mut volume = Nbd::connect(&export).map_err(volume_error)?;
+                repository.restore(&backup, position, &mut volume, report_progress)?;
+            }
+        }
+        Operation::Verify { backup, expected } => {
+            let connect = |export: &String| Ok(PacedReader::connect(export)? as Arc<dyn DiskReader>);
+            let expected = expected.map(|exports| exports.iter().map(connect).collect::<Result<_, Error>>());
+            repository.verify(&backup, expected.transpose()?, report_progress)?;
+        }
+        Operation::Forget { backups } => repository.forget(&backups)?,
+        Operation::Prune => repository.prune()?,
+    }
+    Ok(Value::Null)
+}
+
+fn new_backup(source: Source) -> Result<NewBackup, Error> {
+    let disk = |SourceDisk { name, export, changed }| {
+        let reader = PacedReader::connect(&export)?;
+        let size = reader.lock().size;
+        Ok(NewDisk { name, size, reader, changed })
+    };
+    let Source { name, owner, source, created, description, parent, disks } = source;
+    let disks = disks.into_iter().map(disk).collect::<Result<_, Error>>()?;
+    Ok(NewBackup { name, owner, source, created, description, parent, disks })
+}

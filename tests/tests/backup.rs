@@ -1,0 +1,165 @@
+//! Tests backups of volumes with real daemons and restic. `shell/backup` tests the S3 and SFTP targets.
+
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::pattern;
+use holdfast_tests::process::Signal;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until, wait_for};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+const MIB: u64 = 1 << 20;
+
+/// Starts a cluster with a target, and returns the repository's folder and a file with its password.
+fn start(nodes: usize) -> (Cluster, PathBuf, PathBuf) {
+    let environment = vec![("HOLDFAST_BACKUP_CHECKPOINT_BYTES".into(), (8 * MIB).to_string())];
+    let cluster = Cluster::with(Options { volume: "128M".into(), environment, ..Options::new(nodes) });
+    cluster.wait_for_snapshots();
+    let (folder, file) = (cluster.folder().join("repository"), cluster.folder().join("password"));
+    let added = cluster.json(1, &["backup", "target", "add", &folder.to_string_lossy()]);
+    std::fs::write(&file, added["password"].as_str().expect("the password is shown")).expect("a file");
+    (cluster, folder, file)
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    succeed("find", &[&folder.to_string_lossy(), "-type", "f"]).lines().map(PathBuf::from).collect()
+}
+
+fn backups(cluster: &Cluster) -> Vec<Value> {
+    cluster.json(1, &["backup", "ls"]).as_array().cloned().unwrap_or_default()
+}
+
+#[test]
+fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
+    let (mut cluster, folder, password) = start(3);
+    cluster.fill(VOLUME, 0..8192, 1);
+    assert_eq!(cluster.json(1, &["backup", "now", VOLUME])["read_bytes"], 32 * MIB);
+    cluster.fill(VOLUME, 5000..5010, 2);
+    cluster.open(1, VOLUME).trim(0, 4096).expect("a discard");
+    cluster.kill_all();
+    (1..=3).for_each(|node| cluster.spawn(node));
+    (1..=3).for_each(|node| cluster.wait_responsive(node));
+    cluster.wait_healthy();
+    assert_eq!(cluster.json(2, &["backup", "now", VOLUME])["read_bytes"], 8 * MIB, "two parts have changed");
+    assert_eq!(cluster.snapshots(VOLUME).len(), 1, "only the last backup keeps its snapshot");
+    assert_eq!(cluster.json(3, &["backup", "verify"])[0]["compared"], true);
+    let first = backups(&cluster)[0]["id"].as_str().expect("an ID")[..8].to_owned();
+    cluster.run(1, &format!("backup restore {first} --as old"));
+    cluster.assert_content(2, "old", &[(0..8192, 1), (8192..9000, 0)]);
+    cluster.fill("old", 0..1, 3);
+
+    let secret = std::fs::read_to_string(&password).expect("the password");
+    let shown =
+        [cluster.run(1, "--json backup target ls"), cluster.run(1, "--json events"), cluster.log_tail(1)];
+    assert!(shown.iter().all(|text| !text.contains(&secret)));
+    cluster.kill_all();
+
+    let content = [(0..1, 0), (1..5000, 1), (5000..5010, 2), (5010..8192, 1), (8192..32768, 0)];
+    let script = "cd \"$3\"; restic --no-cache -q -r \"$1\" -p \"$2\" restore latest --tag holdfast --path /demo --target .
+        for gib in demo/disk-01/*; do cat \"$gib\"/*; done > disk.raw";
+    let [from, with, to] =
+        [&folder, &password, cluster.folder()].map(|path| path.to_string_lossy().into_owned());
+    succeed("bash", &["-ec", script, "restore", &from, &with, &to]);
+    let wanted: Vec<Vec<u8>> =
+        content.iter().map(|(b, version)| pattern::run(b.start, b.end - b.start, *version)).collect();
+    assert!(std::fs::read(cluster.folder().join("disk.raw")).expect("the disk") == wanted.concat());
+
+    let other = Cluster::start(1);
+    other.wait_for_snapshots();
+    assert!(other.refused(1, &["backup", "target", "add", &from]).contains("--password-file"));
+    other.run(1, &format!("backup target add {from} --password-file {with}"));
+    other.run(1, "backup restore demo --as found");
+    other.assert_content(1, "found", &content);
+}
+
+#[test]
+fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
+    let (mut cluster, folder, _) = start(3);
+    let blocks = 0..24576;
+    cluster.fill(VOLUME, blocks.clone(), 1);
+    let begin = |cluster: &Cluster| {
+        let task = wait_for("a backup starts", LIMIT, || {
+            cluster.post(2, "/v1/backup-targets/default/backups", &json!({ "name": VOLUME }))
+        });
+        task["id"].to_string()
+    };
+    let fails = |cluster: &Cluster, task: &str| drop(cluster.refused(1, &["task", "wait", task]));
+    let count = |part: &str| files(&folder.join(part)).len();
+
+    // The target is missing, so that no snapshot is taken.
+    let moved = folder.with_extension("away");
+    std::fs::rename(&folder, &moved).expect("a rename");
+    assert!(cluster.refused(1, &["backup", "now", VOLUME]).contains("mount it"));
+    assert!(cluster.snapshots(VOLUME).is_empty());
+    std::fs::rename(&moved, &folder).expect("a rename");
+
+    // The task is cancelled after the snapshot, and its worker must end.
+    let task = begin(&cluster);
+    cluster.stop_worker(2, || !cluster.snapshots(VOLUME).is_empty());
+    cluster.run(1, &format!("task cancel {task}"));
+    until("the worker is gone", LIMIT, || cluster.vm_pids(2).is_empty());
+
+    // The host dies after a checkpoint.
+    let (before, task) = (count("snapshots"), begin(&cluster));
+    cluster.stop_worker(2, || count("snapshots") > before + 1 || count("data") >= 6);
+    cluster.cut_power(2);
+    fails(&cluster, &task);
+    cluster.start_node(2);
+    cluster.wait_healthy();
+    assert!(backups(&cluster).is_empty(), "an unfinished backup is not listed");
+
+    cluster.fill(VOLUME, 0..1, 2);
+    let read = cluster.json(3, &["backup", "now", VOLUME])["read_bytes"].as_u64().expect("a number");
+    assert!(read < 96 * MIB, "the work before the checkpoint is kept, but {read} bytes were read");
+
+    // A restore is killed. It leaves nothing behind.
+    let id = backups(&cluster).pop().expect("a backup")["id"].as_str().expect("an ID").to_owned();
+    let task = cluster.post(
+        2,
+        &format!("/v1/backup-targets/default/backups/{id}/restore"),
+        &json!({ "name": "copy" }),
+    );
+    cluster.stop_worker(2, || true);
+    assert!(cluster.refused(1, &["volume", "rm", "copy", "--yes"]).contains("being restored"));
+    cluster.signal_vms(2, Signal::Kill);
+    fails(&cluster, &task.expect("the restore starts")["id"].to_string());
+    cluster.run(1, "backup restore demo --as copy");
+    cluster.assert_content(3, "copy", &[(0..1, 2), (1..blocks.end, 1)]);
+}
+
+#[test]
+fn a_schedule_keeps_the_latest_backups_and_alarms_tell_of_damage_and_of_a_missing_target() {
+    let (cluster, folder, _) = start(1);
+    let has_alarm = |code: &str| cluster.run(1, "--json alarm ls").contains(code);
+    cluster.fill(VOLUME, 0..512, 1);
+    cluster.run(1, "backup now demo");
+    cluster.run(1, "backup schedule demo --every 5s --keep 1");
+    let mut seen = std::collections::BTreeSet::new();
+    until("two scheduled backups were made, and one is left", LIMIT, || {
+        let all = backups(&cluster);
+        seen.extend(all.iter().map(|backup| backup["id"].to_string()));
+        seen.len() > 2 && all.len() == 2 && all[0]["scheduled"] == false
+    });
+    assert!(
+        cluster
+            .refused(1, &["backup", "target", "rm", "default", "--yes"])
+            .contains("schedule of volume demo")
+    );
+
+    let moved = folder.with_extension("away");
+    std::fs::rename(&folder, &moved).expect("a rename");
+    until("the backup is overdue", LIMIT, || has_alarm("backup-overdue"));
+    assert!(cluster.run(1, "backup status").contains("no repository"));
+    cluster.run(1, "backup schedule demo --off");
+    // A backup that was running may have created the folder again.
+    let _ = std::fs::remove_dir_all(&folder);
+    std::fs::rename(&moved, &folder).expect("a rename");
+
+    let size = |file: &PathBuf| file.metadata().map_or(0, |about| about.len());
+    let pack = files(&folder.join("data")).into_iter().max_by_key(size).expect("a pack");
+    let mut bytes = std::fs::read(&pack).expect("the pack");
+    bytes[100] ^= 1;
+    std::fs::write(&pack, bytes).expect("the pack");
+    assert!(cluster.refused(1, &["backup", "verify"]).contains("damaged"));
+    until("the alarm is raised", LIMIT, || has_alarm("backup-unverified"));
+}

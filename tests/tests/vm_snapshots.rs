@@ -1,0 +1,94 @@
+//! Tests snapshots, clones and backups of VMs with real guests.
+
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::until;
+use holdfast_tests::vms::HeartbeatReader;
+use holdfast_tests::wait::LIMIT;
+use serde_json::Value;
+
+/// Writes a word to the guest's second disk.
+fn write_mark(cluster: &Cluster, vm: &str, word: &str) {
+    let line =
+        format!("echo {word} | dd of=/dev/vdc bs=4096 conv=sync,fsync 2>/dev/null && echo \"is\" written\n");
+    until("the guest writes", LIMIT, || {
+        cluster.type_into(vm, 1, &format!("[ -b /dev/vdc ] && {line}")).contains("is written")
+    });
+}
+
+fn mark(cluster: &Cluster, volume: &str) -> String {
+    let block = cluster.open(1, volume).read(0, 4096).expect("a read");
+    String::from_utf8_lossy(&block).trim_end_matches(['\0', '\n']).to_owned()
+}
+
+/// Asserts that `copy` has another identity than `original`, also for cloud-init.
+fn assert_new_identity(cluster: &Cluster, original: &Value, copy: &str) {
+    let vm = cluster.vm(copy);
+    assert!(
+        vm["uuid"] != original["uuid"] && vm["interfaces"][0]["mac"] != original["interfaces"][0]["mac"],
+        "{vm}"
+    );
+    let mut seed = cluster.open(1, &format!("{copy}-seed"));
+    let text = String::from_utf8_lossy(&seed.read(0, seed.size() as usize).expect("a read")).replace('-', "");
+    assert!(text.contains(vm["uuid"].as_str().expect("a UUID")), "the seed has the new instance ID");
+    assert_eq!((&vm["state"], &vm["memory"]), (&"stopped".into(), &original["memory"]));
+}
+
+#[test]
+fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
+    let cluster = Cluster::start(3);
+    cluster.wait_for_snapshots();
+    cluster.add_image();
+    cluster.run_vm("web", &["--user", "admin"]);
+    assert_eq!(cluster.json(1, &["volume", "show", "web"])["origin"], "image-tiny@image");
+    let mut beats = HeartbeatReader::connect(&cluster, 1, "web");
+    let beat = beats.wait_newer_than(0);
+    cluster.run(1, "vm disk add web --size 8M");
+    let disk = cluster.vm("web")["disks"][2]["volume"].as_str().expect("the new disk").to_owned();
+    write_mark(&cluster, "web", "good");
+    cluster.run(2, "vm snapshot web before-update");
+    write_mark(&cluster, "web", "bad");
+    cluster.run(1, "vm migrate web");
+    cluster.run(3, "vm snapshot web after-update");
+    let beat = beats.latest().map(|latest| beats.wait_more(&latest, 5)).unwrap_or(beat);
+    drop(beats);
+
+    assert!(cluster.refused(1, &["vm", "rollback", "web", "before-update"]).contains("--restart"));
+    assert!(
+        cluster.refused(1, &["volume", "rollback", &disk, "before-update"]).contains("virtual machine web")
+    );
+    cluster.run(1, "vm rollback web before-update --restart");
+    assert_eq!([mark(&cluster, &disk), mark(&cluster, &format!("{disk}@after-update"))], ["good", "bad"]);
+    let mut beats = HeartbeatReader::connect(&cluster, 1, "web");
+    let beat = beats.wait_newer_than(beat.generation);
+    beats.wait_more(&beat, 5);
+    drop(beats);
+
+    let (original, folder) = (cluster.vm("web"), cluster.folder().join("repository"));
+    cluster.run(1, &format!("backup target add {}", folder.display()));
+    cluster.run(1, "backup now web");
+    cluster.run(1, "vm clone web@after-update copy");
+    cluster.run(1, &format!("volume snapshot {disk} before-update --rm --yes"));
+    assert!(
+        cluster.refused(1, &["vm", "clone", "web@before-update", "half"]).contains("was deleted on volume")
+    );
+    cluster.run(1, "vm rm web --force --yes");
+    cluster.run(1, "bin restore web");
+    assert_eq!(
+        (cluster.vm("web")["uuid"].clone(), mark(&cluster, &disk)),
+        (original["uuid"].clone(), "good".into())
+    );
+    cluster.run(1, "vm rm web --now --force --yes");
+    cluster.run(1, "image rm tiny --yes");
+    cluster.run(2, "backup restore web --as restored");
+
+    for (name, word) in [("copy", "bad"), ("restored", "good")] {
+        assert_new_identity(&cluster, &original, name);
+        assert_eq!(mark(&cluster, &format!("{name}-2")), word);
+        let mut beats = HeartbeatReader::connect(&cluster, 1, name);
+        let old = beats.latest().expect("the original's heartbeat");
+        cluster.run(1, &format!("vm start {name}"));
+        let beat = beats.wait_newer_than(old.generation);
+        beats.wait_more(&beat, 5);
+        cluster.run(1, &format!("vm stop {name}"));
+    }
+}
