@@ -99,6 +99,8 @@ for program in holdfast holdfast-diagnose; do
 done
 install -m 644 packaging/holdfast.service packaging/holdfast.socket "$tree/usr/lib/systemd/system/"
 install -m 644 packaging/60-holdfast.rules "$tree/usr/lib/udev/rules.d/"
+install -m 644 -D packaging/needrestart.conf "$tree/etc/needrestart/conf.d/holdfast.conf"
+echo /etc/needrestart/conf.d/holdfast.conf >"$tree/DEBIAN/conffiles"
 "$release/holdfast" completions bash >"$tree/usr/share/bash-completion/completions/holdfast"
 "$release/holdfast" completions zsh >"$tree/usr/share/zsh/vendor-completions/_holdfast"
 "$release/holdfast" completions fish >"$tree/usr/share/fish/vendor_completions.d/holdfast.fish"

@@ -13,7 +13,7 @@ set -euo pipefail
 target=${1:?the folder of the build} package=$(readlink -f "${2:?the package}")
 readonly RELEASES="12:bookworm 13:trixie"
 # Packages added to the base system: init, tools that read our files, an initiator, and our recommended packages.
-readonly INCLUDED=systemd,systemd-sysv,udev,man-db,libnbd-bin,qemu-system-x86,qemu-utils
+readonly INCLUDED=systemd,systemd-sysv,udev,man-db,needrestart,libnbd-bin,qemu-system-x86,qemu-utils
 readonly WAIT_SECONDS=120
 readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304
 work=$(mktemp -d "$target/package/test.XXXXXX") container=""
@@ -125,6 +125,12 @@ runs() { inside holdfast vm show web | grep -x 'state *running'; }
 has_a_user_of_its_own() { [ "$(inside stat -c %u "/proc/$(unit)")" -ge 61184 ]; } # the first UID of systemd's dynamic users
 no_unit() { [ -z "$(inside systemctl list-units --all --no-legend 'holdfast-vm-*')" ]; }
 goes_on() { [ "$(unit)" = "$1" ] && until_it_does runs; }
+# Replaces the C library as an upgrade does, and lets needrestart restart what uses the old one, as Ubuntu does.
+needrestart_spares_it() {
+    inside sh -c 'cd /usr/lib/*-linux-gnu && cp -p libc.so.6 new && mv new libc.so.6' &&
+        inside needrestart -r a -l 2>&1 | tee /dev/stderr | sed -n '/being deferred/,$p' | grep holdfast-vm-web
+}
+runs_before_guests() { [ "$(inside cut -d ' ' -f 19 "/proc/$(daemon)/stat")" = -10 ]; }
 guest_said() { grep -r --include=console.log "$1" "$root$DATA/vms"; }
 purged_with_a_word() { apt inside purge holdfast | tee /dev/stderr | grep "stays in $DATA"; }
 
@@ -176,6 +182,12 @@ test_release() {
     check "the daemon was restarted by it" restarted "$old"
     check "the volume has what was written" volume_has_it
     check "the virtual machine has gone on" goes_on "$machine"
+
+    old=$(daemon)
+    check "needrestart notices the virtual machine, and spares it" needrestart_spares_it
+    check "the virtual machine has gone on" goes_on "$machine"
+    check "the daemon has gone on" not restarted "$old"
+    check "the daemon has priority over guests" runs_before_guests
 
     check "its guest is up" until_it_does guest_said "web, generation"
     shut_down

@@ -350,6 +350,7 @@ export const creations = [
                     { name: "ssh_keys", label: "Public SSH keys", kind: "lines" },
                     { name: "cdrom", label: "CD-ROM", kind: "choice", options: [["", "none"], ...images], isRare: true },
                     { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
+                    { name: "windows", label: "The guest is Windows", kind: "check", isRare: true },
                     { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: true, isRare: true },
                     { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
                     { name: "stopped", label: "Do not start it", kind: "check", isRare: true },

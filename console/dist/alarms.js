@@ -13,8 +13,8 @@ export const alarms = computed(() => {
     const place = (alarm) => ORDER.indexOf(alarm.severity) + (isMuted(alarm) ? ORDER.length : 0);
     return [...known, ...news].sort((a, b) => place(a) - place(b) || (b.since_ms ?? 0) - (a.since_ms ?? 0));
 });
-/** Alarms that need attention: neither muted nor informational. */
-export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info"));
+/** Alarms that need attention: neither muted nor informational, nor the effect of another alarm. */
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !alarm.caused_by));
 const impacts = signal({});
 /** Returns an alarm's impact on VMs and data. Falls back to the node's help page for the alarm code. */
 export function impact(alarm) {

@@ -7,13 +7,16 @@ import type { Alarm } from "./store.js";
 
 export const AlarmList = ({ of }: { of: Alarm[] }) => (
   <ul class="alarms">
-    {of.map((alarm) => (
-      <AlarmItem key={`${alarm.code} ${alarm.subject.type} ${alarm.subject.id} ${alarm.id}`} of={alarm} />
+    {of.filter((alarm) => !alarm.caused_by).map((alarm) => (
+      <AlarmItem
+        key={`${alarm.code} ${alarm.subject.type} ${alarm.subject.id} ${alarm.id}`} of={alarm}
+        effects={alarm.id ? of.filter((effect) => effect.caused_by === alarm.id) : []}
+      />
     ))}
   </ul>
 );
 
-function AlarmItem({ of: alarm }: { of: Alarm }) {
+function AlarmItem({ of: alarm, effects }: { of: Alarm; effects: Alarm[] }) {
   const { severity, summary, advice, subject, acknowledged, muted_until_ms, since_ms, code } = alarm;
   const meaning = impact(alarm);
   const page = code === "backup-unverified" ? "/backups?tab=targets" : pageOf(subject);
@@ -24,6 +27,9 @@ function AlarmItem({ of: alarm }: { of: Alarm }) {
         <h2><a href={page}><Text of={summary} /></a></h2>
         {meaning && <p>{meaning}</p>}
         {advice && <p class="advice"><b>To do</b> <Text of={advice} /></p>}
+        {effects.map((effect) => (
+          <p key={effect.id} class="advice"><b>Effect</b> <a href={pageOf(effect.subject)}><Text of={effect.summary} /></a></p>
+        ))}
         {acknowledged && <p class="dim">{acknowledged.actor} acknowledged this at {time(acknowledged.at_ms)}</p>}
         {isMuted(alarm) && <p class="dim">Muted until {time(muted_until_ms!)}</p>}
       </div>

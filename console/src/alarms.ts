@@ -18,8 +18,8 @@ export const alarms = computed<Alarm[]>(() => {
   return [...known, ...news].sort((a, b) => place(a) - place(b) || (b.since_ms ?? 0) - (a.since_ms ?? 0));
 });
 
-/** Alarms that need attention: neither muted nor informational. */
-export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info"));
+/** Alarms that need attention: neither muted nor informational, nor the effect of another alarm. */
+export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !alarm.caused_by));
 
 const impacts = signal<Record<string, string>>({});
 

@@ -19,7 +19,7 @@ export type AddNetwork = { bridge?: string | null; name: string; uplink?: string
 export type AddVmDisk = { copies?: number | null; force?: boolean; pool?: string | null; size?: number | null; volume?: string | null; };
 
 /** An alarm: a problem that has persisted. */
-export type Alarm = { acknowledged?: Acknowledged | null; advice: string; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; notified_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; };
+export type Alarm = { acknowledged?: Acknowledged | null; advice: string; caused_by?: number | null; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; notified_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; };
 
 /** A page of a list. */
 export type AlarmList = { items: (Alarm)[]; next?: string | null; revision: number; total: number; };
@@ -76,7 +76,7 @@ export type BinEntryList = { items: (BinEntry)[]; next?: string | null; revision
 export type BootDevice = "disk" | "cdrom" | "network";
 
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
-export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; };
+export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; upgrade_hardware?: boolean; windows?: boolean | null; };
 
 /** A chart. */
 export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
@@ -88,7 +88,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -121,7 +121,7 @@ export type CreateMute = { code?: Code | null; reason: string; seconds: number; 
 export type CreateSnapshot = { name?: string | null; };
 
 /** A request to create a virtual machine. */
-export type CreateVm = { boot?: (BootDevice)[]; cdroms?: (string)[]; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; image?: string; interfaces?: (CreateInterface)[]; memory?: number | null; name: string; networks?: (string)[]; no_ha?: boolean; overcommit?: boolean; pool?: string | null; priority?: number; stopped?: boolean; uefi?: boolean; uuid?: string | null; };
+export type CreateVm = { boot?: (BootDevice)[]; cdroms?: (string)[]; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; image?: string; interfaces?: (CreateInterface)[]; memory?: number | null; name: string; networks?: (string)[]; no_ha?: boolean; overcommit?: boolean; pool?: string | null; priority?: number; stopped?: boolean; uefi?: boolean; uuid?: string | null; windows?: boolean; };
 
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
@@ -379,22 +379,22 @@ export type VerifyBackup = { backup?: string | null; };
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision?: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision?: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows?: boolean; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { bus: DiskBus; detaching: boolean; outlives_vm?: boolean; size: number; volume: string; };
+export type VmDisk = { attaching?: boolean; bus: DiskBus; detaching: boolean; outlives_vm?: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };
 
 /** A network interface of a virtual machine. */
-export type VmInterface = { addresses: (string)[]; detaching: boolean; mac: string; model: InterfaceModel; network: string; };
+export type VmInterface = { addresses: (string)[]; attaching?: boolean; detaching: boolean; mac: string; model: InterfaceModel; network: string; };
 
 /** A page of a list. */
 export type VmList = { items: (Vm)[]; next?: string | null; revision: number; total: number; };
 
 /** Settings that take effect at the next start of a virtual machine. */
-export type VmPendingConfig = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; };
+export type VmPendingConfig = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; windows?: boolean; };
 
 /** The planned destination of a virtual machine that has to leave its node. */
 export type VmRelocation = { reason?: string | null; task?: number | null; to?: number | null; vm: string; };

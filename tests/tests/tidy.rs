@@ -26,7 +26,7 @@ const LAYERS: &[&[&str]] = &[
     ],
     &["holdfast-cluster", "holdfast-iscsi"],
     &["holdfast-engine", "holdfast-director"],
-    &["holdfast-health"],
+    &["holdfast-agent", "holdfast-health"],
     &["holdfast-disk", "holdfast-net", "holdfast-evidence", "holdfast-grammar", "holdfast-model"],
     &[
         "holdfast-consensus",

@@ -38,7 +38,9 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     let cluster = Cluster::start(3);
     cluster.wait_for_snapshots();
     cluster.add_image();
-    cluster.run_vm("web", &["--user", "admin"]);
+    let user_data = cluster.folder().join("user-data");
+    std::fs::write(&user_data, "#cloud-config\nuser: admin\n").expect("the folder can be written");
+    cluster.run_vm("web", &["--user-data", &user_data.to_string_lossy()]);
     assert_eq!(cluster.json(1, &["volume", "show", "web"])["origin"], "image-tiny@image");
     let mut beats = HeartbeatReader::connect(&cluster, 1, "web");
     let beat = beats.wait_newer_than(0);

@@ -285,6 +285,22 @@ fn a_machine_has_the_disk_that_tells_its_guest_who_it_is() {
     let said = |name: &str| holdfast_tests::succeed("mtype", &["-i", &disk, &format!("::{name}")]);
     assert!(said("user-data").contains(key) && said("meta-data").contains("web"), "{}", said("user-data"));
     cluster.cli(1, &["vm", "rm", "web", "--yes"]);
+
+    // cloud-init sets up a second interface only if it is told to.
+    let key = file.to_string_lossy();
+    cluster.run_vm(
+        "web",
+        &["--stopped", "--user", "admin", "--ssh-key", &key, "--network", "user", "--network", "user"],
+    );
+    holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
+    let network: serde_json::Value =
+        serde_json::from_str(&said("network-config")).expect("it is written as JSON");
+    let (second, mac) = (&network["ethernets"]["eth1"], &cluster.vm("web")["interfaces"][1]["mac"]);
+    assert!(
+        second["match"]["macaddress"] == *mac && second["dhcp4"] == true && second["optional"] == true,
+        "{network}"
+    );
+    cluster.cli(1, &["vm", "rm", "web", "--yes"]);
     let volumes = cluster.json(1, &["volume", "ls"]);
     assert_eq!(volumes.as_array().map(Vec::len), Some(2), "the test's own, and the image: {volumes}");
 }

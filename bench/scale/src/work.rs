@@ -38,8 +38,12 @@ pub fn alarm_check(cluster: &Cluster) -> Duration {
 pub fn console_update(cluster: &Cluster) -> Duration {
     let (map, mut reports) = (&cluster.map, Reports::new());
     for run in map.vms.values().filter_map(|vm| vm.run) {
-        let report =
-            ProcessReport { process: run.process.0, state: ProcessState::Running, interfaces: Vec::new() };
+        let report = ProcessReport {
+            slots: None,
+            process: run.process.0,
+            state: ProcessState::Running,
+            interfaces: Vec::new(),
+        };
         reports.entry(run.node).or_default().push(report);
     }
     let objects = || -> Objects {

@@ -201,7 +201,7 @@ impl Alarm {
                 if context.json() {
                     return output::json(&alarms);
                 }
-                output::table(COLUMNS, alarms.iter().map(row).collect(), "No alarms.")
+                output::table(COLUMNS, rows(&alarms), "No alarms.")
             }
             Alarm::Show { alarm } => match Code::named(&alarm) {
                 Some(code) => {
@@ -334,12 +334,27 @@ impl TargetCommand {
 
 const COLUMNS: [&str; 5] = ["ALARM", "SEVERITY", "SINCE", "SUMMARY", "STATE"];
 
+/// Returns a row for each alarm. Those that follow from another one are indented below it.
+fn rows(alarms: &[alarms::Alarm]) -> Vec<[String; 5]> {
+    let mut sorted: Vec<&alarms::Alarm> = alarms.iter().collect();
+    sorted.sort_by_key(|alarm| {
+        (std::cmp::Reverse(alarm.caused_by.unwrap_or(alarm.id)), alarm.caused_by.is_some())
+    });
+    let indented = |alarm: &alarms::Alarm| {
+        let summary = format!("{}{}", if alarm.caused_by.is_some() { "  - " } else { "" }, alarm.summary);
+        row(&alarms::Alarm { summary, ..alarm.clone() })
+    };
+    sorted.into_iter().map(indented).collect()
+}
+
 fn row(alarm: &alarms::Alarm) -> [String; 5] {
     let state = match (&alarm.acknowledged, alarm.ended_ms, alarm.muted_until_ms) {
         (_, Some(ended), _) => format!("resolved at {}", output::time(ended)),
         (Some(by), ..) => format!("acknowledged by {}", by.actor),
         (None, None, Some(until)) => format!("muted until {}", output::time(until)),
-        (None, None, None) => "open".to_owned(),
+        (None, None, None) => {
+            alarm.caused_by.map_or_else(|| "open".to_owned(), |id| format!("follows from alarm {id}"))
+        }
     };
     [
         alarm.id.to_string(),

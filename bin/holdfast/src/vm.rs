@@ -41,7 +41,7 @@ pub enum Vm {
     /// Create a virtual machine with an empty disk and boot it from a CD-ROM
     #[command(after_help = "Examples:
   holdfast vm install files --cdrom debian-installer --disk 40G --memory 2G
-  holdfast vm install erp --cdrom windows --cdrom virtio-drivers --disk 80G --cpus 4 --memory 8G --uefi
+  holdfast vm install erp --cdrom windows --cdrom virtio-drivers --disk 80G --cpus 4 --memory 8G --uefi --windows
 
 Create the image with `holdfast image add debian-installer debian-13-amd64-netinst.iso`, and watch
 the installer with `holdfast vm screen`. The machine boots from the CD-ROM until its disk is
@@ -49,11 +49,13 @@ bootable. `holdfast vm set NAME --no-cdrom` removes the CD-ROMs.")]
     Install(Install),
     /// Import a libvirt virtual machine and its disks, without starting it
     #[command(after_help = "Examples:
+  holdfast vm import web.xml --dry-run
   holdfast vm import web.xml
   holdfast vm import web.xml --name www --network lan
 
-Create the file with `virsh shutdown web && virsh dumpxml web >web.xml`. The disks are copied, and
-must be on the host that receives the request. The machine keeps its name, MAC addresses and UUID.")]
+Create the file with `virsh dumpxml web >web.xml`. Run --dry-run while the guest still runs: it lists
+what to change in the guest. Then shut the guest down and import it. The disks are copied, and must
+be on the host that receives the request. The machine keeps its name, MAC addresses and UUID.")]
     Import(import::Import),
     /// List the virtual machines
     #[command(after_help = "Examples:
@@ -264,6 +266,9 @@ pub struct NewVmOptions {
     /// Boot with UEFI instead of BIOS
     #[arg(long)]
     uefi: bool,
+    /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware
+    #[arg(long)]
+    windows: bool,
     /// Do not restart the virtual machine on another node when its node fails
     #[arg(long)]
     no_ha: bool,
@@ -484,6 +489,7 @@ impl NewVmOptions {
             pool: self.pool.clone(),
             networks: self.network.clone(),
             uefi: self.uefi,
+            windows: self.windows,
             no_ha: self.no_ha,
             stopped: self.stopped,
             priority: self.priority,
@@ -603,6 +609,9 @@ fn pending_changes_text(vm: &vms::Vm, next: &vms::VmPendingConfig) -> String {
     if next.boot != vm.boot {
         all.push(format!("boots from {}", boot_order_text(&next.boot)));
     }
+    if next.windows != vm.windows {
+        all.push(if next.windows { "settings for Windows" } else { "no settings for Windows" }.into());
+    }
     format!("{} at the next start", all.join(", "))
 }
 
@@ -616,16 +625,32 @@ fn text(vm: &vms::Vm) -> String {
     rows.extend(vm.image.clone().map(|image| ("image", image)));
     let boot = if vm.uefi { ", with UEFI" } else { "" };
     rows.push(("boots", format!("from {}{boot}", boot_order_text(&vm.boot))));
-    let leaves = |leaves: bool| if leaves { ", detaching (waiting for the guest)" } else { "" };
+    rows.extend(vm.windows.then(|| ("guest", "Windows".to_owned())));
+    let change = |attaching, detaching| match (attaching, detaching) {
+        (_, true) => ", detaching (waiting for the guest)",
+        (true, _) => ", attaching (once the VM runs and its QEMU answers)",
+        _ => "",
+    };
     rows.extend(vm.disks.iter().map(|disk| {
         let sata = if disk.bus == DiskBus::Sata { ", SATA" } else { "" };
-        ("disk", format!("volume {}, {}{sata}{}", disk.volume, show(disk.size), leaves(disk.detaching)))
+        (
+            "disk",
+            format!(
+                "volume {}, {}{sata}{}",
+                disk.volume,
+                show(disk.size),
+                change(disk.attaching, disk.detaching)
+            ),
+        )
     }));
     rows.extend(vm.cdroms.iter().map(|image| ("cdrom", image.clone())));
     rows.extend(vm.interfaces.iter().map(|i| {
         let e1000e = if i.model == InterfaceModel::E1000e { ", e1000e" } else { "" };
         let addresses: String = i.addresses.iter().map(|address| format!(", {address}")).collect();
-        ("network", format!("{}, {}{e1000e}{addresses}{}", i.network, i.mac, leaves(i.detaching)))
+        (
+            "network",
+            format!("{}, {}{e1000e}{addresses}{}", i.network, i.mac, change(i.attaching, i.detaching)),
+        )
     }));
     let ha = if vm.high_availability {
         "on (restarts on another node if its node fails)"

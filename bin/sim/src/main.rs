@@ -11,12 +11,13 @@
 //! - `--discards` makes clients also zero whole extents and segments.
 //! - `--wide` makes clients use more extents than a disk has pages.
 //! - `--mixed` derives the cluster, the workload and the faults from each seed.
+//! - `--agents` simulates the VM agents instead of the storage. It takes only seeds and `--verbose`.
 //! - `--seconds N` runs consecutive seeds for this long.
 //!
 //! The exit status is 1 if a run failed and 2 for an invalid command line.
 #![forbid(unsafe_code)]
 
-use holdfast_sim::{Options, options, run_seed};
+use holdfast_sim::{Options, agents, options, run_seed};
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -37,7 +38,11 @@ fn main() -> ExitCode {
             true => Options { verbose: line.options.verbose, ..Options::mixed(seed) },
             false => Options { seed, ..line.options.clone() },
         };
-        match run_seed(&options) {
+        let result = match line.agents {
+            true => agents::run(seed, options.verbose).map(|counts| format!("{counts:?}")),
+            false => run_seed(&options).map(|summary| summary.to_string()),
+        };
+        match result {
             Ok(summary) => println!("seed {seed}: {summary}"),
             Err(report) => {
                 failed += 1;

@@ -218,6 +218,8 @@ pub struct CommandLine {
     pub end: u64,
     /// True if each seed chooses its own cluster and faults ([`Options::mixed`]).
     pub mixed: bool,
+    /// True to run [`crate::agents`] instead of the storage.
+    pub agents: bool,
     /// Real time after which no further run starts.
     pub seconds: Option<u64>,
 }
@@ -239,7 +241,7 @@ pub enum UsageError {
 /// Parses the command-line arguments, excluding the program name.
 pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine, UsageError> {
     let mut options = Options::default();
-    let (mut end, mut mixed, mut seconds) = (None, false, None);
+    let (mut end, mut mixed, mut agents, mut seconds) = (None, false, false, None);
     let mut arguments = arguments.into_iter();
     while let Some(option) = arguments.next() {
         match option.as_str() {
@@ -249,6 +251,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
             "--discards" => options.discards = true,
             "--wide" => options.wide = true,
             "--mixed" => mixed = true,
+            "--agents" => agents = true,
             "--seconds" => {
                 let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
                 seconds = Some(value.parse().map_err(|_| UsageError::BadValue { option, value })?);
@@ -261,7 +264,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
         }
     }
     let end = end.unwrap_or(if seconds.is_some() { u64::MAX } else { options.seed.saturating_add(1) });
-    Ok(CommandLine { options, end, mixed, seconds })
+    Ok(CommandLine { options, end, mixed, agents, seconds })
 }
 
 fn set(options: &mut Options, end: &mut Option<u64>, option: &str, value: &str) -> Option<()> {

@@ -68,7 +68,7 @@ export function Machine({ name }: { name: string }) {
         ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
         ["CPUs", vm.cpus], ["Memory", bytes(vm.memory)], ["At next start", changes || (next && "device changes")],
         ["If its host fails", vm.high_availability ? "restarts on another host" : "waits for the host"],
-        ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Image", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
+        ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Guest", vm.windows ? "Windows" : undefined], ["Image", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
         ["Clone of", origins.length > 0 && origins.map((origin) => <div key={origin}><Origin of={origin} /></div>)],
         ["Created", <Age at={vm.created_ms} />],
         ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],

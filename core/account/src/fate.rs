@@ -52,6 +52,24 @@ pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
     fate
 }
 
+/// Explains the last reboot of `node` between the two times. Returns `None` if its records show none.
+pub(crate) fn explain_last_boot(facts: &AccountFacts, node: u16, from_ms: u64, to_ms: u64) -> Option<Fate> {
+    let host = facts.host(node)?;
+    let stretches = &host.recorded.as_ref()?.stretches;
+    let (before, after) = stretches.iter().zip(stretches.iter().skip(1)).rev().find(|(before, after)| {
+        before.boot != after.boot && after.from_ms > from_ms && after.from_ms <= to_ms + SKEW_TOLERANCE_MS
+    })?;
+    let mut fate = Fate::default();
+    fate.explain_gap(facts, host, before, after);
+    Some(fate)
+}
+
+/// Returns true if the host's records cover the time up to `at_ms` without a gap.
+pub(crate) fn was_running(host: &HostRecords, at_ms: u64) -> bool {
+    let mut stretches = host.recorded.iter().flat_map(|recorded| &recorded.stretches);
+    stretches.any(|stretch| stretch.from_ms + SKEW_TOLERANCE_MS <= at_ms && at_ms <= stretch.to_ms)
+}
+
 /// Returns, for each host, the latest gap in `node`'s heartbeats that began by `around_ms`.
 fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecords, Silence)> {
     let of = |host| {

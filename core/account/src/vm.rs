@@ -2,7 +2,7 @@
 
 use crate::answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, HostRecords, VmNow};
-use crate::fate::{Fate, fate, find_oom_kill};
+use crate::fate::{Fate, explain_last_boot, fate, find_oom_kill, was_running};
 use alloc::{format, string::String, vec, vec::Vec};
 
 /// Event kinds that count as an incident for a VM.
@@ -34,13 +34,7 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
             ("vm-reset", _) => {
                 from_single_event(event, format!("Virtual machine {name} was reset by command"))
             }
-            ("vm-paused", _) => from_single_event(
-                event,
-                format!(
-                    "Virtual machine {name} was paused by node {}, which was cut off from the others,",
-                    event.node
-                ),
-            ),
+            ("vm-paused", _) => paused(facts, name, event),
             (_, Some(gone)) => taken_over(facts, name, event, gone),
             _ => started(facts, name, event),
         },
@@ -71,6 +65,31 @@ fn from_single_event(event: &Event, what: String) -> Explanation {
         causes: vec![Claim::from_event(event)],
         ..Explanation::default()
     }
+}
+
+/// Explains a pause by a host that had no majority. Either that host was cut off, or the others were down.
+fn paused(facts: &AccountFacts, name: &str, pause: &Event) -> Explanation {
+    let node = pause.node;
+    let others = facts.hosts.iter().filter(|host| host.node != node);
+    let (running, absent): (Vec<_>, Vec<_>) = others.partition(|host| was_running(host, pause.at_ms));
+    let what = format!("Virtual machine {name} was paused by node {node}");
+    if 2 * (running.len() + 1) > facts.hosts.len() {
+        return from_single_event(pause, format!("{what}, which was cut off from the others,"));
+    }
+    let (mut account, mut reasons) = (from_single_event(pause, what), Vec::new());
+    for host in absent {
+        let fate = fate(facts, host.node, pause.at_ms);
+        reasons.push(format!("node {} {}", host.node, fate.text));
+        if !fate.is_known {
+            account.verdict = Verdict::NothingConclusive;
+        }
+        account.timeline.extend(fate.claims.clone());
+        account.causes.extend(fate.claims);
+        account.missing_evidence.extend(fate.missing);
+    }
+    account.headline.pop();
+    account.headline += &format!(", because it had no majority: {}.", reasons.join("; "));
+    account
 }
 
 /// Explains a restart on another host after node `gone` failed.
@@ -127,12 +146,17 @@ fn started(facts: &AccountFacts, name: &str, start: &Event) -> Explanation {
 /// Explains the exit of a VM's process when no other host took over.
 fn ended(facts: &AccountFacts, name: &str, end: &Event) -> Explanation {
     let mut evidence = vec![end.evidence()];
-    let (why, fate) = match end.about("how").unwrap_or_default() {
-        "gone" => {
-            let fate = fate(facts, end.node, end.at_ms);
-            (format!("its host, node {}, {}", end.node, fate.text), fate)
-        }
-        how => {
+    let how = end.about("how").unwrap_or_default();
+    // A process without a PID had ended before the daemon started. A reboot since the process began explains that.
+    let was_found_dead = how == "gone" || how == "crashed" && end.about("pid").is_none_or(str::is_empty);
+    let began = facts.before(end.at_ms, u64::MAX, |event| {
+        event.is("vm-started", "vm", name) || event.is("vm-migrated", "vm", name)
+    });
+    let rebooted = explain_last_boot(facts, end.node, began.map_or(0, |event| event.at_ms), end.at_ms)
+        .filter(|_| was_found_dead);
+    let (why, fate) = match rebooted.or_else(|| (how == "gone").then(|| fate(facts, end.node, end.at_ms))) {
+        Some(fate) => (format!("its host, node {}, {}", end.node, fate.text), fate),
+        None => {
             let mut fate = Fate { is_known: true, ..Fate::default() };
             (why_ended(facts, name, how, end, &mut evidence, &mut fate.missing), fate)
         }

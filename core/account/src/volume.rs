@@ -7,6 +7,8 @@ use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 
 /// Time range before a stall that is searched for its cause.
 const LOOKBACK_MS: u64 = 60_000;
+/// Time by which the event about a dead host may follow the stall that the host caused.
+const DETECTION_MS: u64 = 5_000;
 
 /// Returns true if the event reports a stall of the volume: a segment could not commit, or had too few
 /// reachable copies.
@@ -112,7 +114,8 @@ fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut E
         let word = facts.before(last.at_ms, u64::MAX, |event| is_told(event) || is_own(event));
         let is_away =
             |event: &&Event| event.about("liveness") == Some("dead") || event.kind == "node-stopped";
-        let Some(event) = word.filter(is_away) else { continue };
+        let later = || facts.after(last.at_ms, DETECTION_MS, |event| is_told(event) && is_away(&event));
+        let Some(event) = word.filter(is_away).or_else(later) else { continue };
         let fate = fate(facts, node, event.at_ms);
         reasons.push(format!("node {node} {}", fate.text));
         account.causes.push(Claim::from_event(event));

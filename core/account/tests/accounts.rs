@@ -230,6 +230,44 @@ fn a_machine_that_its_host_paused_says_why() {
 }
 
 #[test]
+fn the_last_remaining_host_names_the_hosts_that_were_away() {
+    let mut hosts = hosts(vec![event(1, 60, "vm-paused", "", &[WEB])], RecorderHistory::default());
+    let silence = |node| Silence { node, since_ms: at(54), until_ms: None };
+    hosts[0].recorded.iter_mut().for_each(|recorded| recorded.silences = vec![silence(2), silence(3)]);
+    hosts[1]
+        .recorded
+        .iter_mut()
+        .for_each(|r| r.stretches = vec![stretch(1, 0, 0, 54), stretch(2, 0, 200, 600)]);
+    hosts[2] = HostRecords { node: 3, ..HostRecords::default() };
+    let said = "Virtual machine web was paused by node 1 at 2027-01-15 03:13:00 UTC, because it had no majority: \
+        node 2 was reset or lost power at 2027-01-15 03:12:54 UTC; node 3 became unreachable at 2027-01-15 03:12:54 UTC.";
+    check(web("running", None), hosts, Verdict::NothingConclusive, said);
+}
+
+#[test]
+fn a_process_that_is_found_dead_after_a_power_cut_did_not_crash() {
+    let end =
+        event(1, 500, "vm-ended", "crashed: exit status unknown", &[WEB, ("how", "crashed"), ("pid", "")]);
+    let reset = RecorderHistory {
+        stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
+        ..RecorderHistory::default()
+    };
+    let ended = "Virtual machine web ended at 2027-01-15 03:20:20 UTC: ";
+    for (started, why) in [
+        (1, "its host, node 1, was reset or lost power at 2027-01-15 03:12:07 UTC."),
+        (90, "its QEMU on node 1 was killed or crashed (exit status unknown)."),
+    ] {
+        let events = vec![event(2, started, "vm-started", "", &[WEB, ("node", "1")]), end.clone()];
+        check(
+            web("stopped", None),
+            hosts(events, reset.clone()),
+            Verdict::CauseFound,
+            &format!("{ended}{why}"),
+        );
+    }
+}
+
+#[test]
 fn a_machine_that_moved_waits_or_was_never_heard_of() {
     let moved = event(1, 60, "vm-migrated", "", &[WEB, ("node", "2")]);
     let said = "Virtual machine web moved from node 1 to node 2 at 2027-01-15 03:13:00 UTC";
@@ -327,7 +365,9 @@ fn a_volume_whose_requests_waited() {
         ..RecorderHistory::default()
     };
     let headline = "Requests to volume demo have been waiting since 2027-01-15 03:12:10 UTC: node 1 was reset or lost power at 2027-01-15 03:12:07 UTC.";
-    check(volume(true), hosts(vec![stalled, dead], reset), Verdict::CauseFound, headline);
+    for dead in [Event { at_ms: at(21), ..dead.clone() }, dead] {
+        check(volume(true), hosts(vec![stalled.clone(), dead], reset.clone()), Verdict::CauseFound, headline);
+    }
     let nothing = "No incident is recorded for volume demo: no request is known to have waited.";
     check(volume(false), hosts(Vec::new(), RecorderHistory::default()), Verdict::NothingConclusive, nothing);
 }

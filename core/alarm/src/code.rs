@@ -62,6 +62,9 @@ pub enum Code {
     RollbackUnfinished,
     BackupOverdue,
     BackupUnverified,
+    VmUnresponsive,
+    VmPaused,
+    HostWithoutKvm,
 }
 
 /// The description and defaults of a problem code.
@@ -83,7 +86,7 @@ pub struct CodeInfo {
 }
 
 impl Code {
-    pub const ALL: [Code; 39] = [
+    pub const ALL: [Code; 42] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -123,6 +126,9 @@ impl Code {
         Code::RollbackUnfinished,
         Code::BackupOverdue,
         Code::BackupUnverified,
+        Code::VmUnresponsive,
+        Code::VmPaused,
+        Code::HostWithoutKvm,
     ];
 
     /// Looks up a code by its text form.
@@ -430,6 +436,28 @@ impl Code {
                 "The backups of this target may be impossible to restore.",
                 "remove the cause, then run `holdfast backup verify`",
             ),
+            Code::VmUnresponsive => (
+                "vm-unresponsive",
+                Critical,
+                "The QEMU of a virtual machine does not answer",
+                "The guest has probably stopped. The VM cannot migrate, and is not restarted automatically.",
+                "QEMU may be waiting for a disk, so check `holdfast status` first; `holdfast vm reset VM` \
+                 restarts the VM like a power cut",
+            ),
+            Code::VmPaused => (
+                "vm-paused",
+                Critical,
+                "A virtual machine is paused by a disk error",
+                "The guest does not run, and sees no error. Its request is retried every 10 s.",
+                "free space or add a disk if one is full; the VM then continues by itself",
+            ),
+            Code::HostWithoutKvm => (
+                "host-without-kvm",
+                Warning,
+                "A host has no KVM",
+                "The host starts no VMs, because it would emulate them, which is many times slower.",
+                "enable VT-x or AMD-V in the host's firmware, check that /dev/kvm exists, and restart its daemon",
+            ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
@@ -453,11 +481,12 @@ impl Code {
             | Code::DataLost
             | Code::BlocksUnreadable
             | Code::DiskFull
+            | Code::VmPaused
             | Code::DiskFailed => 5,
             Code::ControlStateLost | Code::DiskSilent | Code::CopiesDamaged => 10,
             Code::NoQuorum | Code::WritesBlocked => 15,
             // Wait longer than a daemon restart takes, so that a restart raises no alarm.
-            Code::NodeDown => 20,
+            Code::NodeDown | Code::VmUnresponsive => 20,
             Code::DiskMissing | Code::ControlWriteFailed => 30,
             Code::ControlSlow
             | Code::DiskNearlyFull
@@ -467,6 +496,7 @@ impl Code {
             | Code::PathBroken
             | Code::VmPending
             | Code::SnapshotOverdue
+            | Code::HostWithoutKvm
             | Code::ClockSkew => 60,
             // Allow time for the resync that follows every restart.
             Code::CopiesMissing | Code::ControlWritesSlow | Code::HaNoCapacity => 120,
@@ -495,6 +525,7 @@ impl Code {
             Code::NoQuorum => {
                 matches!(effect, Code::NodeDown | Code::ControlSlow) || Code::NodeDown.explains(effect)
             }
+            Code::WritesBlocked => matches!(effect, Code::VmUnresponsive),
             Code::DiskSlow => matches!(effect, Code::ControlWritesSlow),
             Code::DiskNearlyFull => matches!(effect, Code::DiskFilling),
             _ => false,

@@ -14,12 +14,14 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod causes;
 mod code;
 mod debouncer;
 mod message;
 mod problem;
 mod registry;
 
+pub use causes::Causes;
 pub use code::{Code, CodeInfo};
 pub use debouncer::Debouncer;
 pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};

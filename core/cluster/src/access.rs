@@ -1,8 +1,9 @@
 //! API tokens, their roles, and the records that deduplicate retried API requests.
 
-use crate::{TokenHash, UnixSeconds};
+use crate::{ClusterMap, TokenHash, UnixSeconds};
 use alloc::{string::String, vec::Vec};
 use core::fmt;
+use holdfast_types::{NodeId, ProcessIncarnation};
 use serde::{Deserialize, Serialize};
 
 /// The permissions of a token. Each role includes the permissions of the roles listed before it.
@@ -68,4 +69,16 @@ pub struct IdempotentRequest {
     pub status: u16,
     /// Body of the response.
     pub body: Vec<u8>,
+    /// The daemon that executes the request. `None` if an older build began it.
+    pub daemon: Option<(NodeId, ProcessIncarnation)>,
+}
+
+impl IdempotentRequest {
+    /// Returns the node that began the request, if it has stopped or restarted without storing a response.
+    pub fn abandoned_by(&self, map: &ClusterMap) -> Option<NodeId> {
+        let (node, run) = self.daemon.filter(|_| self.status == 0)?;
+        let is_running =
+            map.nodes.get(&node).is_some_and(|n| n.incarnation == run && n.state.is_responsive());
+        (!is_running).then_some(node)
+    }
 }

@@ -475,6 +475,12 @@ pub enum CommandOf<B> {
     Snapshot(SnapshotCommand),
     /// Changes the records of backups.
     Backup(BackupCommand),
+    /// Reports that a process has stalled, or that it makes progress again. Ignored unless it is the VM's current one.
+    VmStalled {
+        vm: VmId,
+        process: ProcessId,
+        stall: Option<crate::VmStall>,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
@@ -511,6 +517,13 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
     pub fn format(&self) -> Format {
         match self {
             CommandOf::RaiseFormat { .. } => Format::AGREED,
+            CommandOf::VmStalled { .. } => Format::VM_HEALTH,
+            CommandOf::CreateVm(new) if new.definition.windows || new.checked_after.is_some() => {
+                Format::VM_HEALTH
+            }
+            CommandOf::ChangeVm { change, .. } if change.windows.is_some() || change.upgrade_hardware => {
+                Format::VM_HEALTH
+            }
             CommandOf::Snapshot(_) | CommandOf::Backup(_) => Format::SNAPSHOTS,
             CommandOf::CreateVm(new) if !new.origins.is_empty() || !new.places.is_empty() => {
                 Format::SNAPSHOTS

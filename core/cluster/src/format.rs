@@ -33,8 +33,10 @@ impl Format {
     pub const BALANCE: Format = Format(8);
     /// Adds snapshots, clones, schedules, the bin and backups.
     pub const SNAPSHOTS: Format = Format(9);
+    /// Adds stalled VMs, Windows guests, stops that a start cannot undo, and unique MAC addresses.
+    pub const VM_HEALTH: Format = Format(10);
     /// The latest format that this build supports.
-    pub const KNOWN: Format = Format::SNAPSHOTS;
+    pub const KNOWN: Format = Format::VM_HEALTH;
 
     /// Returns the first format that has an alarm code. Builds with an older format cannot decode the code.
     pub fn of_alarm(code: Code) -> Format {
@@ -43,6 +45,7 @@ impl Format {
             (Code::BlocksUnreadable, Format::REPAIR),
             (Code::DiskFailing, Format::BALANCE),
             (Code::BackupUnverified, Format::SNAPSHOTS),
+            (Code::HostWithoutKvm, Format::VM_HEALTH),
         ];
         // A code that is not listed yet must not reach the map at all.
         last_codes.into_iter().find(|(last, _)| code <= *last).map_or(Format(u16::MAX), |(_, format)| format)

@@ -57,16 +57,40 @@ pub struct Vm {
     /// The time when the last migration failed. Zero if it did not fail.
     pub migration_failed: UnixSeconds,
     /// The QEMU version that started the VM, such as `7.2`. The guest keeps this version's virtual hardware
-    /// across migrations.
+    /// across migrations. A Windows guest also keeps it across starts.
     pub hardware: String,
     /// Scheduling priority. VMs with a higher value start first and are preferred when not all VMs fit.
     pub priority: u8,
     /// Changed hardware settings that take effect at the next start.
     #[serde(with = "holdfast_types::growing::optional")]
     pub pending_config: Option<Board>,
+    /// True from a stop request until the process has exited, even if `wanted` changes in between.
+    pub is_stopping: bool,
+    /// The reason why the current process makes no progress, as its host has reported it.
+    pub stall: Option<VmStall>,
+    /// True if a Windows guest gets its host's newest virtual hardware at its next start.
+    pub upgrades_hardware: bool,
+}
+
+/// The reason why a guest makes no progress although its process exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VmStall {
+    /// QEMU does not answer on its monitor.
+    Unresponsive,
+    /// QEMU has paused the guest, because a disk request failed.
+    DiskError,
 }
 
 impl Vm {
+    /// Returns the desired state of the VM's current processes. A start does not undo a stop that is under way.
+    pub fn wanted_of_process(&self) -> DesiredState {
+        if self.is_stopping { DesiredState::Stopped } else { self.wanted }
+    }
+    /// Returns the virtual hardware that the VM must get at its next start, if it keeps its hardware.
+    pub fn kept_hardware(&self) -> Option<&str> {
+        let windows = self.pending_config.as_ref().map_or(self.definition.windows, |next| next.windows);
+        (windows && !self.upgrades_hardware && !self.hardware.is_empty()).then_some(&self.hardware)
+    }
     /// Returns the memory size that the VM will have at its next start, in MiB.
     pub fn memory_at_start(&self) -> u32 {
         self.pending_config.as_ref().map_or(self.definition.memory_mib, |next| next.memory_mib)
@@ -91,6 +115,8 @@ pub struct Board {
     pub cdroms: Vec<String>,
     /// See [`Definition::boot`].
     pub boot: Vec<BootFrom>,
+    /// See [`Definition::windows`].
+    pub windows: bool,
 }
 
 /// The hardware configuration of a VM.
@@ -109,6 +135,8 @@ pub struct Definition {
     pub boot: Vec<BootFrom>,
     /// The volume that stores the UEFI variables. `None` means that the VM boots with a BIOS.
     pub uefi: Option<VolumeId>,
+    /// True if the guest is Windows, which needs a clock in local time and Hyper-V's interfaces.
+    pub windows: bool,
 }
 
 impl Definition {
@@ -124,12 +152,13 @@ impl Definition {
 
     /// Returns the settings that cannot change while the VM runs.
     pub fn board(&self) -> Board {
-        let Self { cpus, memory_mib, cdroms, boot, .. } = self.clone();
-        Board { cpus, memory_mib, cdroms, boot }
+        let Self { cpus, memory_mib, cdroms, boot, windows, .. } = self.clone();
+        Board { cpus, memory_mib, cdroms, boot, windows }
     }
 
     pub fn set_board(&mut self, board: Board) {
-        let Board { cpus, memory_mib, cdroms, boot } = board;
+        let Board { cpus, memory_mib, cdroms, boot, windows } = board;
+        self.windows = windows;
         (self.cpus, self.memory_mib, self.cdroms, self.boot) = (cpus, memory_mib, cdroms, boot);
     }
 }
@@ -224,6 +253,10 @@ pub struct VmChange {
     pub priority: Option<u8>,
     /// See [`Vm::pinned`].
     pub pinned: Option<bool>,
+    /// See [`Definition::windows`].
+    pub windows: Option<bool>,
+    /// True to set [`Vm::upgrades_hardware`].
+    pub upgrade_hardware: bool,
 }
 
 /// The desired state of a VM.
@@ -318,6 +351,8 @@ pub struct NewVm {
     pub origins: Vec<Option<SnapshotId>>,
     /// The slots of `disks`; see [`VmDisk::place`]. Disks without an entry take their list position.
     pub places: Vec<u8>,
+    /// The map's `last_vm` when the failover capacity was checked. The command fails if a VM was created since.
+    pub checked_after: Option<u64>,
 }
 
 impl NewVm {

@@ -9,7 +9,9 @@ use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use holdfast_cluster::{ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, apply};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmRun, apply,
+};
 use holdfast_types::{NodeId, write_quorum};
 
 /// Predicts where the VMs of `node` would restart if it died now. None restarts unless the other `voters`
@@ -93,13 +95,14 @@ fn planned((vm, to): Restart<'_>) -> PlannedMigration {
 }
 
 /// Returns true if adding `new` does not increase the number of VMs that could not restart after a host
-/// failure. Always returns true for a pinned VM or a single-host cluster, because neither can fail over.
+/// failure. VMs that are about to start count as running. Always returns true for a pinned VM or a single-host cluster, because neither can fail over.
 pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
     if map.hosts.len() < 2 || new.pinned {
         return true;
     }
+    let map = &with_waiting_vms_started(map, clock);
     let mut next = map.clone();
-    let made = NewVm { task: None, wanted: DesiredState::Running, ..new.clone() };
+    let made = NewVm { task: None, checked_after: None, wanted: DesiredState::Running, ..new.clone() };
     let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::CreateVm(made.into())) else { return true };
     let node = match next.vms.get(&id).map(|vm| HostIndex::new(&next).place(vm, clock)) {
         Some(Ok(node)) => node,
@@ -112,6 +115,21 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
     }
     let after = vms_without_capacity(&next, clock).count();
     vms_without_capacity(map, clock).take(after).count() == after
+}
+
+/// Returns the map as it will be when the VMs that wait for their disks or their turn have started.
+fn with_waiting_vms_started(map: &ClusterMap, clock: UnixSeconds) -> ClusterMap {
+    let (mut hosts, mut next) = (HostIndex::new(map), map.clone());
+    for vm in map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && vm.run.is_none()) {
+        let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
+        ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);
+        if let Ok(node) = hosts.place(&ready, clock) {
+            hosts.start(&ready, node);
+            ready.run = Some(VmRun { node, ..VmRun::default() });
+            next.vms.insert(vm.id, ready.into());
+        }
+    }
+    next
 }
 
 /// Returns true if other nodes may have restarted this node's VM elsewhere. `hears` reports whether this node

@@ -3,14 +3,19 @@
 //! Building the index reads every VM once. Build it once per map, never once per VM or host. A plan records
 //! its own placements in the index, so that later VMs see the remaining memory.
 
+use crate::migration::has_hardware;
 use crate::vms::{PendingReason, restart_delay};
 use alloc::vec;
 use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, HostCapabilities, NodeState, UnixSeconds, Vm, VmExitKind};
 use holdfast_types::NodeId;
 
-/// Share of a host's memory that VMs may use.
-const MEMORY_PER_CENT: u64 = 90;
+/// Share of a host's memory that is left to its kernel, its daemon and its other programs.
+const HOST_RESERVE_PER_CENT: u64 = 10;
+/// The least memory that is left to a host, unless that is more than half of its memory.
+const MIN_HOST_RESERVE_MIB: u64 = 2048;
+/// Memory of a QEMU process besides its guest's. Page tables and similar structures add 1 % of the guest's memory.
+const QEMU_MIB: u64 = 128;
 
 /// The hosts of one cluster map.
 #[derive(Clone, Debug)]
@@ -20,6 +25,8 @@ pub struct HostIndex<'a> {
     hosts: Vec<HostLoad<'a>>,
     /// A node that counts as down, whatever the map says.
     failed: Option<NodeId>,
+    /// True if some host has KVM. Hosts without it then start no VMs.
+    requires_kvm: bool,
 }
 
 /// A host and the memory that its VMs use.
@@ -41,7 +48,7 @@ impl HostLoad<'_> {
 
 impl<'a> HostIndex<'a> {
     pub fn new(map: &'a ClusterMap) -> Self {
-        let mut index = Self { map, hosts: Vec::new(), failed: None };
+        let mut index = Self { map, hosts: Vec::new(), failed: None, requires_kvm: has_kvm(map) };
         let hosts = map.hosts.iter().map(|(node, capabilities)| HostLoad {
             node: *node,
             capabilities,
@@ -69,7 +76,7 @@ impl<'a> HostIndex<'a> {
         let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
         // A pinned VM may start only on its previous host, unless that host has been removed from the cluster.
         if let Some(home) = home.filter(|home| vm.pinned && self.map.nodes.contains_key(home)) {
-            let missing = || self.host(home).and_then(|host| self.missing_requirement(vm, host));
+            let missing = || self.host(home).and_then(|host| self.obstacle_to_start(vm, host));
             return match self.map.maintenance.contains_key(&home) {
                 true => Err(PendingReason::Maintenance(home)),
                 false if self.is_available(home) => missing().map_or(Ok(home), Err),
@@ -78,10 +85,10 @@ impl<'a> HostIndex<'a> {
         }
         let refused =
             vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.node);
-        let needed_mib = u64::from(vm.memory_at_start());
-        let is_connected = |host: &HostLoad| self.missing_requirement(vm, host).is_none();
+        let needed_mib = needed_mib(vm.memory_at_start());
+        let is_eligible = |host: &HostLoad| self.obstacle_to_start(vm, host).is_none();
         let roomy = self.usable().filter(|host| host.free_mib() >= needed_mib);
-        self.best(vm, roomy, refused, is_connected).ok_or_else(|| self.why_no_host(vm))
+        self.best(vm, roomy, refused, is_eligible).ok_or_else(|| self.why_no_host(vm))
     }
 
     /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
@@ -107,16 +114,33 @@ impl<'a> HostIndex<'a> {
     }
 
     fn why_no_host(&self, vm: &Vm) -> PendingReason {
-        let missing = || self.usable().map(|host| self.missing_requirement(vm, host));
+        let missing = || self.usable().map(|host| self.obstacle_to_start(vm, host));
         let first_missing = missing().flatten().next();
-        let others_lack_network = first_missing.is_some();
+        let requirement = first_missing.as_ref().map(|missing| match missing {
+            PendingReason::Uefi { .. } => "UEFI",
+            PendingReason::NoKvm { .. } => "KVM",
+            PendingReason::OldQemu { .. } => "its virtual hardware",
+            _ => "its networks",
+        });
         if let Some(requirement) = first_missing.filter(|_| missing().all(|missing| missing.is_some())) {
             return requirement;
         }
         let first =
             self.hosts.iter().find(|host| host.is_available).filter(|_| self.usable().next().is_none());
         let lacks = first.map(|host| host.capabilities.lacks.clone());
-        PendingReason::NoHost { memory_mib: vm.memory_at_start(), others_lack_network, lacks }
+        PendingReason::NoHost { memory_mib: needed_mib(vm.memory_at_start()), requirement, lacks }
+    }
+
+    /// Returns the first reason, other than memory, why the VM cannot start on the host.
+    fn obstacle_to_start(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
+        let node = host.node;
+        if self.requires_kvm && !host.capabilities.kvm {
+            return Some(PendingReason::NoKvm { node });
+        }
+        if let Some(needs) = vm.kept_hardware().filter(|kept| !has_hardware(host.capabilities, kept)) {
+            return Some(PendingReason::OldQemu { node, needs: needs.into() });
+        }
+        self.missing_requirement(vm, host)
     }
 
     /// Checks the host for the UEFI firmware and networks that the VM needs. Returns the first missing
@@ -148,7 +172,7 @@ impl<'a> HostIndex<'a> {
     pub(crate) fn start(&mut self, vm: &Vm, node: NodeId) {
         for earlier in nodes_of(vm) {
             if let Some(host) = self.host_mut(earlier) {
-                host.assigned_mib -= u64::from(vm.definition.memory_mib);
+                host.assigned_mib -= needed_mib(vm.definition.memory_mib);
             }
         }
         self.assign(node, vm.memory_at_start());
@@ -156,7 +180,7 @@ impl<'a> HostIndex<'a> {
 
     pub(crate) fn assign(&mut self, node: NodeId, memory_mib: u32) {
         if let Some(host) = self.host_mut(node) {
-            host.assigned_mib += u64::from(memory_mib);
+            host.assigned_mib += needed_mib(memory_mib);
         }
     }
 
@@ -201,5 +225,16 @@ fn nodes_of(vm: &Vm) -> impl Iterator<Item = NodeId> {
 
 /// Returns the total memory that VMs may use on the host.
 pub fn usable_mib(host: &HostCapabilities) -> u64 {
-    u64::from(host.memory_mib) * MEMORY_PER_CENT / 100
+    let total = u64::from(host.memory_mib);
+    total - (total * HOST_RESERVE_PER_CENT / 100).max(MIN_HOST_RESERVE_MIB.min(total / 2))
+}
+
+/// Returns the host memory that a guest of this size needs together with its QEMU.
+pub fn needed_mib(guest_mib: u32) -> u64 {
+    u64::from(guest_mib) + u64::from(guest_mib) / 100 + QEMU_MIB
+}
+
+/// Returns true if some host runs VMs with KVM.
+pub fn has_kvm(map: &ClusterMap) -> bool {
+    map.hosts.values().any(|host| host.kvm && !host.qemu.is_empty())
 }

@@ -26,5 +26,5 @@ pub mod vms;
 pub use decision::{Decision, DecisionOutcome};
 pub use disks::BALANCE_PAUSE;
 pub use hearing::{DeafnessTracker, LeaderSearch};
-pub use hosts::{HostIndex, usable_mib};
+pub use hosts::{HostIndex, has_kvm, needed_mib, usable_mib};
 pub use leader::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts, NodeObservation};

@@ -4,15 +4,15 @@
 //! and with KVM the target must have the same CPU model. Both conditions are checked before a migration
 //! starts.
 
-use crate::HostIndex;
 use crate::vms::{NO_UEFI, PendingReason, VmScheduler};
+use crate::{HostIndex, needed_mib};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use holdfast_cluster::{
     ClusterMap, CommandOf, DesiredState, Format, HostCapabilities, NewTask, NodeState, SingleCommand,
-    UnixSeconds, Vm, VmExit, VmExitKind, VmRun,
+    UnixSeconds, Vm, VmExit, VmExitKind, VmRun, VmStall,
 };
 use holdfast_types::{NodeId, ProcessId, Time, VmId};
 
@@ -39,8 +39,8 @@ pub enum Obstacle {
     Memory {
         /// Free memory of the host, in MiB.
         free: u64,
-        /// Memory size of the VM, in MiB.
-        needs: u32,
+        /// Memory that the VM needs together with its QEMU, in MiB.
+        needs: u64,
     },
     /// The host's QEMU is too old for the guest's virtual hardware.
     Qemu {
@@ -111,8 +111,8 @@ impl HostIndex<'_> {
         if let Some(own) = own.filter(|own| processor(own) != processor(host)) {
             return Err(Obstacle::Processor { has: processor(host), needs: processor(own) });
         }
-        let (free, needs) = (load.free_mib(), vm.definition.memory_mib);
-        if free < u64::from(needs) {
+        let (free, needs) = (load.free_mib(), needed_mib(vm.definition.memory_mib));
+        if free < needs {
             return Err(Obstacle::Memory { free, needs });
         }
         Ok(())
@@ -120,6 +120,7 @@ impl HostIndex<'_> {
 
     /// Returns the best migration target for the VM, or a message that explains why there is none.
     pub fn migration_target(&self, vm: &Vm) -> Result<NodeId, String> {
+        check_can_leave(vm)?;
         let others = || self.all().filter(|host| vm.run.is_none_or(|run| run.node != host.node));
         self.best(vm, others(), None, |host| self.can_take(vm, host.node).is_ok()).ok_or_else(|| {
             let why = |node| Some(format!("node {node}: {}", self.can_take(vm, node).err()?));
@@ -131,9 +132,25 @@ impl HostIndex<'_> {
     }
 }
 
+/// Checks that the VM's QEMU can send its guest. Returns a message with advice if it cannot.
+pub fn check_can_leave(vm: &Vm) -> Result<(), String> {
+    match vm.stall {
+        Some(VmStall::Unresponsive) => {
+            Err(format!("its QEMU does not answer; `holdfast vm reset {}` restarts it", vm.name))
+        }
+        Some(VmStall::DiskError) | None => Ok(()),
+    }
+}
+
+/// Returns true if the VM's last migration failed so recently that no automatic one starts.
+pub fn has_just_failed(vm: &Vm, clock: UnixSeconds) -> bool {
+    // A failure that a wrong clock dated in the future must not delay the VM until then.
+    vm.migration_failed.0 > 0 && clock.0.abs_diff(vm.migration_failed.0) < RETRY_DELAY_SECONDS
+}
+
 /// Returns true if the host's QEMU is at least version `hardware`. QEMU supports the virtual hardware of all
 /// earlier versions.
-fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
+pub(crate) fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
     let version = |text: &str| {
         let mut numbers = text.split('.').map(|n| n.parse::<u32>().unwrap_or(0));
         (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
@@ -183,7 +200,7 @@ pub fn evacuation(map: &ClusterMap, node: NodeId) -> Vec<PlannedMigration> {
         to.iter().for_each(|to| hosts.assign(*to, vm.definition.memory_mib));
         PlannedMigration { vm: vm.id, name: vm.name.clone(), to }
     };
-    here.filter(|vm| vm.wanted == DesiredState::Running).map(plan).collect()
+    here.filter(|vm| vm.wanted_of_process() == DesiredState::Running).map(plan).collect()
 }
 
 impl VmScheduler {
@@ -192,7 +209,7 @@ impl VmScheduler {
         let under_way = map.vms.values().filter(|vm| vm.migration.is_some()).count();
         let start = |planned: PlannedMigration| {
             let vm = map.vms.get(&planned.vm)?;
-            let to = planned.to.ok().filter(|_| clock.0 >= vm.migration_failed.0 + RETRY_DELAY_SECONDS)?;
+            let to = planned.to.ok().filter(|_| !has_just_failed(vm, clock))?;
             command(map, vm, to, clock)
         };
         let planned = map.maintenance.keys().flat_map(|node| evacuation(map, *node));

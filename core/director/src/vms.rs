@@ -50,11 +50,10 @@ pub enum PendingReason {
     Maintenance(NodeId),
     /// No host can run the VM.
     NoHost {
-        /// Memory that the VM needs.
-        memory_mib: u32,
-        /// True if some hosts were excluded because they lack one of the VM's networks or UEFI firmware. They
-        /// may have enough memory.
-        others_lack_network: bool,
+        /// Memory that the VM needs together with its QEMU.
+        memory_mib: u64,
+        /// The requirement for which some hosts were excluded, such as "KVM". These hosts may have enough memory.
+        requirement: Option<&'static str>,
         /// The reason why the first host cannot run VMs, such as a missing QEMU. Set only if no available
         /// host can run VMs at all.
         lacks: Option<String>,
@@ -77,6 +76,10 @@ pub enum PendingReason {
         /// The host that the VM is pinned to, or else the first eligible host.
         node: NodeId,
     },
+    /// Some host has KVM, but no eligible host does. `node` is the first eligible host.
+    NoKvm { node: NodeId },
+    /// The VM keeps the virtual hardware of QEMU version `needs`, and all eligible hosts have an older version.
+    OldQemu { node: NodeId, needs: String },
 }
 
 /// Message for a host without UEFI firmware for guests.
@@ -103,12 +106,18 @@ impl fmt::Display for PendingReason {
             PendingReason::NoHost { lacks: Some(lacks), .. } => {
                 write!(f, "no host can run virtual machines: {lacks}")
             }
-            PendingReason::NoHost { memory_mib, others_lack_network: true, .. } => {
-                write!(f, "no host with its networks has {memory_mib} MiB of memory free for it")
+            PendingReason::NoHost { memory_mib, requirement, .. } => {
+                let with = requirement.map(|what| format!(" with {what}")).unwrap_or_default();
+                write!(f, "no host{with} has {memory_mib} MiB of memory free for it and its QEMU")
             }
-            PendingReason::NoHost { memory_mib, .. } => {
-                write!(f, "no host has {memory_mib} MiB of memory free for it")
+            PendingReason::NoKvm { node } => {
+                write!(f, "no host with KVM can take it, and node {node} would have to emulate it")
             }
+            PendingReason::OldQemu { node, needs } => write!(
+                f,
+                "it keeps the virtual hardware of QEMU {needs}, but node {node} has an older QEMU: upgrade it, \
+                 or run `holdfast vm set VM --upgrade-hardware`"
+            ),
             PendingReason::Network { name, pinned: true, node, why } => {
                 write!(f, "it stays on node {node}, which lacks network {name}: {why}")
             }
@@ -159,7 +168,7 @@ impl VmScheduler {
                 !self.is_lost(now, map, run.node)
                     || clock < map.disarmed_until && map.nodes.contains_key(&run.node)
             });
-            vm.wanted == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
+            vm.wanted_of_process() == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
         };
         let mut due: Vec<_> = map.vms.values().filter(|vm| is_due(vm)).collect();
         if due.is_empty() {
@@ -205,7 +214,7 @@ impl VmScheduler {
         clock: UnixSeconds,
         map: &ClusterMap,
     ) -> Vec<SingleCommand> {
-        let not_wanted = map.vms.values().filter(|vm| vm.wanted != DesiredState::Running);
+        let not_wanted = map.vms.values().filter(|vm| vm.wanted_of_process() != DesiredState::Running);
         let lost =
             not_wanted.filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_lost(now, map, run.node))?)));
         let end = |(vm, run): (VmId, VmRun)| {

@@ -23,7 +23,7 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
     assert_eq!(goes.len(), 2);
     assert!(
-        goes.iter().all(|l| l.to.as_ref().is_err_and(|why| why.contains("no host has 400 MiB"))),
+        goes.iter().all(|l| l.to.as_ref().is_err_and(|why| why.contains("no host has 532 MiB"))),
         "{goes:?}"
     );
     assert_eq!(vms_without_capacity(&map, CLOCK).count(), 6);
@@ -64,7 +64,7 @@ fn a_new_machine_leaves_room_for_the_loss_of_a_host() {
 #[test]
 fn a_host_starts_some_machines_at_a_time() {
     let mut map = cluster(1, 1, 1);
-    vms(&mut map, &["a", "b", "c", "d", "e", "f"], 100);
+    vms(&mut map, &["a", "b", "c", "d", "e", "f"], 50);
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map, Format::KNOWN);
     let mut starts = |map: &mut ClusterMap, clock: u64| {
@@ -149,4 +149,19 @@ fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
         let mut uninvolved = map.nodes.keys().filter(|node| members.iter().all(|copy| copy.node != **node));
         assert!(!uninvolved.any(|node| is_blocked(*node)));
     }
+}
+
+#[test]
+fn vms_that_are_still_being_created_use_up_failover_capacity() {
+    let mut map = cluster(2, 2, 1);
+    vms(&mut map, &["a", "b"], 400);
+    map.vms.values_mut().for_each(|vm| vm.make_mut().creation_task = Some(TaskId(1)));
+    let disk =
+        NewDisk { name: "c".into(), size: 1 << 20, copies: 1, pool: "default".into(), ..NewDisk::default() };
+    let definition = Definition { cpus: 1, memory_mib: 400, ..Definition::default() }.into();
+    let new =
+        NewVm { name: "c".into(), uuid: 1000, definition, disks: vec![disk.into()], ..NewVm::default() };
+    assert!(!has_failover_capacity_for(&map, &new, CLOCK));
+    let outdated = NewVm { checked_after: Some(1), ..new };
+    assert_eq!(apply(&mut map, Command::CreateVm(outdated.into())), Err(CommandError::MapChanged));
 }

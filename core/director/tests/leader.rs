@@ -4,7 +4,7 @@ mod common;
 
 use common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_node};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, Format, Liveness, NodeState, SingleCommand, apply,
+    ClusterMap, Command, CommandResult, Format, IdempotentRequest, Liveness, NodeState, SingleCommand, apply,
 };
 use holdfast_director::{Decision, DecisionOutcome, Leader, NodeObservation};
 use holdfast_types::*;
@@ -92,4 +92,16 @@ fn an_unapplied_batch_has_an_empty_outcome() {
     let map = cluster(3, 3, 3);
     let decision = Leader::new(TERMS).decide(at(1), CLOCK, &map, &all_alive(&map, Format::KNOWN));
     assert_eq!(decision.outcome(&CommandResult::Done), DecisionOutcome::default());
+}
+
+#[test]
+fn an_idempotent_request_is_abandoned_when_its_daemon_restarts() {
+    let (mut map, node) = (cluster(3, 3, 1), NodeId(2));
+    let request =
+        IdempotentRequest { daemon: Some((node, map.nodes[&node].incarnation)), ..Default::default() };
+    assert_eq!(request.abandoned_by(&map), None);
+    apply(&mut map, Command::NodeStarted { node, boot_nonce: 99, address: "n2".into() })
+        .expect("it restarts");
+    assert_eq!(request.abandoned_by(&map), Some(node));
+    assert_eq!(IdempotentRequest { status: 200, ..request }.abandoned_by(&map), None, "it has a response");
 }

@@ -50,7 +50,7 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
     facts(&mut map, 3, |host| host.memory_mib = 400);
     assert_eq!(
         HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]).unwrap_err(),
-        "node 2: the VM runs on EPYC 9354, but the host has EPYC 7302; node 3: it has 360 MiB of memory free, but the VM needs 400"
+        "node 2: the VM runs on EPYC 9354, but the host has EPYC 7302; node 3: it has 200 MiB of memory free, but the VM needs 532"
     );
 }
 
@@ -133,4 +133,14 @@ fn a_machine_whose_target_is_lost_goes_on_where_it_came_from() {
     common::apply_decision(&mut map, &decision);
     let run = map.vms[&VmId(1)].run.unwrap();
     assert_eq!((run.process, run.loading_memory, map.vms[&VmId(1)].migration), (source.process, false, None));
+}
+
+#[test]
+fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
+    let mut map = on_node_1(&["a"], 400);
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
+    for (failed, planned) in [(CLOCK.0 - 59, 0), (CLOCK.0 - 60, 1), (CLOCK.0 + 365 * 86_400, 1)] {
+        map.vms.values_mut().for_each(|vm| vm.make_mut().migration_failed = UnixSeconds(failed));
+        assert_eq!(holdfast_director::vms::VmScheduler::default().migrations(CLOCK, &map).len(), planned);
+    }
 }

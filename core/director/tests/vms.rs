@@ -126,11 +126,11 @@ fn starts_and_crashes_that_a_wrong_clock_dated_next_year_delay_no_vm() {
 #[test]
 fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
     let mut map = cluster(3, 3, 3);
-    vms(&mut map, &["a"], 950);
+    vms(&mut map, &["a"], 1200);
     let said = |map: &ClusterMap| {
         HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).expect_err("it waits").to_string()
     };
-    assert_eq!(said(&map), "no host has 950 MiB of memory free for it");
+    assert_eq!(said(&map), "no host has 1340 MiB of memory free for it and its QEMU");
     for node in 1..=3 {
         let facts = HostCapabilities {
             lacks: "QEMU is not installed".into(),
@@ -167,10 +167,10 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
         tell(1, facts(&[], "eth0 has an address", 9000)),
         Err("no host has network lan: on node 1 eth0 has an address".into())
     );
-    assert_eq!(tell(2, facts(&["br0"], "", 1000)), Ok(NodeId(2)), "although others have more room");
+    assert_eq!(tell(2, facts(&["br0"], "", 2600)), Ok(NodeId(2)), "although others have more room");
     assert_eq!(
         tell(2, facts(&["br0"], "", 100)),
-        Err("no host with its networks has 400 MiB of memory free for it".into())
+        Err("no host with its networks has 532 MiB of memory free for it and its QEMU".into())
     );
 }
 
@@ -212,4 +212,64 @@ fn a_task_ends_with_the_run_of_its_daemon() {
         "{:?}",
         map.tasks
     );
+}
+
+fn change_host(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
+    let mut facts = map.hosts[&NodeId(node)].clone();
+    change(facts.make_mut());
+    must_apply(map, Command::SetHostCapabilities { node: NodeId(node), facts });
+}
+
+fn place(map: &ClusterMap) -> Result<u16, String> {
+    HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).map(|node| node.0).map_err(|why| why.to_string())
+}
+
+#[test]
+fn a_host_keeps_memory_for_itself_and_each_qemu() {
+    let usable =
+        |memory_mib| holdfast_director::usable_mib(&HostCapabilities { memory_mib, ..Default::default() });
+    assert_eq!([2048, 16_384, 100_000].map(usable), [1024, 14_336, 90_000]);
+    assert_eq!([512, 65_536].map(holdfast_director::needed_mib), [645, 66_319]);
+}
+
+#[test]
+fn a_host_without_kvm_starts_no_vm_if_another_has_it() {
+    let mut map = cluster(2, 2, 1);
+    vms(&mut map, &["a"], 400);
+    change_host(&mut map, 1, |host| host.memory_mib = 90_000);
+    change_host(&mut map, 2, |host| host.kvm = true);
+    assert_eq!(place(&map), Ok(2));
+    change_host(&mut map, 2, |host| host.memory_mib = 100);
+    assert_eq!(place(&map), Err("no host with KVM has 532 MiB of memory free for it and its QEMU".into()));
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(2), on: true, now: CLOCK });
+    assert_eq!(place(&map), Err("no host with KVM can take it, and node 1 would have to emulate it".into()));
+    change_host(&mut map, 2, |host| host.kvm = false);
+    assert_eq!(place(&map), Ok(1), "a cluster without any KVM emulates");
+}
+
+#[test]
+fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
+    let mut map = cluster(1, 1, 1);
+    vms(&mut map, &["a"], 400);
+    let restart_with = |map: &mut ClusterMap, qemu: &str, change: VmChange| {
+        change_host(map, 1, |host| host.qemu = qemu.into());
+        must_apply(map, Command::ChangeVm { vm: VmId(1), change: change.into() });
+        place(map)?;
+        let expect = map.vms[&VmId(1)].run.map(|run| run.process);
+        must_apply(map, Command::StartVm { vm: VmId(1), expect, node: NodeId(1), now: CLOCK });
+        Ok::<_, String>(map.vms[&VmId(1)].hardware.clone())
+    };
+    let none = VmChange::default;
+    assert_eq!(restart_with(&mut map, "7.2.22", none()), Ok("7.2".into()));
+    assert_eq!(restart_with(&mut map, "8.2.0", none()), Ok("8.2".into()));
+    assert_eq!(
+        restart_with(&mut map, "10.0.2", VmChange { windows: Some(true), ..none() }),
+        Ok("8.2".into())
+    );
+    assert!(restart_with(&mut map, "7.2.22", none()).is_err_and(|why| why.contains("hardware of QEMU 8.2")));
+    assert_eq!(
+        restart_with(&mut map, "10.0.2", VmChange { upgrade_hardware: true, ..none() }),
+        Ok("10.0".into())
+    );
+    assert_eq!(restart_with(&mut map, "11.0.0", none()), Ok("10.0".into()));
 }

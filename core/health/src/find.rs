@@ -401,6 +401,21 @@ mod tests {
     }
 
     #[test]
+    fn a_host_without_kvm_is_reported_only_beside_one_with_it() {
+        let mut map = map(&[NodeState::Up, NodeState::Up]);
+        for (first, expected) in
+            [(false, None), (true, Some("node 2 has no KVM, and starts no virtual machines"))]
+        {
+            for (node, kvm) in [(1, first), (2, false)] {
+                let host = HostCapabilities { kvm, qemu: "7.2".into(), ..HostCapabilities::default() };
+                map.hosts.insert(NodeId(node), host.into());
+            }
+            let found = problems(&HealthFacts::from_map(&map, NodeId(1)));
+            assert_eq!(found.first().map(|problem| problem.summary.as_str()), expected);
+        }
+    }
+
+    #[test]
     fn a_quarantined_node_is_reported_and_a_node_without_qemu_is_not() {
         let mut map = map(&[NodeState::Up, NodeState::Up]);
         for (node, reason) in [(1, "QEMU is not installed"), (2, "it was reset 3 times")] {

@@ -4,13 +4,15 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
-use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, Node, UnixSeconds, Vm};
+use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, Node, UnixSeconds, Vm, VmStall};
 use holdfast_director::vms::PendingReason;
-use holdfast_director::{HostIndex, ha};
+use holdfast_director::{HostIndex, ha, has_kvm};
 
 pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let hosts = HostIndex::new(map);
     let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(&hosts, vm, now)).collect();
+    found.extend(map.vms.values().filter_map(|vm| stall(map, vm)));
+    found.extend(hosts_without_kvm(map));
     if map.disarmed_until > now {
         let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);
         found.push(Problem::new(Code::HaDisarmed, Subject::cluster(), what));
@@ -29,6 +31,33 @@ fn quarantine(map: &ClusterMap, Node { id, name, .. }: &Node) -> Option<Problem>
     let summary = format!("node {id} ({name}) is quarantined: {}", map.quarantine_reason(*id)?);
     let advice = format!("find the cause with `holdfast why node:{id}`; the quarantine ends automatically");
     Some(Problem::new(Code::HaNoCapacity, Subject::new(ObjectType::Node, id), summary).advice(advice))
+}
+
+/// Returns a problem for each host that has QEMU but no KVM, if other hosts have KVM.
+fn hosts_without_kvm(map: &ClusterMap) -> impl Iterator<Item = Problem> {
+    let is_expected = has_kvm(map);
+    map.hosts.iter().filter(move |(_, host)| is_expected && !host.kvm && !host.qemu.is_empty()).map(
+        |(node, _)| {
+            let what = format!("node {node} has no KVM, and starts no virtual machines");
+            Problem::new(Code::HostWithoutKvm, Subject::new(ObjectType::Node, node), what)
+        },
+    )
+}
+
+/// Returns a problem if the VM's host is up and has reported that the guest makes no progress.
+fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
+    let (stall, node, name) = (vm.stall?, vm.run?.node, &vm.name);
+    let (code, what) = match stall {
+        VmStall::Unresponsive => {
+            (Code::VmUnresponsive, format!("the QEMU of virtual machine {name} does not answer"))
+        }
+        VmStall::DiskError => (Code::VmPaused, format!("virtual machine {name} is paused by a disk error")),
+    };
+    map.nodes
+        .get(&node)?
+        .state
+        .is_responsive()
+        .then(|| Problem::new(code, Subject::new(ObjectType::Vm, name), what))
 }
 
 fn check_vm(hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem> {

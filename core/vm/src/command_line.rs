@@ -44,12 +44,22 @@ pub const INTERFACE_PORTS: u8 = 8;
 /// ports. Lower numbers belong to the devices that every VM has.
 const FIRST_PORT_DEVICE: u8 = 0x10;
 
+/// QEMU's ID for the thread that serves the virtio disks.
+const DISK_THREAD: &str = "disk-thread";
+/// The Hyper-V interfaces of a Windows guest (docs/system/i386/hyperv.rst). Without them, an idle guest keeps a CPU
+/// busy, and a delayed one crashes with CLOCK_WATCHDOG_TIMEOUT.
+const HYPER_V: &str =
+    "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-time=on,hv-vpindex=on,hv-synic=on,hv-stimer=on";
+
 /// Returns QEMU's arguments, without the program name.
 pub fn command_line(launch: &Launch) -> Vec<String> {
     let mut line = Arguments(Vec::new());
     line.board(launch);
     line.sockets();
     line.fixed_devices();
+    if launch.disk_thread {
+        line.add("-object", format!("iothread,id={DISK_THREAD}"));
+    }
     for port in 0..DISK_PORTS {
         line.port("disk", port, port);
     }
@@ -57,10 +67,10 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
         line.port("net", port, DISK_PORTS + port);
     }
     for (position, disk) in launch.disks.iter().enumerate() {
-        line.disk(disk, boot_index(launch, Boot::Disk(position)));
+        line.disk(launch, disk, boot_index(launch, Boot::Disk(position)));
     }
     for (position, interface) in launch.interfaces.iter().enumerate() {
-        line.interface(interface, boot_index(launch, Boot::Interface(position)));
+        line.interface(launch, interface, boot_index(launch, Boot::Interface(position)));
     }
     if launch.incoming {
         line.flag("-S");
@@ -106,7 +116,7 @@ pub fn disk_node(disk: &LaunchDisk, connection: &str) -> Value {
 }
 
 /// Returns the `device_add` arguments for a disk.
-pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
+pub fn disk_device(launch: &Launch, disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     let (slot, node) = (disk.slot, node_name(disk));
     let (driver, bus) = match (disk.cdrom, disk.sata) {
         (true, _) => ("ide-cd", format!("ide.{slot}")),
@@ -122,6 +132,9 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
         "werror": "stop",
         "rerror": "stop",
     });
+    if launch.disk_thread && !disk.cdrom && !disk.sata {
+        device["iothread"] = DISK_THREAD.into();
+    }
     if let Some(index) = boot_index {
         device["bootindex"] = index.into();
     }
@@ -139,12 +152,13 @@ pub fn interface_id(interface: &LaunchInterface) -> String {
 }
 
 /// Returns the `netdev_add` arguments for an interface's network backend.
-pub fn netdev(interface: &LaunchInterface) -> Value {
+pub fn netdev(launch: &Launch, interface: &LaunchInterface) -> Value {
     let id = netdev_id(interface);
     match &interface.network {
         LaunchNetwork::User { is_open } => json!({ "type": "user", "id": id, "restrict": !is_open }),
         LaunchNetwork::Tap { name, .. } => {
-            json!({ "type": "tap", "id": id, "ifname": name, "script": "no", "downscript": "no" })
+            let vhost = launch.vhost && !interface.e1000e;
+            json!({ "type": "tap", "id": id, "ifname": name, "script": "no", "downscript": "no", "vhost": vhost })
         }
     }
 }
@@ -221,7 +235,11 @@ impl Arguments {
         self.flag("-no-user-config");
         self.add("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
         let machine = if launch.machine.is_empty() { "q35" } else { &launch.machine };
-        let mut machine = format!("{},vmport=off", escape_commas(machine));
+        // Keep the guest's memory out of core dumps. It holds secrets, and dumping it delays the restart.
+        let mut machine = format!("{},vmport=off,dump-guest-core=off", escape_commas(machine));
+        if launch.windows {
+            machine.push_str(",hpet=off");
+        }
         if let Firmware::Uefi { code, .. } = &launch.firmware {
             let code = escape_commas(code);
             self.add("-blockdev", format!("driver=file,node-name=firmware,read-only=on,filename={code}"));
@@ -231,7 +249,7 @@ impl Arguments {
         self.add("-machine", machine);
         if launch.kvm {
             self.add("-accel", "kvm");
-            self.add("-cpu", "host");
+            self.add("-cpu", if launch.windows { format!("host,{HYPER_V}") } else { "host".into() });
         } else {
             self.add("-accel", "tcg,thread=multi");
             // Turn off five-level page tables (`la57`): emulating them is slow and has no benefit.
@@ -247,7 +265,7 @@ impl Arguments {
                 false => format!("{}K", u64::from(launch.memory_mib) * 1024 + 8),
             },
         );
-        self.add("-rtc", "base=utc,driftfix=slew");
+        self.add("-rtc", format!("base={},driftfix=slew", if launch.windows { "localtime" } else { "utc" }));
         self.add("-boot", "menu=off,strict=on");
         // Make QEMU pause instead of exiting when the guest powers off or panics. A daemon that was not
         // connected at the time can then still learn why the guest stopped.
@@ -266,7 +284,7 @@ impl Arguments {
             format!("socket,id=console,path={CONSOLE},server=on,wait=off,logfile={CONSOLE_LOG},logappend=on"),
         );
         self.add("-serial", "chardev:console");
-        self.add("-vnc", format!("unix:{SCREEN}"));
+        self.add("-vnc", format!("unix:{SCREEN},lossy=on"));
         self.add("-chardev", format!("socket,id=agent,path={AGENT},server=on,wait=off"));
     }
 
@@ -296,15 +314,15 @@ impl Arguments {
         ));
     }
 
-    fn disk(&mut self, disk: &LaunchDisk, boot_index: Option<usize>) {
+    fn disk(&mut self, launch: &Launch, disk: &LaunchDisk, boot_index: Option<usize>) {
         let connection = connection_name(disk, 0);
         self.add("-blockdev", connection_node(disk, &connection).to_string());
         self.add("-blockdev", disk_node(disk, &connection).to_string());
-        self.device(disk_device(disk, boot_index).to_string());
+        self.device(disk_device(launch, disk, boot_index).to_string());
     }
 
-    fn interface(&mut self, interface: &LaunchInterface, boot_index: Option<usize>) {
-        let netdev = netdev(interface);
+    fn interface(&mut self, launch: &Launch, interface: &LaunchInterface, boot_index: Option<usize>) {
+        let netdev = netdev(launch, interface);
         self.add("-netdev", key_value_options(netdev["type"].as_str().unwrap_or_default(), &netdev));
         self.device(interface_device(interface, boot_index).to_string());
     }

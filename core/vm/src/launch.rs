@@ -32,6 +32,15 @@ pub struct Launch {
     pub incoming: bool,
     /// True for hardware virtualisation, false for CPU emulation.
     pub kvm: bool,
+    /// True if the guest is Windows.
+    #[serde(default)]
+    pub windows: bool,
+    /// True if the host's kernel moves the packets of virtio interfaces on taps (vhost-net).
+    #[serde(default)]
+    pub vhost: bool,
+    /// True if virtio disks are served by a thread of their own. Processes of earlier builds have no such thread.
+    #[serde(default)]
+    pub disk_thread: bool,
 }
 
 /// The firmware that a guest boots with.

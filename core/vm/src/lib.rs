@@ -25,6 +25,7 @@ mod life;
 mod migration;
 mod qmp;
 mod seed;
+mod user_data;
 
 pub use command_line::{
     AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, VARIABLES,
@@ -37,9 +38,12 @@ pub use launch::{
     Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, mac_text, tap_name, uuid_text,
 };
 pub use life::{ExitReason, Lifecycle, PauseReason, ProcessInput, RunState, needs_status_query};
-pub use migration::{MemoryTransfer, MigrationSide, capabilities, parameters};
+pub use migration::{
+    CONVERGE_MINUTES, MemoryTransfer, MigrationSide, capabilities, downtime_limit_ms, parameters,
+};
 pub use qmp::{CommandId, MAX_LINE_BYTES, Qmp, QmpOutput, QmpProtocolError, QmpRefusal, Version};
 pub use seed::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser};
+pub use user_data::{UserDataError, check_user_data};
 
 #[cfg(test)]
 mod tests;

@@ -19,6 +19,11 @@ pub enum MigrationSide {
 /// Target for the guest's pause while the last of its memory is sent. If the guest dirties memory too fast to
 /// meet it, QEMU progressively throttles the guest's CPUs.
 const DOWNTIME_MS: u64 = 100;
+const MAX_DOWNTIME_MS: u64 = 2000;
+/// Time after which a migration that repeats memory is given up, in minutes.
+pub const CONVERGE_MINUTES: u64 = 7;
+/// The largest share of the guest's CPU time that QEMU may take away, in percent.
+const MAX_THROTTLE: u64 = 80;
 /// Bandwidth limit in bytes per second. It is in effect unlimited, because sharing the network is not QEMU's
 /// job.
 const BANDWIDTH: u64 = 100 << 30;
@@ -34,9 +39,17 @@ pub fn capabilities(end: MigrationSide) -> Value {
     json!({ "capabilities": common.iter().chain(own).map(one).collect::<Vec<_>>() })
 }
 
-/// Returns the arguments of `migrate-set-parameters` for the source.
-pub fn parameters() -> Value {
-    json!({ "max-bandwidth": BANDWIDTH, "downtime-limit": DOWNTIME_MS })
+/// Returns the arguments of `migrate-set-parameters` for the source. The default downtime is that of a new migration.
+pub fn parameters(downtime_ms: Option<u64>) -> Value {
+    let downtime_ms = downtime_ms.unwrap_or(DOWNTIME_MS);
+    json!({ "max-bandwidth": BANDWIDTH, "downtime-limit": downtime_ms, "max-cpu-throttle": MAX_THROTTLE })
+}
+
+/// Returns the pause that the guest may get, `seconds` after all its memory was sent once. The limit doubles every
+/// minute. `None` means that the migration must be given up.
+pub fn downtime_limit_ms(seconds: u64) -> Option<u64> {
+    let minutes = seconds / 60;
+    (minutes < CONVERGE_MINUTES).then(|| (DOWNTIME_MS << minutes).min(MAX_DOWNTIME_MS))
 }
 
 /// The progress of a migration's memory transfer.
@@ -48,6 +61,8 @@ pub enum MemoryTransfer {
         done: u64,
         /// Total memory in bytes. Pages that the guest modifies in the meantime are sent again.
         total: u64,
+        /// True once all memory has been sent at least once.
+        is_repeating: bool,
     },
     /// The guest is paused until the source is told to continue the migration.
     PreSwitchover,
@@ -70,7 +85,8 @@ impl MemoryTransfer {
             }
             _ => {
                 let total = number("total");
-                Self::Copying { done: total.saturating_sub(number("remaining")), total }
+                let is_repeating = number("dirty-sync-count") > 1;
+                Self::Copying { done: total.saturating_sub(number("remaining")), total, is_repeating }
             }
         }
     }

@@ -152,7 +152,13 @@ impl Seed {
         let mut ethernets = json!({});
         for (number, interface) in self.network.iter().enumerate() {
             let name = format!("eth{number}");
-            ethernets[&name] = interface.config(&name)?;
+            let mut config = interface.config(&name)?;
+            if number > 0 && interface.address == SeedAddress::Dhcp {
+                // The boot must not wait for a further network that has no DHCP, and the first keeps the default route.
+                config["optional"] = json!(true);
+                config["dhcp4-overrides"] = json!({ "route-metric": 100 * (number + 1) });
+            }
+            ethernets[&name] = config;
         }
         Ok(text(&json!({ "ethernets": ethernets, "version": 2 })))
     }

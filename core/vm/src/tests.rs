@@ -13,13 +13,7 @@ fn small() -> Launch {
         generation: 3,
         cpus: 1,
         memory_mib: 64,
-        firmware: Firmware::Bios,
-        machine: String::new(),
-        disks: vec![],
-        interfaces: vec![],
-        boot: vec![],
-        incoming: false,
-        kvm: false,
+        ..Launch::default()
     }
 }
 
@@ -53,6 +47,8 @@ fn large() -> Launch {
         boot: vec![Boot::Disk(2), Boot::Interface(1), Boot::Disk(0)],
         incoming: true,
         kvm: true,
+        vhost: true,
+        disk_thread: true,
         ..small()
     }
 }
@@ -70,6 +66,27 @@ fn a_small_machine_has_this_command_line() {
 #[test]
 fn a_machine_with_one_of_everything_has_this_command_line() {
     insta::assert_snapshot!(lines(&large()));
+}
+
+#[test]
+fn a_windows_guest_has_these_other_arguments() {
+    let others = |base: Launch| {
+        let (usual, windows) = (lines(&base), lines(&Launch { windows: true, ..base }));
+        windows.lines().filter(|line| !usual.lines().any(|same| same == *line)).collect::<Vec<_>>().join("\n")
+    };
+    insta::assert_snapshot!(format!("with KVM:\n{}\nemulated:\n{}", others(large()), others(small())));
+}
+
+#[test]
+fn a_migration_that_does_not_converge_gets_longer_pauses_and_then_ends() {
+    let limits = [0, 59, 60, 120, 240, 300, 419, 420, u64::MAX].map(downtime_limit_ms);
+    let [first @ .., None, None] = limits else { panic!("{limits:?}") };
+    assert_eq!(first, [100, 100, 200, 400, 1600, 2000, 2000].map(Some));
+    let answer = |passes: u64| json!({ "status": "active", "ram": { "total": 9, "remaining": 4, "dirty-sync-count": passes } });
+    for (passes, is_repeating) in [(1, false), (2, true)] {
+        let expected = MemoryTransfer::Copying { done: 5, total: 9, is_repeating };
+        assert_eq!(MemoryTransfer::from_response(&answer(passes)), expected);
+    }
 }
 
 #[test]

@@ -39,6 +39,9 @@ pub struct Alarm {
     /// Time of the last notification about this alarm; null if none has been sent.
     #[serde(alias = "told_ms")]
     pub notified_ms: Option<u64>,
+    /// ID of the active alarm from which this one follows. Such an alarm gets no notification of its own.
+    #[serde(default)]
+    pub caused_by: Option<u64>,
 }
 
 /// The acknowledgement of an alarm.

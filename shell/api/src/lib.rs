@@ -34,6 +34,7 @@ pub mod ha;
 pub mod idempotency;
 pub mod images;
 pub mod joining;
+mod lifetime;
 pub mod list;
 pub mod login;
 pub mod maintenance;

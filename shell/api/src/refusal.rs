@@ -27,6 +27,7 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadChapSecret { .. } => "secret",
         E::BadDevice(_) | E::UplinkTaken { .. } => "uplink",
         E::BadVlan(_) => "vlan",
+        E::MacTaken { .. } => "mac",
         E::BadVm { what, .. } if what == "processors" => "cpus",
         E::BadVm { what, .. } if what.contains("memory") => "memory",
         _ => return None,
@@ -133,6 +134,12 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
                     "detach the interface first: `holdfast vm interface rm {vm} MAC`; `holdfast vm show {vm}` \
                  lists the MAC addresses"
                 ),
+            );
+        }
+        E::MacTaken { mac, vm, .. } => {
+            return (
+                Conflict,
+                format!("choose another address, or free it with `holdfast vm interface rm {vm} {mac}`"),
             );
         }
         E::NoSuchDevice { vm, .. } => {

@@ -6,9 +6,9 @@ use crate::console::{self, Console};
 use crate::endpoint::{Caller, Empty, Endpoint, PathParams, Verb};
 use crate::error::{ApiError, ErrorKind};
 use crate::idempotency::{self, IdempotencyLookup};
+use crate::lifetime;
 use crate::openapi::Operation;
 use crate::server::{BODY_TIMEOUT, MAX_BODY_BYTES};
-use crate::session;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Path, Request, State, WebSocketUpgrade};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -91,7 +91,7 @@ impl Routes {
         let serve = move |State(node): State<Arc<dyn Backend>>, mut request: Request| {
             let handle = handle.clone();
             async move {
-                let ended = session::ended(request.extensions_mut().remove().flatten());
+                let ended = lifetime::ended(request.extensions_mut().remove().flatten());
                 let accepts = request.headers().get(header::ACCEPT).and_then(|v| v.to_str().ok());
                 let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
                 let asked = ParsedRequest::read(endpoint, node, request).await?;
@@ -119,7 +119,7 @@ impl Routes {
         let serve = move |State(node): State<Arc<dyn Backend>>, mut request: Request| {
             let handle = handle.clone();
             async move {
-                let ended = session::ended(request.extensions_mut().remove().flatten());
+                let ended = lifetime::ended(request.extensions_mut().remove().flatten());
                 let upgrade = request.extract_parts::<WebSocketUpgrade>().await;
                 let asked = ParsedRequest::read(endpoint, node, request).await?;
                 let upgrade = upgrade.map_err(|_| {

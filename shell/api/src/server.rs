@@ -10,6 +10,7 @@
 use crate::backend::Backend;
 use crate::endpoint::Caller;
 use crate::error::{ApiError, CONTENT_TYPE as PROBLEM, ErrorKind};
+use crate::lifetime::Lifetime;
 use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::routes::Routes;
 use crate::token::AcceptedTokens;
@@ -155,13 +156,13 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
     let caller = match access {
         Access::Socket => Ok(Caller::at_socket()),
         Access::Token(accepted) => {
+            let key = accepted.session_key();
             let given = request.headers().get(header::AUTHORIZATION).and_then(|v| v.to_str().ok());
             let caller = match (given, session::cookie(request.headers())) {
                 (None, Some(cookie)) => session::authenticate_cookie(&accepted, cookie, &request, from),
                 _ => accepted.authenticate(given.and_then(|v| v.strip_prefix("Bearer ")).unwrap_or_default()),
             };
-            let until = caller.as_ref().ok().and_then(|caller| caller.session_until);
-            opened = until.map(|until| session::SessionLifetime::new(&accepted, until));
+            opened = caller.as_ref().ok().map(|caller| Lifetime::new(&accepted, caller, key));
             caller.map(|caller| Caller { from, ..caller })
         }
     };

@@ -22,9 +22,6 @@ use holdfast_net::pin::{hmac_sha256, same_secret};
 use serde::Deserialize;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::timeout;
 
 /// Lifetime of a session.
 pub const SESSION_HOURS: u64 = 8;
@@ -126,30 +123,6 @@ pub(crate) fn authenticate_cookie(
         session_until: Some(until),
         ..Caller::default()
     })
-}
-
-/// The data that `ended` needs to close a stream or WebSocket when the console session that opened it ends.
-#[derive(Clone, Debug)]
-pub(crate) struct SessionLifetime {
-    until: u64,
-    tokens: watch::Receiver<()>,
-}
-
-impl SessionLifetime {
-    /// Tracks a session that expires at `until`, in seconds since 1970.
-    pub(crate) fn new(accepted: &AcceptedTokens, until: u64) -> Self {
-        Self { until, tokens: accepted.changes() }
-    }
-}
-
-/// Completes when a stream or WebSocket must close: at session expiry, or when any token changes. Clients
-/// that are still authorised then reconnect. Without a session, this never completes.
-pub(crate) async fn ended(opened: Option<SessionLifetime>) {
-    let Some(SessionLifetime { until, mut tokens }) = opened else { return std::future::pending().await };
-    let left = Duration::from_secs(until.saturating_sub(now_seconds()));
-    // Wait until the session expires or the accepted tokens change. Ignore the result, because the stream
-    // closes in both cases.
-    let _ = timeout(left, tokens.changed()).await;
 }
 
 /// Returns true if the request came from a page of this server. Uses `Sec-Fetch-Site` if present, and

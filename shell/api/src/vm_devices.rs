@@ -32,6 +32,12 @@ pub struct ChangeVm {
     /// True to restart the virtual machine on another node when its node fails.
     #[serde(default)]
     pub high_availability: Option<bool>,
+    /// True if the guest is Windows. Takes effect at the next start.
+    #[serde(default)]
+    pub windows: Option<bool>,
+    /// Give a Windows guest its host's newest virtual hardware at the next start. Other guests always get it.
+    #[serde(default)]
+    pub upgrade_hardware: bool,
 }
 
 /// A request to add a disk to a virtual machine.

@@ -32,7 +32,7 @@ pub enum VmState {
     Paused,
     /// The guest has been asked to shut down.
     ShuttingDown,
-    /// The host does not respond, so the state is unknown. The virtual machine's `reason` field describes
+    /// The host or QEMU does not respond, so the state is unknown. The virtual machine's `reason` field describes
     /// what happens next.
     Unknown,
 }
@@ -68,6 +68,9 @@ pub struct Vm {
     pub image: Option<String>,
     /// True for UEFI firmware, false for BIOS.
     pub uefi: bool,
+    /// True if the guest is Windows.
+    #[serde(default)]
+    pub windows: bool,
     /// Boot order.
     pub boot: Vec<BootDevice>,
     /// Attached disks.
@@ -127,6 +130,9 @@ pub struct VmPendingConfig {
     pub cdroms: Vec<String>,
     /// Boot order.
     pub boot: Vec<BootDevice>,
+    /// True if the guest is Windows.
+    #[serde(default)]
+    pub windows: bool,
 }
 
 /// The bus through which a guest sees a disk.
@@ -160,6 +166,9 @@ pub struct VmDisk {
     pub size: u64,
     /// The bus through which the guest sees the disk.
     pub bus: DiskBus,
+    /// True if the running guest does not have the disk yet.
+    #[serde(default)]
+    pub attaching: bool,
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
     #[serde(alias = "leaves")]
     pub detaching: bool,
@@ -179,6 +188,9 @@ pub struct VmInterface {
     pub model: InterfaceModel,
     /// IP addresses, if a guest agent reports them.
     pub addresses: Vec<String>,
+    /// True if the running guest does not have the interface yet.
+    #[serde(default)]
+    pub attaching: bool,
     /// True if removal is pending. The interface is detached when the guest releases it or stops.
     #[serde(alias = "leaves")]
     pub detaching: bool,
@@ -231,6 +243,9 @@ pub struct CreateVm {
     /// Boot with UEFI instead of BIOS.
     #[serde(default)]
     pub uefi: bool,
+    /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware.
+    #[serde(default)]
+    pub windows: bool,
     /// Hardware UUID seen by the guest. Generated if omitted.
     #[serde(default)]
     pub uuid: Option<String>,

@@ -7,10 +7,11 @@
 
 use crate::monitor::CommandError;
 use crate::process::Process;
-use holdfast_vm::AGENT;
+use holdfast_vm::{AGENT, mac_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::io;
+use std::net::IpAddr;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -18,10 +19,13 @@ use tokio::time::{Duration, Instant, timeout};
 
 /// Timeout for simple agent requests.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for freezing or thawing file systems. A freeze has to flush them first.
-const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for requests that make the guest work. A freeze has to flush the file systems first.
+const WORK_TIMEOUT: Duration = Duration::from_secs(20);
 const ADDRESS_CACHE_TTL: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: u64 = 1 << 20;
+/// Maximum number of addresses per interface. They go into the host's report, whose size no guest may decide.
+const MAX_ADDRESSES: usize = 32;
+const MAX_ERROR_CHARS: usize = 200;
 /// The byte that precedes the response to `guest-sync-delimited`.
 const SYNC_DELIMITER: u8 = 0xff;
 
@@ -62,10 +66,13 @@ impl Process {
     pub async fn addresses(&self) -> Vec<GuestInterface> {
         let mut known = self.address_cache.lock().await;
         if known.queried_at.is_none_or(|at| at.elapsed() >= ADDRESS_CACHE_TTL) {
-            let said = self.ask_agent("guest-network-get-interfaces", Value::Null, QUERY_TIMEOUT).await;
+            // Limit the wait for QEMU too. Otherwise the callers would pile up behind one that hangs.
+            let query = self.ask_agent("guest-network-get-interfaces", Value::Null, QUERY_TIMEOUT);
+            let said = timeout(2 * QUERY_TIMEOUT, query).await.ok().and_then(Result::ok);
+            let macs = self.launch().interfaces.iter().map(|interface| mac_text(interface.mac)).collect();
             *known = AddressCache {
                 queried_at: Some(Instant::now()),
-                interfaces: said.map(|said| interfaces(&said)).unwrap_or_default(),
+                interfaces: said.map(|said| interfaces(&said, macs)).unwrap_or_default(),
             };
         }
         known.interfaces.clone()
@@ -73,7 +80,7 @@ impl Process {
 
     /// Flushes and freezes the guest's file systems. Returns how many were frozen.
     pub async fn freeze(&self) -> Result<u64, AgentError> {
-        let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, FREEZE_TIMEOUT).await;
+        let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, WORK_TIMEOUT).await;
         if frozen.is_err() {
             // Thaw after a failed freeze: some file systems may be frozen already, or may still freeze.
             let _ = self.thaw().await;
@@ -83,8 +90,16 @@ impl Process {
 
     /// Thaws the guest's file systems. Returns how many were thawed.
     pub async fn thaw(&self) -> Result<u64, AgentError> {
-        let thawed = self.ask_agent("guest-fsfreeze-thaw", Value::Null, FREEZE_TIMEOUT).await?;
+        let thawed = self.ask_agent("guest-fsfreeze-thaw", Value::Null, WORK_TIMEOUT).await?;
         Ok(thawed.as_u64().unwrap_or_default())
+    }
+
+    /// Sets the guest's clock from its hardware clock. Does nothing if the guest has no agent.
+    pub async fn set_clock(&self) -> Result<(), AgentError> {
+        match self.ask_agent("guest-set-time", Value::Null, WORK_TIMEOUT).await {
+            Ok(_) | Err(AgentError::None) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Asks the agent to shut the guest down. The agent replies only on failure.
@@ -111,7 +126,9 @@ impl Process {
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         let answer = timeout(within, self.agent_round_trip(command, arguments)).await.map_err(late)??;
         match answer.get("error") {
-            Some(error) => Err(AgentError::Refused(error["desc"].as_str().unwrap_or_default().to_owned())),
+            Some(error) => Err(AgentError::Refused(
+                error["desc"].as_str().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect(),
+            )),
             None => Ok(answer["return"].clone()),
         }
     }
@@ -143,18 +160,22 @@ async fn read_to(stream: &mut BufReader<UnixStream>, end: u8) -> io::Result<Vec<
     }
 }
 
-/// Parses a response to `guest-network-get-interfaces`, omitting the loopback interface.
-fn interfaces(said: &Value) -> Vec<GuestInterface> {
-    let text = |value: &Value| value.as_str().map(str::to_owned);
-    let interface = |interface: &Value| {
-        let addresses = interface["ip-addresses"].as_array().into_iter().flatten();
-        Some(GuestInterface {
-            mac: text(&interface["hardware-address"])?,
-            addresses: addresses.filter_map(|address| text(&address["ip-address"])).collect(),
-        })
+/// Parses a response to `guest-network-get-interfaces` into one entry for each of `macs`. A bridge or VLAN in the guest
+/// shares the MAC address of its interface.
+fn interfaces(said: &Value, macs: Vec<String>) -> Vec<GuestInterface> {
+    let interface = |mac: String| {
+        let has_mac = |entry: &&Value| {
+            entry["hardware-address"].as_str().is_some_and(|its| its.eq_ignore_ascii_case(&mac))
+        };
+        let entries = said.as_array().into_iter().flatten().filter(has_mac);
+        let texts = entries.filter_map(|entry| entry["ip-addresses"].as_array()).flatten();
+        // Windows appends a zone to link-local addresses.
+        let parse = |text: &Value| text["ip-address"].as_str()?.split('%').next()?.parse::<IpAddr>().ok();
+        let addresses =
+            texts.filter_map(parse).take(MAX_ADDRESSES).map(|address| address.to_string()).collect();
+        GuestInterface { mac, addresses }
     };
-    let all = said.as_array().into_iter().flatten().filter(|interface| interface["name"] != "lo");
-    all.filter_map(interface).collect()
+    macs.into_iter().map(interface).collect()
 }
 
 #[cfg(test)]
@@ -166,11 +187,15 @@ mod tests {
         let said = json!([
             { "name": "lo", "hardware-address": "00:00:00:00:00:00", "ip-addresses": [{ "ip-address": "127.0.0.1" }] },
             { "name": "eth0", "hardware-address": "52:54:00:12:34:56", "ip-addresses": [
-                { "ip-address": "10.0.2.15", "prefix": 24 }, { "ip-address": "fe80::1", "prefix": 64 }, 7] },
+                { "ip-address": "10.0.2.15", "prefix": 24 }, { "ip-address": "fe80::1%5", "prefix": 64 }, 7, { "ip-address": "<text>" }] },
             { "name": "odd" },
         ]);
-        let (mac, addresses) = ("52:54:00:12:34:56".into(), vec!["10.0.2.15".into(), "fe80::1".into()]);
-        assert_eq!(interfaces(&said), [GuestInterface { mac, addresses }]);
-        assert_eq!(interfaces(&json!({ "a": [] })), []);
+        let mac = String::from("52:54:00:12:34:56");
+        let read = |said: Value| interfaces(&said, vec![mac.clone()]).remove(0).addresses;
+        assert_eq!(read(said), ["10.0.2.15", "fe80::1"]);
+        assert!(read(json!({ "a": [] })).is_empty());
+        let many =
+            json!({ "hardware-address": mac, "ip-addresses": vec![json!({ "ip-address": "10.0.0.1" }); 30] });
+        assert_eq!(read(json!(vec![many; 1000])).len(), MAX_ADDRESSES);
     }
 }

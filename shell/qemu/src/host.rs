@@ -22,6 +22,8 @@ pub struct Hypervisor {
     /// True if hardware virtualisation is available. Otherwise QEMU emulates the CPU, which is many times
     /// slower.
     pub kvm: bool,
+    /// True if the kernel can move the packets of KVM guests itself (vhost-net).
+    pub vhost: bool,
     /// The CPU model name.
     pub processor: String,
     /// True if each QEMU process runs in its own systemd unit.
@@ -40,15 +42,17 @@ impl Hypervisor {
     /// Inspects this host. Blocks while it runs QEMU to get its version.
     pub fn detect() -> Self {
         let output = Command::new(PROGRAM).arg("--version").output();
-        let device = std::fs::OpenOptions::new().read(true).write(true).open("/dev/kvm");
+        let opens = |device| std::fs::OpenOptions::new().read(true).write(true).open(device).is_ok();
         let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         // Use systemd if the daemon is root and systemd is running. sd_booted(3) detects it by the same
         // directory.
         let systemd = rustix::process::geteuid().is_root() && Path::new("/run/systemd/system").is_dir();
+        let kvm = opens("/dev/kvm") && has_hardware_virtualisation(&processor);
         Self {
             qemu: output.ok().and_then(|o| version(&String::from_utf8_lossy(&o.stdout))),
-            kvm: device.is_ok() && has_hardware_virtualisation(&processor),
+            kvm,
+            vhost: kvm && opens("/dev/vhost-net"),
             processor: model(&processor),
             systemd,
             guards_loopback: systemd && unit::guards_loopback(),
@@ -111,6 +115,7 @@ mod tests {
         let host = |qemu| Hypervisor {
             qemu,
             kvm: false,
+            vhost: false,
             processor: String::new(),
             systemd: false,
             guards_loopback: false,

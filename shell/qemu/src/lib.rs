@@ -28,6 +28,7 @@ mod power_button;
 mod process;
 mod process_dir;
 mod processes;
+mod program;
 mod spawn;
 mod supervisor;
 mod system;

@@ -78,7 +78,7 @@ pub(crate) async fn all() -> io::Result<Vec<Link>> {
 
 /// Runs `ip` and returns its stdout. On failure the error contains its stderr.
 pub(crate) async fn run(arguments: &[&str]) -> io::Result<Vec<u8>> {
-    let output = Command::new(PROGRAM).args(arguments).kill_on_drop(true).output().await;
+    let output = crate::program::output(Command::new(PROGRAM).args(arguments)).await;
     let output = output.map_err(|e| io::Error::new(e.kind(), format!("cannot run {PROGRAM}: {e}")))?;
     if output.status.success() {
         return Ok(output.stdout);

@@ -24,7 +24,7 @@ impl Process {
     /// the copy, and then QEMU pauses it and waits for [`Process::switch_over`].
     pub async fn send_memory(&self) -> Result<UnixStream, CommandError> {
         self.execute("migrate-set-capabilities", capabilities(MigrationSide::Source)).await?;
-        self.execute("migrate-set-parameters", parameters()).await?;
+        self.execute("migrate-set-parameters", parameters(None)).await?;
         let listener = UnixListener::from_std(self.folder().listen(SOCKET)?)?;
         self.execute("migrate", json!({ "uri": format!("unix:{SOCKET}") })).await?;
         let accepted = timeout(CONNECT_TIMEOUT, listener.accept()).await;
@@ -38,6 +38,11 @@ impl Process {
         self.execute("migrate-set-capabilities", capabilities(MigrationSide::Target)).await?;
         self.execute("migrate-incoming", json!({ "uri": format!("unix:{SOCKET}") })).await?;
         Ok(self.folder().connect(SOCKET).await?)
+    }
+
+    /// Changes the pause that the guest may get at the end of the outgoing migration.
+    pub async fn allow_downtime(&self, milliseconds: u64) -> Result<(), CommandError> {
+        self.execute("migrate-set-parameters", parameters(Some(milliseconds))).await.map(drop)
     }
 
     /// Returns the progress of the outgoing migration.

@@ -28,6 +28,7 @@ pub struct Process {
     pid: Option<u32>,
     life: watch::Receiver<Lifecycle>,
     events: broadcast::Sender<Event>,
+    is_unresponsive: watch::Sender<bool>,
     orders: mpsc::Sender<MonitorRequest>,
     stop: Arc<Notify>,
     consoles: Consoles,
@@ -49,6 +50,7 @@ impl Process {
             folder: Arc::clone(&process.folder),
             system,
             life,
+            is_unresponsive: process.is_unresponsive.clone(),
             events: process.events.clone(),
             orders: taken,
             stop: Arc::clone(&process.stop),
@@ -80,6 +82,7 @@ impl Process {
             pid,
             life,
             events,
+            is_unresponsive: watch::Sender::new(false),
             orders,
             stop,
             consoles,
@@ -121,6 +124,17 @@ impl Process {
     /// Returns a receiver for the current state and its changes.
     pub fn state(&self) -> watch::Receiver<Lifecycle> {
         self.life.clone()
+    }
+
+    /// Returns true if QEMU has not answered for about 30 s. It may hang, or wait for a disk.
+    pub fn is_unresponsive(&self) -> bool {
+        *self.is_unresponsive.borrow()
+    }
+
+    /// Waits until [`Process::is_unresponsive`] is true.
+    pub async fn until_unresponsive(&self) {
+        // The wait cannot fail, because `self` holds the sender.
+        let _ = self.is_unresponsive.subscribe().wait_for(|is_so| *is_so).await;
     }
 
     /// Subscribes to future QEMU events. A slow subscriber loses events and gets a `Lagged` error.

@@ -19,11 +19,17 @@ use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sle
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval for checking log sizes and UEFI variables.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of these intervals without an answer after which QEMU counts as unresponsive. Counting them instead of the
+/// time excludes pauses of the daemon itself.
+const UNRESPONSIVE_AFTER: u32 = 15;
+/// Number of these intervals since its last status after which QEMU is asked for its status.
+const PROBE_AFTER: u32 = 2;
 
 pub(crate) struct Supervisor {
     pub(crate) folder: Arc<ProcessDir>,
     pub(crate) system: SystemProcess,
     pub(crate) life: watch::Sender<Lifecycle>,
+    pub(crate) is_unresponsive: watch::Sender<bool>,
     pub(crate) events: broadcast::Sender<Event>,
     pub(crate) orders: mpsc::Receiver<MonitorRequest>,
     pub(crate) stop: Arc<Notify>,
@@ -34,6 +40,7 @@ impl Supervisor {
     pub(crate) async fn run(mut self) {
         let mut monitor = Monitor::new();
         let mut kill_at = None;
+        let mut silent_intervals = 0;
         let mut logs = every(HOUSEKEEPING_INTERVAL);
         loop {
             tokio::select! {
@@ -49,9 +56,19 @@ impl Supervisor {
                     None => return,
                 },
                 news = monitor.next(&self.folder) => for news in news {
+                    if matches!(news, MonitorEvent::Ready | MonitorEvent::Status(_)) {
+                        silent_intervals = 0;
+                        self.set_unresponsive(false);
+                    }
                     self.on_monitor_event(news, &mut monitor, &mut kill_at);
                 },
                 _ = logs.tick() => {
+                    silent_intervals += 1;
+                    match silent_intervals {
+                        PROBE_AFTER => monitor.query_status(),
+                        UNRESPONSIVE_AFTER => self.set_unresponsive(true),
+                        _ => {}
+                    }
                     let folder = Arc::clone(&self.folder);
                     try_to("truncate a log", move || folder.trim_logs()).await;
                     if let Some(variables) = &mut self.variables {
@@ -61,6 +78,10 @@ impl Supervisor {
                 }
             }
         }
+    }
+
+    fn set_unresponsive(&self, new: bool) {
+        self.is_unresponsive.send_if_modified(|known| std::mem::replace(known, new) != new);
     }
 
     fn on_monitor_event(&mut self, news: MonitorEvent, monitor: &mut Monitor, kill_at: &mut Option<Instant>) {

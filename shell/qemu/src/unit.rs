@@ -9,6 +9,7 @@
 use crate::host::PROGRAM;
 use crate::process_dir::{ProcessDir, QEMU_LOG, blocking};
 use crate::processes::StartError;
+use crate::program;
 use crate::system::SystemProcess;
 use crate::taps::has_taps;
 use holdfast_vm::{CONSOLE_LOG, Launch, command_line, uuid_text};
@@ -37,7 +38,7 @@ const JOB_QUERY_ATTEMPTS: usize = 5;
 pub(crate) async fn start(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<SystemProcess, StartError> {
     let to_share = Arc::clone(folder);
     blocking(move || to_share.share()).await?;
-    let output = Command::new("systemd-run").args(arguments(launch, folder)).output().await?;
+    let output = program::output(Command::new("systemd-run").args(arguments(launch, folder))).await?;
     let (folder, uuid) = (Arc::clone(folder), uuid_text(launch.uuid));
     blocking(move || {
         // Look for the new process. If it has already exited, report the reason from QEMU's log.
@@ -52,15 +53,17 @@ pub(crate) async fn start(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<S
 /// previous daemon or from a `systemd-run` that timed out.
 pub(crate) async fn cancel_start(process: u64) {
     // Ignore failure: the command fails if the unit does not exist, which is the normal case.
-    let _ =
-        Command::new("systemctl").args(["stop", &format!("holdfast-vm-*-{process}.service")]).output().await;
+    let _ = program::output(
+        Command::new("systemctl").args(["stop", &format!("holdfast-vm-*-{process}.service")]),
+    )
+    .await;
 }
 
 /// Returns true if the host is shutting down, or the daemon is being stopped together with its VMs. No VM
 /// starts then, and every exit is attributed to the shutdown, regardless of what the guest reported.
 pub async fn is_host_shutting_down() -> bool {
     for _ in 0..JOB_QUERY_ATTEMPTS {
-        match Command::new("systemctl").args(["list-jobs", "--no-legend", "--plain"]).output().await {
+        match program::output(Command::new("systemctl").args(["list-jobs", "--no-legend", "--plain"])).await {
             // A signal ended the query. To stop the daemon, systemd sends SIGTERM to its children too.
             Ok(output) if output.status.code().is_none() => {}
             Ok(output) => return has_shutdown_job(&String::from_utf8_lossy(&output.stdout)),
@@ -120,6 +123,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
         "DevicePolicy=closed".into(),
         "DeviceAllow=/dev/kvm rw".into(),
         "DeviceAllow=/dev/net/tun rw".into(),
+        "DeviceAllow=/dev/vhost-net rw".into(),
         // Allow only one start: the console log exists once QEMU has run. Otherwise `systemctl restart` would
         // revive a process that the daemon no longer tracks.
         format!("ExecStartPre=test ! -e {CONSOLE_LOG}"),

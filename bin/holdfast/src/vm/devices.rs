@@ -47,6 +47,15 @@ pub struct Changes {
     /// Do not restart the virtual machine on another node when its node fails
     #[arg(long, conflicts_with = "ha")]
     no_ha: bool,
+    /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware
+    #[arg(long)]
+    windows: bool,
+    /// The guest is not Windows
+    #[arg(long, conflicts_with = "windows")]
+    no_windows: bool,
+    /// Give a Windows guest its host's newest virtual hardware at the next start
+    #[arg(long)]
+    upgrade_hardware: bool,
 }
 
 /// Arguments of `holdfast vm set`.
@@ -61,7 +70,19 @@ pub struct Set {
 
 impl Set {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
-        let Changes { cpus, memory, cdrom, no_cdrom, boot, priority, ha, no_ha } = self.changes;
+        let Changes {
+            cpus,
+            memory,
+            cdrom,
+            no_cdrom,
+            boot,
+            priority,
+            ha,
+            no_ha,
+            windows,
+            no_windows,
+            upgrade_hardware,
+        } = self.changes;
         let device = |boot: &Boot| match boot {
             Boot::Disk => BootDevice::Disk,
             Boot::Cdrom => BootDevice::Cdrom,
@@ -74,6 +95,8 @@ impl Set {
             boot: (!boot.is_empty()).then(|| boot.iter().map(device).collect()),
             priority,
             high_availability: (ha || no_ha).then_some(ha),
+            windows: (windows || no_windows).then_some(windows),
+            upgrade_hardware,
         };
         let name = self.name;
         show(context, &context.call(|c| async move { c.change_vm(&name, &request).await })?)

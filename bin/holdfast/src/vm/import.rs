@@ -36,6 +36,27 @@ pub struct Import {
     /// Pool for the disks [default: default]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
+    /// Import nothing; list what to change in the guest before you shut it down, and what would be left out
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The differences between a VM under libvirt and under Holdfast.
+#[derive(Debug, Default, serde::Serialize)]
+struct Differences {
+    /// Changes to make in the guest, so that it boots and has a network on its new hardware.
+    preparations: Vec<String>,
+    left_out: Vec<String>,
+}
+
+impl Differences {
+    fn print(&self, heading: &str) -> Result<(), Failure> {
+        self.left_out.iter().try_for_each(|what| output::line(&format!("Not imported: {what}.")))?;
+        if !self.preparations.is_empty() {
+            output::line(heading)?;
+        }
+        self.preparations.iter().try_for_each(|what| output::line(&format!("  - {what}")))
+    }
 }
 
 impl Import {
@@ -44,24 +65,30 @@ impl Import {
         let text = std::fs::read_to_string(&self.file).map_err(failed)?;
         let networks = client.networks().await?;
         let found = read(&text, &networks, &self.network);
-        let (found, left_out) =
+        let (found, differences) =
             found.map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))?;
         let name = self.name.clone().unwrap_or(found.name);
         let request = CreateVm { name, copies: self.copies, pool: self.pool, stopped: true, ..found };
+        if self.dry_run {
+            if json {
+                return output::json(&differences);
+            }
+            differences.print("Before you shut the guest down:")?;
+            return output::line("Nothing was imported.");
+        }
         let making = client.create_vm(&request).await?;
         task::follow(&client, making.id, json).await?;
         if !json {
-            for what in left_out {
-                output::line(&format!("Not imported: {what}."))?;
-            }
+            differences.print(
+                "If the guest was not prepared as follows, do that under libvirt and import it again:",
+            )?;
         }
         print_state(&client.vm(&request.name).await?, json)
     }
 }
 
-/// Parses libvirt domain XML. Returns the creation request and descriptions of the parts that are not
-/// imported.
-fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm, Vec<String>), String> {
+/// Parses libvirt domain XML. Returns the creation request, and what will be different for the guest.
+fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm, Differences), String> {
     let document = Document::parse(text).map_err(|e| e.to_string())?;
     let domain = document.root_element();
     if !domain.has_tag_name("domain") {
@@ -91,21 +118,85 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
     let uefi = os.and_then(|os| os.attribute("firmware")) == Some("efi")
         || loader.and_then(|loader| loader.attribute("type")) == Some("pflash");
     if uefi {
-        left_out.push("its UEFI variables; the firmware searches the disks for a boot loader".into());
+        left_out.push("its UEFI variables, which include its boot entries".into());
     }
+    let windows = child(domain, "features").is_some_and(|features| child(features, "hyperv").is_some())
+        || child(domain, "clock").and_then(|clock| clock.attribute("offset")) == Some("localtime");
     let number = |name| child(domain, name).and_then(|node| node.text()?.trim().parse::<u64>().ok());
     let request = CreateVm {
         name: sanitise_name(child(domain, "name").and_then(|name| name.text()).unwrap_or_default()),
         uuid: child(domain, "uuid").and_then(|uuid| uuid.text()).map(|uuid| uuid.trim().to_owned()),
         cpus: Some(number("vcpu").and_then(|count| count.try_into().ok()).unwrap_or(1)),
         memory: Some(memory(domain).ok_or("it does not say how much memory it has")?),
-        boot: os.map(boot).unwrap_or_default(),
+        boot: os.map(boot).filter(|order| !order.is_empty()).unwrap_or_else(|| boot_by_device(devices)),
         disks,
         interfaces,
         uefi,
+        windows,
         ..CreateVm::default()
     };
-    Ok((request, left_out))
+    let preparations = preparations(devices, &request);
+    Ok((request, Differences { preparations, left_out }))
+}
+
+/// Returns the changes that the guest needs while it still runs on its old hardware.
+fn preparations(devices: Node<'_, '_>, vm: &CreateVm) -> Vec<String> {
+    let disks =
+        || children(devices, "disk").filter(|disk| matches!(disk.attribute("device"), None | Some("disk")));
+    let changes_bus = disks().any(|disk| {
+        !matches!(child(disk, "target").and_then(|t| t.attribute("bus")), Some("virtio" | "sata"))
+    });
+    let has_serial = disks().any(|disk| child(disk, "serial").or(child(disk, "wwn")).is_some());
+    let (has_network, linux) = (!vm.interfaces.is_empty(), !vm.windows);
+    let all = [
+        (
+            has_network && linux,
+            "Its interfaces get other names: match them by MAC address (netplan: `match: macaddress`, systemd: a .link file).",
+        ),
+        (
+            has_network && vm.windows,
+            "Its network adapters count as new: note their static addresses, and set them again afterwards.",
+        ),
+        (
+            changes_bus && linux,
+            "Its disks become SATA: add the driver ahci to its initramfs (`dracut --force --no-hostonly`, or `MODULES=most`).",
+        ),
+        (
+            changes_bus && vm.windows,
+            "Its disks become SATA: make the driver storahci start at boot (`sc config storahci start= boot`).",
+        ),
+        (
+            vm.uefi && linux,
+            "It needs a boot loader in EFI/BOOT: run `grub-install --removable` if that folder is missing.",
+        ),
+        (
+            has_serial || changes_bus && linux,
+            "Its disks get other serial numbers and paths: mount file systems by UUID, not by /dev/disk/by-id or device name.",
+        ),
+    ];
+    all.into_iter().filter(|(applies, _)| *applies).map(|(_, advice)| advice.to_owned()).collect()
+}
+
+/// Returns the boot order that is noted at the devices, as virt-manager does it.
+fn boot_by_device(devices: Node<'_, '_>) -> Vec<BootDevice> {
+    let numbered = |device: Node<'_, '_>| {
+        let kind = match (device.tag_name().name(), device.attribute("device")) {
+            ("interface", _) => BootDevice::Network,
+            ("disk", Some("cdrom")) => BootDevice::Cdrom,
+            ("disk", None | Some("disk")) => BootDevice::Disk,
+            _ => return None,
+        };
+        Some((child(device, "boot")?.attribute("order")?.parse::<u32>().ok()?, kind))
+    };
+    let mut all: Vec<(u32, BootDevice)> = devices.children().filter_map(numbered).collect();
+    all.sort_by_key(|(order, _)| *order);
+    let mut order = Vec::new();
+    for (_, kind) in all {
+        if !order.contains(&kind) {
+            order.push(kind);
+        }
+    }
+    order
 }
 
 fn children<'a, 'd>(of: Node<'a, 'd>, name: &'a str) -> impl Iterator<Item = Node<'a, 'd>> {
@@ -233,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_machine_keeps_the_hardware_that_its_guest_has_drivers_for() {
-        let (vm, left_out) = read(WINDOWS, &lan(), &[]).expect("it is one");
+        let (vm, Differences { left_out, .. }) = read(WINDOWS, &lan(), &[]).expect("it is one");
         assert_eq!((&*vm.name, vm.cpus, vm.memory, vm.uefi), ("erp-server", Some(4), Some(4097 * MIB), true));
         assert_eq!(vm.uuid.as_deref(), Some("4dea22b3-1d52-d8f3-2516-782e98ab3fa0"));
         assert_eq!(vm.boot, [BootDevice::Cdrom, BootDevice::Disk]);
@@ -249,6 +340,28 @@ mod tests {
         assert_eq!(left_out.len(), 3, "{left_out:?}");
         let (vm, _) = read(WINDOWS, &[], &["dmz".into()]).expect("its networks are named");
         assert_eq!(vm.interfaces[0].network, "dmz");
+    }
+
+    #[test]
+    fn the_operator_learns_what_to_change_before_the_shutdown() {
+        let advice = |text: &str| {
+            let (vm, differences) = read(text, &lan(), &[]).expect("it is one");
+            (vm, differences.preparations.join("\n"))
+        };
+        let scsi = WINDOWS.replace("dev='sda' bus='sata'", "dev='sda' bus='scsi'");
+        let (vm, linux) = advice(&scsi);
+        let expected = ["macaddress", "dracut", "grub-install --removable", "by UUID"];
+        assert!(!vm.windows && expected.iter().all(|words| linux.contains(words)), "{linux}");
+        assert!(!advice(WINDOWS).1.contains("SATA"));
+        for mark in ["<clock offset='localtime'/>", "<features><hyperv/></features>"] {
+            let (vm, windows) = advice(&scsi.replace("<devices>", &format!("{mark}<devices>")));
+            assert!(vm.windows && windows.contains("storahci") && !windows.contains("grub"), "{windows}");
+        }
+        let by_device = WINDOWS
+            .replace("<boot dev='cdrom'/><boot dev='hd'/>", "")
+            .replace("bus='virtio'/>", "bus='virtio'/><boot order='2'/>")
+            .replace("<model type='e1000e'/>", "<boot order='1'/>");
+        assert_eq!(advice(&by_device).0.boot, [BootDevice::Network, BootDevice::Disk]);
     }
 
     #[test]

@@ -83,6 +83,7 @@ fn check_vm(map: &ClusterMap, vm: &Vm, name: &str) -> Result<(), CommandError> {
         return Err(CommandError::NameTaken { what: format!("virtual machine{what}"), name: name.into() });
     }
     check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
+    super::devices::check_macs_are_free(map, &vm.definition.interfaces)?;
     let networks = vm.definition.interfaces.iter().map(|interface| &interface.network);
     networks.filter(|name| !name.is_empty()).try_for_each(|name| networks::check_exists(map, name))
 }

@@ -18,7 +18,8 @@ use holdfast_types::{Growing, ProcessId, VmId, VolumeId};
 
 pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outcome {
     let vm = find(map, id)?;
-    let VmChange { cpus, memory_mib, cdroms, boot, priority, pinned: stays } = change.clone();
+    let VmChange { cpus, memory_mib, cdroms, boot, priority, pinned: stays, windows, upgrade_hardware } =
+        change.clone();
     let has = vm.definition.board();
     let now = vm.pending_config.clone().unwrap_or_else(|| has.clone());
     let next = Board {
@@ -26,6 +27,7 @@ pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
         memory_mib: memory_mib.unwrap_or(now.memory_mib),
         cdroms: cdroms.unwrap_or(now.cdroms),
         boot: boot.unwrap_or(now.boot),
+        windows: windows.unwrap_or(now.windows),
     };
     check_board(map, &next)?;
     let mut changed = vm.clone();
@@ -36,6 +38,7 @@ pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     }
     its.priority = priority.unwrap_or(its.priority);
     its.pinned = stays.unwrap_or(its.pinned);
+    its.upgrades_hardware |= upgrade_hardware;
     let is_news = changed != *vm;
     map.vms.insert(id, changed);
     Ok((SingleResult::Done, if is_news { Changed::Yes } else { Changed::No }))
@@ -101,12 +104,33 @@ pub(super) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
     if !interface.network.is_empty() {
         networks::check_exists(map, &interface.network)?;
     }
+    check_macs_are_free(map, core::slice::from_ref(&interface))?;
     let place = free_place(interfaces.iter().map(|interface| interface.place), MAX_VM_INTERFACES);
     change_vm(map, id, |vm| {
         let interface = Interface { place, detaching: false, ..Interface::clone(&interface) };
         vm.definition.make_mut().interfaces.push(interface.into());
     });
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Checks that no VM has the MAC address of one of these interfaces on the same network. Each guest has a built-in
+/// network of its own.
+pub(super) fn check_macs_are_free(map: &ClusterMap, new: &[Growing<Interface>]) -> Result<(), CommandError> {
+    // Older builds accept duplicates, and all nodes must compute the same map.
+    let is_checked =
+        |interface: &&Growing<Interface>| !interface.network.is_empty() && map.format >= Format::VM_HEALTH;
+    for (position, interface) in new.iter().enumerate().filter(|(_, interface)| is_checked(interface)) {
+        let is_same =
+            |other: &Growing<Interface>| other.mac == interface.mac && other.network == interface.network;
+        let (mac, network) = (mac_text(interface.mac), interface.network.clone());
+        if new[..position].iter().any(is_same) {
+            return Err(CommandError::NameTaken { what: "interface".into(), name: mac });
+        }
+        if let Some(vm) = map.vms.values().find(|vm| vm.definition.interfaces.iter().any(is_same)) {
+            return Err(CommandError::MacTaken { mac, network, vm: vm.name.clone() });
+        }
+    }
+    Ok(())
 }
 
 /// Returns the first free slot, counted from 1. The caller ensures that fewer than `most` slots are taken.

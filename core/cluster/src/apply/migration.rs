@@ -34,7 +34,7 @@ pub(super) fn begin(
     }
     let is_current =
         vm.run.is_some_and(|run| run.process == expect && run.node != node && !run.loading_memory);
-    if !is_current || vm.wanted != DesiredState::Running {
+    if !is_current || vm.wanted_of_process() != DesiredState::Running {
         return Err(CommandError::StaleVm { name: vm.name.clone() });
     }
     if !map.nodes.contains_key(&node) {
@@ -85,7 +85,9 @@ pub(super) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: Un
 /// A rollback requires that the exited process was a target still loading memory, and that the source still
 /// exists.
 pub(super) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> bool {
-    let Some(vm) = map.vms.get(&id).filter(|vm| vm.wanted == DesiredState::Running) else { return false };
+    let Some(vm) = map.vms.get(&id).filter(|vm| vm.wanted_of_process() == DesiredState::Running) else {
+        return false;
+    };
     let source = vm.migration.filter(|source| source.process != ProcessId::NOBODY);
     let (Some(run), Some(source)) = (vm.run.filter(|run| run.loading_memory), source) else { return false };
     hand_over(map, id, run, source, false);
@@ -150,6 +152,7 @@ fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: b
             since: run.since,
             loading_memory: loads,
         });
+        vm.stall = None;
         vm.migration = Some(Migration { process: run.process, node: run.node, task: to.task });
     });
 }

@@ -194,6 +194,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::EvacuateFailingDisk { disk } => wear::evacuate(map, disk),
         CommandOf::Snapshot(command) => snapshots::apply(map, command),
         CommandOf::Backup(command) => backups::apply(map, command),
+        CommandOf::VmStalled { vm, process, stall } => Ok(vms::stalled(map, vm, process, stall)),
     }
 }
 

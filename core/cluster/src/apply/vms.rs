@@ -9,7 +9,7 @@ use crate::{
     CRASH_RESET_SECONDS, ClusterMap, CommandError, Definition, DesiredState, Format, HostCapabilities,
     MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_SATA_DISKS, MAX_VMS, NewDisk, NewVm,
     RESTART_WINDOW_SECONDS, SingleResult, Subject, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun,
-    VolumeWriter,
+    VmStall, VolumeWriter,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -28,6 +28,9 @@ pub(super) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     if let Some(vm) = map.vms.values().find(|vm| vm.uuid == new.uuid) {
         return Ok((SingleResult::Vm(vm.id), Changed::No));
     }
+    if new.checked_after.is_some_and(|last| last != map.last_vm) {
+        return Err(CommandError::MapChanged);
+    }
     check_name("virtual machine", &new.name)?;
     if map.vm_named(&new.name).is_some() {
         return Err(CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() });
@@ -36,6 +39,7 @@ pub(super) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     check_definition(map, new)?;
     let networks = new.definition.interfaces.iter().map(|interface| &interface.network);
     networks.filter(|name| !name.is_empty()).try_for_each(|name| networks::check_exists(map, name))?;
+    devices::check_macs_are_free(map, &new.definition.interfaces)?;
     check_text("text for the guest's first boot", &new.seed, MAX_SEED_BYTES)?;
     let before = map.clone();
     make(map, new).inspect_err(|_| *map = before)
@@ -141,7 +145,10 @@ pub(super) fn set_desired_state(
     if vm.wanted == wanted {
         return Ok((SingleResult::Done, Changed::No));
     }
+    // Older builds lack the field, and all nodes must compute the same map.
+    let stops = wanted == DesiredState::Stopped && vm.run.is_some() && map.format >= Format::VM_HEALTH;
     change(map, id, |vm| {
+        vm.is_stopping |= stops;
         if wanted == DesiredState::Running && vm.run.is_some() {
             vm.restart = now;
         }
@@ -185,7 +192,8 @@ pub(super) fn start(
     let hardware = host.map(|host| hardware(&host.qemu)).unwrap_or_default();
     change(map, id, |vm| {
         vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
-        vm.hardware = hardware;
+        vm.hardware = vm.kept_hardware().map_or(hardware, String::from);
+        (vm.is_stopping, vm.stall, vm.upgrades_hardware) = (false, None, false);
     });
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -222,10 +230,24 @@ pub(super) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
             vm.wanted = DesiredState::Stopped;
         }
         vm.restart = UnixSeconds(0);
-        (vm.run, vm.ended) = (None, Some(ended));
+        (vm.run, vm.ended, vm.is_stopping, vm.stall) = (None, Some(ended), false, None);
     });
     devices::apply_pending_changes(map, id);
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(super) fn stalled(
+    map: &mut ClusterMap,
+    id: VmId,
+    process: ProcessId,
+    stall: Option<VmStall>,
+) -> (SingleResult, Changed) {
+    let is_new = |vm: &Growing<Vm>| vm.run.is_some_and(|run| run.process == process) && vm.stall != stall;
+    if !map.vms.get(&id).is_some_and(is_new) {
+        return (SingleResult::Done, Changed::No);
+    }
+    change(map, id, |vm| vm.stall = stall);
+    (SingleResult::Done, Changed::Yes)
 }
 
 /// Makes the volume read-only for all clients.

@@ -36,10 +36,10 @@ pub fn apply_decision(map: &mut ClusterMap, decision: &Decision) -> DecisionOutc
     decision.outcome(&result)
 }
 
-/// Gives every host 1000 MiB of memory, and creates VMs whose desired state is `Running`.
+/// Gives every host 1300 MiB of memory for VMs, and creates VMs whose desired state is `Running`.
 pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
     let facts =
-        HostCapabilities { cpus: 4, memory_mib: 1000, qemu: "7.2".into(), ..HostCapabilities::default() };
+        HostCapabilities { cpus: 4, memory_mib: 2600, qemu: "7.2".into(), ..HostCapabilities::default() };
     must_apply(map, Command::RaiseFormat { to: Format::KNOWN });
     for node in map.nodes.keys().copied().collect::<Vec<_>>() {
         must_apply(map, Command::SetHostCapabilities { node, facts: facts.clone().into() });

@@ -21,6 +21,7 @@ fn an_alarm() -> Alarm {
         ended_ms: None,
         acknowledged: None,
         muted_until_ms: None,
+        caused_by: None,
         notified_ms: Some(FIXED_TIME_MS + 30_000),
     }
 }

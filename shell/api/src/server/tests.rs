@@ -544,3 +544,28 @@ async fn a_link_gives_one_browser_a_session_which_asks_by_its_cookie() {
     );
     assert!(ask("GET /ui/earlier/dist/main.js", "").await.starts_with("HTTP/1.1 404"));
 }
+
+#[tokio::test]
+async fn a_console_ends_with_its_own_token_and_not_with_another() {
+    let served = serve().await;
+    let (secret, other) = (Secret::generate(), Secret::generate());
+    let token = |name: &str, secret: Secret| NamedToken {
+        name: name.into(),
+        hash: secret.hash(),
+        role: Role::Operator,
+        expires: None,
+    };
+    served.accepted.set_named_tokens(vec![token("leaver", secret), token("other", other)]);
+    let vm = CreateVm { name: "web".into(), image: "tiny".into(), ..CreateVm::default() };
+    served.unix().create_vm(&vm).await.unwrap();
+    let client = Client::tls(served.address, AdminToken { secret, ..served.fake.admin_token });
+    let mut console = client.vm_console("web").await.unwrap();
+    let mut output = Vec::new();
+    served.accepted.set_named_tokens(vec![token("leaver", secret)]);
+    assert!(
+        timeout(Duration::from_millis(300), console.read_to_end(&mut output)).await.is_err(),
+        "it stays open"
+    );
+    served.accepted.set_named_tokens(Vec::new());
+    timeout(Duration::from_secs(60), console.read_to_end(&mut output)).await.expect("it is closed").unwrap();
+}

@@ -143,7 +143,7 @@ impl Events {
             VmExitKind::Stopped => "stopped",
             VmExitKind::ShutDown => "shut-down",
             VmExitKind::Refused => "refused",
-            VmExitKind::Crashed if why == super::vms::PROCESS_LOST => "gone",
+            VmExitKind::Crashed if why == holdfast_agent::PROCESS_LOST => "gone",
             VmExitKind::Crashed if why == holdfast_vm::ExitReason::GuestPanicked.to_string() => "panicked",
             VmExitKind::Crashed => "crashed",
         };

@@ -130,13 +130,7 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
             NodeAnswer::Stopping
         }
         Ok(NodeRequest::AdminToken) => NodeAnswer::AdminToken(admin::current(shared).map(|t| t.to_string())),
-        Ok(NodeRequest::ResetVm { process }) => {
-            let reset = match shared.vms.process(process) {
-                Some(process) => process.reset().await.map_err(|e| e.to_string()),
-                None => Err("the VM has no process yet".into()),
-            };
-            NodeAnswer::VmReset(reset.err())
-        }
+        Ok(NodeRequest::ResetVm { process }) => NodeAnswer::VmReset(shared.vms.reset(process).await.err()),
         Ok(NodeRequest::FreezeVm { process, seconds }) => {
             NodeAnswer::VmFrozen(guest_agent::freeze(shared, process, Pace::from_secs(seconds)).await)
         }

@@ -80,7 +80,9 @@ impl WatchedState<'_> {
         let vm = |vm| vm_view::vm(map, &hosts, vm, reports, clock, has_majority);
         let task = |task: &Task| vm_view::task(task, progress.get(&task.id.0).copied());
         let alarms = map.alarms.iter().flat_map(|book| {
-            recent_alarms(book, clock).map(move |alarm| alarms::show(alarm, book.muted_until(alarm, clock)))
+            let causes = holdfast_alarm::Causes::new(book);
+            recent_alarms(book, clock)
+                .map(move |alarm| alarms::show(alarm, book.muted_until(alarm, clock), &causes))
         });
         iter::once(Object::Cluster(summary.into()))
             .chain(view::nodes(map, leader).into_iter().map(Object::Node))

@@ -97,13 +97,8 @@ fn launch(process: u64) -> Launch {
         generation: 1,
         cpus: 1,
         memory_mib: 64,
-        firmware: Firmware::Bios,
-        machine: String::new(),
-        disks: vec![],
-        interfaces: vec![],
-        boot: vec![],
-        incoming: false,
-        kvm: false,
+        disk_thread: true,
+        ..Launch::default()
     }
 }
 

@@ -4,7 +4,7 @@ use super::send;
 use crate::control::api::NodeBackend;
 use crate::control::curl::without_secrets;
 use crate::control::{unix_seconds, view};
-use holdfast_alarm::{AlarmChange, AlarmRegistry, DeliveryMethod, Message, MessageKind};
+use holdfast_alarm::{AlarmChange, AlarmRegistry, Causes, DeliveryMethod, Message, MessageKind};
 use holdfast_api::alarms::{Acknowledged, Alarm, AlarmTarget, Alarms, CreateMute, Mute, SetTarget, Via};
 use holdfast_api::backend::Answer;
 use holdfast_api::cluster::Severity;
@@ -17,7 +17,11 @@ use holdfast_types::{Growing, UnixSeconds};
 const MAX_MUTE_SECONDS: u64 = 30 * 86_400;
 
 /// Converts an alarm to its API representation.
-pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Option<UnixSeconds>) -> Alarm {
+pub(in crate::control) fn alarm(
+    alarm: &holdfast_alarm::Alarm,
+    muted_until: Option<UnixSeconds>,
+    causes: &Causes,
+) -> Alarm {
     let who = Some(alarm.acknowledged_by.clone()).filter(|who| !who.is_empty());
     Alarm {
         id: alarm.id,
@@ -32,6 +36,7 @@ pub(in crate::control) fn alarm(alarm: &holdfast_alarm::Alarm, muted_until: Opti
         acknowledged: who.map(|who| Acknowledged { actor: who, at_ms: alarm.acknowledged.as_millis() }),
         muted_until_ms: muted_until.map(UnixSeconds::as_millis),
         notified_ms: Some(alarm.notified.as_millis()).filter(|at| *at > 0),
+        caused_by: causes.of(alarm),
     }
 }
 
@@ -103,7 +108,10 @@ impl NodeBackend {
 
     fn one_alarm(&self, id: u64) -> Result<Alarm, ApiError> {
         let (book, _) = self.alarm_registry();
-        let found = book.alarms.get(&id).map(|one| alarm(one, book.muted_until(one, unix_seconds())));
+        let found = book
+            .alarms
+            .get(&id)
+            .map(|one| alarm(one, book.muted_until(one, unix_seconds()), &Causes::new(&book)));
         found.ok_or_else(|| ApiError::not_found("alarm", &id.to_string()))
     }
 }
@@ -112,7 +120,9 @@ impl Alarms for NodeBackend {
     fn alarms(&self, query: ListQuery) -> Answer<'_, List<Alarm>> {
         Box::pin(async move {
             let ((book, revision), now) = (self.alarm_registry(), unix_seconds());
-            let all = book.alarms.values().map(|one| alarm(one, book.muted_until(one, now))).collect();
+            let causes = Causes::new(&book);
+            let all =
+                book.alarms.values().map(|one| alarm(one, book.muted_until(one, now), &causes)).collect();
             // Sort the newest alarm first.
             query.page(all, revision, |alarm: &Alarm| format!("{:020}", u64::MAX - alarm.id))
         })

@@ -110,7 +110,9 @@ pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
         MessageKind::Ended => "ended",
         MessageKind::Test => "test",
     };
-    let all = |alarms: &[Alarm]| alarms.iter().map(|one| alarm(one, None)).collect::<Vec<_>>();
+    let all = |alarms: &[Alarm]| {
+        alarms.iter().map(|one| alarm(one, None, &holdfast_alarm::Causes::default())).collect::<Vec<_>>()
+    };
     json!({
         "kind": kind,
         "cluster": from.cluster,

@@ -8,7 +8,9 @@ use holdfast_api::idempotency::{IdempotencyLookup, IdempotencyStore};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds};
+use holdfast_cluster::{
+    Command, CommandError, Format, IdempotentRequest, RequestKey, TokenHash, UnixSeconds,
+};
 use holdfast_net::CaPin;
 use holdfast_net::pin::random;
 
@@ -88,7 +90,11 @@ impl IdempotencyStore for NodeBackend {
             let mut bytes = [0; 8];
             random(&mut bytes);
             let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
+            let (map, node) = (self.0.map(), self.0.node);
+            // Older builds lack the field, and all nodes must compute the same map.
+            let run = map.nodes.get(&node).map(|n| n.incarnation).filter(|_| map.format >= Format::VM_HEALTH);
             let request = IdempotentRequest {
+                daemon: run.map(|run| (node, run)),
                 request_hash: asked,
                 attempt,
                 began: unix_seconds(),
@@ -105,6 +111,13 @@ impl IdempotencyStore for NodeBackend {
                 return Err(
                     ApiError::new(ErrorKind::Conflict, what).hint("each request needs a key of its own")
                 );
+            }
+            if let Some(node) = request.abandoned_by(&map) {
+                let what = format!(
+                    "node {node} stopped while it executed the first attempt, which may have taken effect"
+                );
+                return Err(ApiError::new(ErrorKind::Unknown, what)
+                    .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));
             }
             match request.status {
                 0 => Err(CommandError::RequestKnown.into()),

@@ -18,24 +18,27 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, Definition, DesiredState, Interface, NewDisk, NewVm,
-    SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind,
+    ClusterMap, Command, CommandError, CommandResult, Definition, DesiredState, Format, Interface, NewDisk,
+    NewVm, SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind, VmStall,
 };
 use holdfast_director::ha::has_failover_capacity_for;
-use holdfast_director::{HostIndex, migration, usable_mib};
+use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
 use holdfast_types::{BLOCK_BYTES, Growing, NodeId, ProcessId, VmId};
-use holdfast_vm::{Seed, SeedUser, uuid_text};
+use holdfast_vm::{Seed, SeedAddress, SeedInterface, SeedUser, check_user_data, uuid_text};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Default memory size of a VM, in bytes.
 const DEFAULT_MEMORY: u64 = 1 << 30;
 /// Time that deletion waits for the VM's process to exit. After that, the VM is fenced and deleted anyway.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of times that a creation is checked again, because other nodes have created VMs in the meantime.
+const CREATE_ATTEMPTS: usize = 100;
 
 impl NodeBackend {
     /// Asks the nodes that run VMs or tasks for their processes, and for the progress of each task.
@@ -96,7 +99,9 @@ impl NodeBackend {
             let sata = other.bus == DiskBus::Sata;
             disks.push(NewDisk { source, format, sata, ..disk(name, size) });
         }
-        let (seed, seed_bytes) = seed(&request.name, uuid, request.cloud_init.as_ref())?;
+        let interfaces = interfaces(&request)?;
+        request.cloud_init.iter().try_for_each(check_cloud_init)?;
+        let (seed, seed_bytes) = seed(&request.name, uuid, request.cloud_init.as_ref(), &interfaces)?;
         if seed_bytes > 0 {
             disks.push(NewDisk { read_only: true, ..disk(format!("{}-seed", request.name), seed_bytes) });
         }
@@ -121,7 +126,8 @@ impl NodeBackend {
             definition: Definition {
                 cpus: request.cpus.unwrap_or(1),
                 memory_mib: u32::try_from(memory >> 20).unwrap_or(u32::MAX),
-                interfaces: interfaces(&request)?,
+                interfaces,
+                windows: request.windows,
                 image: request.image.clone(),
                 cdroms: request.cdroms.clone(),
                 boot: devices::boot(&request.boot),
@@ -138,15 +144,12 @@ impl NodeBackend {
             uefi,
             origins: origin.map(Some).into_iter().collect(),
             places: Vec::new(),
+            checked_after: None,
         };
-        if !request.overcommit && !has_failover_capacity_for(&map, &new, unix_seconds()) {
-            let what = "with this VM, the cluster could not restart all VMs after a host failure";
-            return Err(ApiError::new(ErrorKind::Refused, what).hint(
-                "give the VM less memory, add a host, or accept the risk with --overcommit; see \
-                    `holdfast ha status`",
-            ));
+        match request.overcommit {
+            true => drop(self.propose_volume(Command::CreateVm(new.into()), &pool).await?),
+            false => self.create_within_capacity(new, &pool).await?,
         }
-        self.propose_volume(Command::CreateVm(new.into()), &pool).await?;
         let of = if request.image.is_empty() {
             "created".into()
         } else {
@@ -155,6 +158,28 @@ impl NodeBackend {
         let made = format!("virtual machine {} {of}", request.name);
         self.audit_with("vm-created", made, [("vm", &request.name)]);
         self.show_task_described(&what).await
+    }
+
+    /// Creates the VM, unless the cluster could then no longer restart all VMs after a host failure.
+    async fn create_within_capacity(&self, mut new: NewVm, pool: &str) -> Result<(), ApiError> {
+        // Only one of several concurrent proposals could succeed, so take turns.
+        let _turn = self.0.vms.creation.lock().await;
+        for _ in 0..CREATE_ATTEMPTS {
+            let map = self.newest_map().await;
+            if !has_failover_capacity_for(&map, &new, unix_seconds()) {
+                let what = "with this VM, the cluster could not restart all VMs after a host failure";
+                return Err(ApiError::new(ErrorKind::Refused, what).hint(
+                    "give the VM less memory, add a host, or accept the risk with --overcommit; see `holdfast ha status`",
+                ));
+            }
+            new.checked_after = (map.format >= Format::VM_HEALTH).then_some(map.last_vm);
+            match self.propose_volume(Command::CreateVm(new.clone().into()), pool).await {
+                Err(error) if error.kind == ErrorKind::Changed => {}
+                result => return result.map(drop),
+            }
+        }
+        Err(ApiError::new(ErrorKind::Unavailable, "too many VMs are being created at once")
+            .hint("try again in a moment"))
     }
 
     async fn remove_vm(&self, name: &str, DeleteVm { force, now }: DeleteVm) -> Result<Deleted, ApiError> {
@@ -221,7 +246,12 @@ impl NodeBackend {
                     NodeAnswer::VmReset(None) => {
                         let what = format!("virtual machine {name} was reset");
                         self.audit_with("vm-reset", what, [("vm", &name)]);
-                        self.show_vm(&map, &name).await
+                        // A QEMU that did not answer was ended. Wait until its host has reported that.
+                        let is_over = |map: &Arc<ClusterMap>| {
+                            map.vms.get(&vm.id).is_none_or(|vm| vm.stall != Some(VmStall::Unresponsive))
+                        };
+                        let _ = timeout(EXIT_TIMEOUT, self.0.control.map().wait_for(is_over)).await;
+                        self.show_vm(&self.0.map(), &name).await
                     }
                     NodeAnswer::VmReset(Some(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
                     _ => Err(unexpected_result()),
@@ -242,6 +272,9 @@ impl NodeBackend {
         if vm.run.is_none() {
             return Err(does_not_run(name));
         }
+        migration::check_can_leave(vm).map_err(|why| {
+            ApiError::new(ErrorKind::Refused, format!("virtual machine {name} cannot migrate: {why}"))
+        })?;
         let to = match request.node {
             None => HostIndex::new(&map).migration_target(vm).map_err(|why| {
                 let next = "see `holdfast vm show` and `holdfast node ls`";
@@ -277,17 +310,51 @@ pub(super) fn does_not_run(name: &str) -> ApiError {
         .hint(format!("`holdfast vm start {name}` starts it"))
 }
 
+/// Rejects a configuration that would leave the guest without the login that was asked for.
+fn check_cloud_init(given: &CloudInit) -> Result<(), ApiError> {
+    let invalid = |what: String, field: &str| {
+        ApiError::new(ErrorKind::Invalid, what).field(format!("cloud_init.{field}"))
+    };
+    let has_credentials = !given.ssh_keys.is_empty() || given.password_hash.is_some();
+    match (&given.user_data, &given.user) {
+        (Some(text), _) => check_user_data(text).map_err(|error| {
+            invalid(error.to_string(), "user_data")
+                .hint("cloud-init would ignore it; `cloud-init schema -c FILE` checks a file in full")
+        }),
+        (None, Some(user)) if !has_credentials => Err(invalid(
+            format!("user {user} has neither an SSH key nor a password, and could not log in"),
+            "ssh_keys",
+        )
+        .hint("add --ssh-key")),
+        (None, None) if has_credentials => {
+            Err(invalid("an SSH key or a password needs a user".into(), "user").hint("name the user"))
+        }
+        (None, _) => Ok(()),
+    }
+}
+
 /// Returns the cloud-init seed as JSON for the cluster map, and the size of the seed disk. Returns an empty
 /// string and zero without cloud-init.
-pub(super) fn seed(name: &str, uuid: u128, told: Option<&CloudInit>) -> Result<(String, u64), ApiError> {
+pub(super) fn seed(
+    name: &str,
+    uuid: u128,
+    told: Option<&CloudInit>,
+    interfaces: &[Growing<Interface>],
+) -> Result<(String, u64), ApiError> {
     let Some(told) = told else { return Ok((String::new(), 0)) };
     let CloudInit { user, ssh_keys, password_hash, user_data } = told.clone();
+    let dhcp = |interface: &Growing<Interface>| SeedInterface {
+        mac: interface.mac,
+        address: SeedAddress::Dhcp,
+        nameservers: Vec::new(),
+    };
     let seed = Seed {
         instance_id: uuid_text(uuid),
         hostname: name.to_owned(),
         user: user.map(|name| SeedUser { name, password_hash, ssh_keys }),
         user_data,
-        network: Vec::new(),
+        // Without a configuration, cloud-init sets up only the first interface.
+        network: if interfaces.len() > 1 { interfaces.iter().map(dhcp).collect() } else { Vec::new() },
     };
     let image = seed.image().map_err(|e| ApiError::new(ErrorKind::Invalid, e.to_string()))?;
     // Serialising strings and lists cannot fail.
@@ -308,9 +375,9 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
         return Err(ApiError::new(ErrorKind::Refused, what)
             .hint("if software is missing, install it on each host and restart the daemon"));
     }
-    if memory > largest {
+    if needed_mib(u32::try_from(memory >> 20).unwrap_or(u32::MAX)) << 20 > largest {
         let what = format!(
-            "no host has {} of memory for a virtual machine; the largest has {}",
+            "no host has {} of memory for a virtual machine; the largest has {} for guests and their QEMU",
             show(memory),
             show(largest)
         );

@@ -25,6 +25,7 @@ pub(in crate::control) struct Blueprint {
     memory_mib: u32,
     boot: Vec<BootDevice>,
     cdroms: Vec<String>,
+    windows: bool,
     high_availability: bool,
     priority: u8,
     /// An entry for each volume, in the order of the backup's disks.
@@ -101,6 +102,7 @@ impl Blueprint {
             memory_mib: board.memory_mib,
             boot: view::boot(&board.boot),
             cdroms: board.cdroms,
+            windows: board.windows,
             high_availability: !vm.pinned,
             priority: vm.priority,
             disks: volumes.iter().map(disk).collect::<Option<_>>()?,
@@ -127,6 +129,7 @@ impl Blueprint {
             interfaces: self.interfaces.iter().map(interface).collect(),
             cdroms: self.cdroms.iter().filter(|image| map.images.contains_key(*image)).cloned().collect(),
             boot: devices::boot(&self.boot),
+            windows: self.windows,
             ..Definition::default()
         };
         let mut new = NewVm {
@@ -150,7 +153,8 @@ impl Blueprint {
                 Role::Disk => disk.name += &format!("-{}", new.disks.len() + 1),
                 Role::Seed => {
                     let cloud_init = CloudInit { user_data: Some(USER_DATA.into()), ..CloudInit::default() };
-                    (new.seed, disk.size) = seed(name, new.uuid, Some(&cloud_init))?;
+                    (new.seed, disk.size) =
+                        seed(name, new.uuid, Some(&cloud_init), &new.definition.interfaces)?;
                     disk.name += "-seed";
                 }
                 Role::Uefi => disk.name += "-uefi",

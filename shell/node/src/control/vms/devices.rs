@@ -1,64 +1,28 @@
-//! Changes to a VM's hardware: the API handlers, and the agent's hot-plugging for running guests.
+//! API handlers that change a VM's hardware.
 
 use super::backend::{fits_a_host, new_mac};
 use super::view;
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies};
-use crate::control::{Shared, unix_seconds};
+use crate::control::unix_seconds;
 use holdfast_api::backend::Answer;
 use holdfast_api::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
 use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     AddedDisk, BootFrom, ClusterMap, Command, Format, Interface, NewDisk, SingleCommand, USER_NETWORK,
-    VmChange, VmDevice, slot,
+    VmChange, VmDevice,
 };
-use holdfast_qemu::{Process, Processes};
-use holdfast_types::{ProcessId, VmId};
-use holdfast_vm::{DeviceChange, Launch};
+use holdfast_types::VmId;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time that a detach request waits for the guest to release the device.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Timeout for one attach or detach attempt, so that it cannot block other actions on the process.
-const HOTPLUG_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Returns a device that is marked for removal and that the process has already released.
-pub(super) fn find_detached(vm: &holdfast_cluster::Vm, has: &Launch) -> Option<VmDevice> {
-    let definition = &vm.definition;
-    let mut disks = definition.disks.iter().enumerate().filter(|(_, disk)| disk.detaching);
-    let has_disk = |place: u8| has.disks.iter().any(|disk| !disk.cdrom && disk.slot == place);
-    let disk = disks.find(|(position, disk)| !has_disk(slot(disk.place, *position)));
-    let mut interfaces = definition.interfaces.iter().filter(|interface| interface.detaching);
-    let interface = interfaces.find(|interface| has.interfaces.iter().all(|its| its.mac != interface.mac));
-    disk.map(|(_, disk)| VmDevice::Disk(disk.volume)).or(interface.map(|i| VmDevice::Interface(i.mac)))
-}
-
-/// Attaches or detaches a device. After a failure, the next reconciliation retries.
-pub(super) async fn hotplug(processes: &Processes, process: &Process, change: &DeviceChange) {
-    match timeout(HOTPLUG_TIMEOUT, processes.change_device(process, change)).await {
-        Ok(Ok(true)) => {}
-        Ok(Ok(false)) => tracing::debug!(?change, "a guest has not released a device yet"),
-        // QEMU is waiting for an unresponsive volume. Return, so that a stop request is not blocked.
-        Err(_) => tracing::debug!(?change, "cannot attach a device yet"),
-        Ok(Err(error)) => {
-            let vm = &process.launch().name;
-            tracing::warn!(vm, %error, ?change, "cannot change a VM's device");
-        }
-    }
-}
-
-/// Reports to the control plane that a guest has released a device.
-pub(super) async fn report_detached(shared: &Shared, vm: VmId, device: VmDevice, process: ProcessId) {
-    if let Err(error) = shared.propose_until_done(Command::VmDeviceGone { vm, device, process }).await {
-        tracing::warn!(process = process.0, %error, "cannot report a detached device to the control plane");
-    }
-    // Wait until the local map shows that the device is gone. With a stale map, the agent would report it
-    // again.
-    shared.wait_for_newest_map().await;
-}
+/// Time that an attach request waits for the VM's host to have the network, and then for QEMU to have the device.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 fn boot_from(device: &BootDevice) -> BootFrom {
     match device {
@@ -105,6 +69,8 @@ impl NodeBackend {
             boot: request.boot.as_deref().map(boot),
             priority: request.priority,
             pinned: request.high_availability.map(|is_on| !is_on),
+            windows: request.windows,
+            upgrade_hardware: request.upgrade_hardware,
         };
         let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
         self.propose_if_match(revision, SingleCommand::ChangeVm { vm, change: change.into() }).await?;
@@ -150,7 +116,35 @@ impl NodeBackend {
         let new = NewDisk { name: volume.clone(), size, copies, pool: pool.clone(), ..NewDisk::default() };
         let disk = AddedDisk { volume: known, new, created: unix_seconds() };
         self.propose_volume(Command::AddVmDisk { vm, disk: disk.into() }, &pool).await?;
-        self.audit_and_show(name, format!("now has disk {volume}")).await
+        self.wait_until_attached(self.audit_and_show(name, format!("now has disk {volume}")).await?).await
+    }
+
+    /// Returns the VM once its process has all its devices, or as it is after a short wait.
+    async fn wait_until_attached(&self, mut vm: Vm) -> Result<Vm, ApiError> {
+        let until = Instant::now() + ATTACH_TIMEOUT;
+        while (vm.disks.iter().any(|disk| disk.attaching) || vm.interfaces.iter().any(|i| i.attaching))
+            && Instant::now() < until
+            && !self.caller().dry_run
+        {
+            sleep(POLL_INTERVAL).await;
+            vm = self.show_vm(&self.0.map(), &vm.name).await?;
+        }
+        Ok(vm)
+    }
+
+    /// Fails if the VM runs on a host that lacks the network. A host needs a moment to report a new network.
+    async fn check_host_has_network(&self, vm: VmId, network: &str) -> Result<(), ApiError> {
+        let missing = |map: &ClusterMap| {
+            let node = map.vms.get(&vm)?.run?.node;
+            Some((node, map.hosts.get(&node)?.lacks_bridge(&map.networks.get(network)?.bridge)?))
+        };
+        let _ = timeout(ATTACH_TIMEOUT, self.0.control.map().wait_for(|map| missing(map).is_none())).await;
+        let Some((node, why)) = missing(&self.0.map()) else { return Ok(()) };
+        Err(ApiError::new(
+            ErrorKind::Refused,
+            format!("the VM runs on node {node}, which lacks network {network}: {why}"),
+        )
+        .hint("set the network up there, or migrate the VM to a host that has it; see `holdfast network ls`"))
     }
 
     /// Detaches a device and waits for the guest. Returns false if the guest does not release the device in
@@ -215,8 +209,10 @@ impl VmDevices for NodeBackend {
         Box::pin(async move {
             let map = self.newest_map().await;
             let (vm, interface) = (self.find_vm(&map, &name)?.id, interface(&request)?);
+            self.check_host_has_network(vm, &interface.network).await?;
             self.propose(Command::AddVmInterface { vm, interface: interface.into() }).await?;
-            self.audit_and_show(&name, format!("has a new interface on network {}", request.network)).await
+            let what = format!("has a new interface on network {}", request.network);
+            self.wait_until_attached(self.audit_and_show(&name, what).await?).await
         })
     }
     fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm> {

@@ -4,6 +4,7 @@
 
 use super::images::last_stderr_line;
 use crate::control::curl::{Curl, without_secrets};
+use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use std::path::Path;
@@ -21,6 +22,8 @@ const LIST_BYTES: u64 = 1 << 20;
 /// Timeout for connecting to the server.
 const CONNECT_TIMEOUT_SECONDS: &str = "20";
 const STALL_TIMEOUT_SECONDS: &str = "60";
+/// Space that a download must leave in the data directory, where the control plane has its database.
+const SPARE_BYTES: u64 = 256 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 fn curl(url: &str) -> Curl {
@@ -134,6 +137,7 @@ pub(super) fn normalise_checksum(text: String) -> Option<String> {
 /// Downloads `url` to `file`, reporting progress through `tell`.
 pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)) -> Result<(), String> {
     let (_, length) = fetch_prefix(url, 1).await.map_err(|e| e.to_string())?;
+    check_space(file, length.unwrap_or(0)).await?;
     let child = curl(url).set("retry", "5").set("output", &file.to_string_lossy()).spawn(Stdio::null()).await;
     let (mut child, url) = (child.map_err(|e| e.to_string())?, without_secrets(url));
     let total_bytes = length.unwrap_or(0);
@@ -151,6 +155,21 @@ pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)
             }
         }
     }
+}
+
+async fn check_space(file: &Path, bytes: u64) -> Result<(), String> {
+    let folder = file.parent().unwrap_or(file).to_owned();
+    let check = move || match rustix::fs::statvfs(&folder).map(|fs| fs.f_bavail.saturating_mul(fs.f_frsize)) {
+        Ok(free) if free < bytes.saturating_add(SPARE_BYTES) => Err(format!(
+            "the download needs {} and must leave {} free, but {} has only {}: free space there, or add the image from a file",
+            show(bytes),
+            show(SPARE_BYTES),
+            folder.display(),
+            show(free)
+        )),
+        _ => Ok(()),
+    };
+    tokio::task::spawn_blocking(check).await.map_err(|e| e.to_string())?
 }
 
 /// Verifies a file against `checksum`. An empty checksum skips the verification.

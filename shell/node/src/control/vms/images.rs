@@ -27,6 +27,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Child;
 
 const PROGRAM: &str = "qemu-img";
+/// The extension of a task's temporary file.
+const TEMPORARY: &str = "part";
 /// Supported formats of source files.
 const FORMATS: [&str; 5] = ["raw", "qcow2", "vmdk", "vhdx", "vpc"];
 
@@ -244,9 +246,22 @@ fn url(volume: &Volume, writer: Option<ProcessId>) -> String {
 
 /// Returns the path of the task's temporary file. [`fill`] removes the file.
 fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
-    let file = shared.dir.vms().join(format!("task-{}.part", task.0));
+    let file = shared.dir.vms().join(format!("task-{}.{TEMPORARY}", task.0));
     // The data directory may be relative, and `qemu-img` works in another directory.
     std::path::absolute(&file).unwrap_or(file)
+}
+
+/// Removes the temporary files of an earlier daemon, whose tasks have ended with it. Call this before any task starts.
+pub(super) async fn remove_temporary_files(shared: &Shared) {
+    let Ok(mut entries) = tokio::fs::read_dir(shared.dir.vms()).await else { return };
+    while let Ok(Some(entry)) = entries.next_entry().await {
+        let path = entry.path();
+        if path.extension().is_some_and(|extension| extension == TEMPORARY)
+            && let Err(error) = tokio::fs::remove_file(&path).await
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot remove an abandoned download");
+        }
+    }
 }
 
 /// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the

@@ -6,7 +6,7 @@ use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
 use holdfast_api::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
 use holdfast_cluster::{ClusterMap, Command, Vm};
-use holdfast_director::migration::{PlannedMigration, evacuation};
+use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
 use holdfast_types::NodeId;
 
@@ -26,7 +26,15 @@ fn maintenance(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> Maintenance
             reason: None,
         })
     };
-    let waits = evacuation(map, node).into_iter().map(leaving);
+    let failure = |vm: &Vm| {
+        let has_failed = map.maintenance.get(&node).is_some_and(|since| *since <= vm.migration_failed);
+        let why = "its migration failed and is retried every minute; `holdfast task ls` shows the error";
+        (has_failed && has_just_failed(vm, unix_seconds())).then(|| why.to_owned())
+    };
+    let waits = evacuation(map, node).into_iter().map(|planned| {
+        let failure = map.vms.get(&planned.vm).and_then(|vm| failure(vm));
+        leaving(PlannedMigration { to: planned.to.and_then(|to| failure.map_or(Ok(to), Err)), ..planned })
+    });
     let blocked = volumes_blocked_without(map, node);
     let names = |is_single: bool| {
         let volumes = blocked.iter().filter_map(|id| map.volumes.get(id));

@@ -1,22 +1,17 @@
 //! Live migration of VMs.
 //!
-//! The target host starts a process when the cluster map assigns it one. The source host sends the guest's
-//! memory to that process over a connection between the nodes. For the switchover, the guest is paused and
-//! the map passes the ownership of its disks to the target. Every segment of the disks is then fenced
-//! (docs/replication.md, W2), and the remaining memory is sent.
-//!
-//! The map alone decides which process continues, and each host's agent follows it. The target cannot run
-//! without the remaining memory. Until that memory is sent, the source may therefore safely resume, whatever
-//! the outcome of any proposal.
+//! The target host starts a process when the cluster map assigns it one. The source host sends the guest's memory to that
+//! process over a connection between the nodes, in the steps that [`OutgoingMigration`] describes.
 
-use super::{remote, unix_seconds};
+use super::remote;
 use crate::control::{RETRY_DELAY, Shared, sessions};
+use holdfast_agent::{MigrationState, OutgoingMigration};
 use holdfast_api::tasks::Progress;
-use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm};
+use holdfast_cluster::Migration;
 use holdfast_net::{NodeStream, Purpose};
 use holdfast_qemu::Process;
-use holdfast_types::{ProcessId, SegmentKey, SessionId, VmId};
-use holdfast_vm::{Lifecycle, MemoryTransfer, PauseReason};
+use holdfast_types::ProcessId;
+use holdfast_vm::{CONVERGE_MINUTES, Lifecycle, MemoryTransfer, PauseReason, downtime_limit_ms};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, copy_bidirectional};
@@ -28,32 +23,10 @@ const THAW_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the QEMU process on the migration target to start. It is long because the VM's disks may
 /// respond slowly.
 const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum time that a migrating guest stays paused while the ownership of its disks passes to the target
-/// process. After the timeout, the guest resumes on the source host.
-const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to wait for the target host to report why it rejected the guest.
 const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
 /// Interval between polls of the migration progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-
-/// A migration of a VM away from this host.
-pub(super) struct OutgoingMigration {
-    vm: VmId,
-    name: String,
-    source: ProcessId,
-    target: Migration,
-}
-
-/// Returns the migration that `task` executes. Returns `None` for other kinds of task and for aborted
-/// migrations.
-pub(super) fn find_by_task(map: &ClusterMap, task: TaskId) -> Option<OutgoingMigration> {
-    let leaves = |vm: &Vm| {
-        let target = vm.migration.filter(|moving| moving.task == task)?;
-        let run = vm.run.filter(|run| !run.loading_memory)?;
-        Some(OutgoingMigration { vm: vm.id, name: vm.name.clone(), source: run.process, target })
-    };
-    map.vms.values().find_map(|vm| leaves(vm))
-}
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
 pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Result<(), String> {
@@ -68,6 +41,7 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
     let sent = tokio::select! {
         sent = precopy(shared, leaves, &process, &mut carriers) => sent,
         () = wait_until_ended(shared, leaves) => Err("the migration was aborted".to_owned()),
+        () = process.until_unresponsive() => Err("its QEMU does not answer".to_owned()),
     };
     let still_since = Instant::now();
     let switched = match sent {
@@ -75,15 +49,16 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
         Err(why) => Err(why),
     };
     if let Err(why) = switched {
-        // Resume the guest on this host. Ignore errors, because its process may have just exited.
-        let _ = process.cancel_migration().await;
+        // Resume the guest on this host. If its QEMU hangs, the agent does that later.
+        tokio::select! {
+            biased;
+            _ = process.cancel_migration() => {}
+            () = process.until_unresponsive() => {}
+        }
         return Err(why);
     }
     wait_until_ended(shared, leaves).await;
-    let has_gone = |map: &ClusterMap| {
-        map.vms.get(&leaves.vm).and_then(|vm| vm.run).is_some_and(|run| run.process == leaves.target.process)
-    };
-    if !has_gone(&shared.map()) {
+    if leaves.state(&shared.map()) != MigrationState::Arrived {
         return Err(format!(
             "node {} did not receive all memory: the VM stays on the source node",
             leaves.target.node
@@ -95,14 +70,8 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
 
 /// Waits until the map shows that the migration has completed or was aborted.
 async fn wait_until_ended(shared: &Shared, leaves: &OutgoingMigration) {
-    let is_over = |map: &Arc<ClusterMap>| {
-        map.vms
-            .get(&leaves.vm)
-            .and_then(|vm| vm.migration)
-            .is_none_or(|moving| moving.task != leaves.target.task)
-    };
     // Ignore the error, because the channel of map updates closes only when the daemon exits.
-    let _ = shared.control.map().wait_for(is_over).await;
+    let _ = shared.control.map().wait_for(|map| leaves.state(map) != MigrationState::UnderWay).await;
 }
 
 /// Sends memory while the guest runs. On success, the guest is paused for the switchover.
@@ -125,13 +94,22 @@ async fn precopy(
         // Forward the guest's memory from QEMU to the target node until either side closes the connection.
         let _ = copy_bidirectional(&mut memory, &mut stream).await;
     });
-    let mut events = process.events();
+    let (mut events, mut repeats_since, mut downtime) = (process.events(), None, downtime_limit_ms(0));
     loop {
         match process.migration_progress().await.map_err(|e| e.to_string())? {
             MemoryTransfer::PreSwitchover => return Ok(()),
             MemoryTransfer::Failed(why) => return Err(why),
             MemoryTransfer::Done => return Err("QEMU did not wait for the disk handover".into()),
-            MemoryTransfer::Copying { done, total } => {
+            MemoryTransfer::Copying { done, total, is_repeating } => {
+                repeats_since = repeats_since.or(is_repeating.then(Instant::now));
+                let limit =
+                    downtime_limit_ms(repeats_since.map_or(0, |since: Instant| since.elapsed().as_secs()));
+                let limit = limit.ok_or_else(|| {
+                    format!("for {CONVERGE_MINUTES} minutes the guest changed its memory faster than it could be sent: try again when it is less busy")
+                })?;
+                if downtime.replace(limit) != Some(limit) {
+                    process.allow_downtime(limit).await.map_err(|e| e.to_string())?;
+                }
                 let progress = Progress { done_bytes: done, total_bytes: total };
                 shared.vms.set_progress(leaves.target.task, progress);
             }
@@ -154,26 +132,17 @@ async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStr
 /// Passes the ownership of the paused guest's disks to the target process, then sends the remaining memory.
 async fn switch(shared: &Arc<Shared>, leaves: &OutgoingMigration, process: &Process) -> Result<(), String> {
     let late = |_| "the disk handover timed out".to_owned();
-    timeout(SWITCHOVER_TIMEOUT, transfer_disks(shared, leaves)).await.map_err(late)??;
+    let limit = Duration::from_nanos(leaves.handover_limit(&shared.map()).0);
+    timeout(limit, transfer_disks(shared, leaves)).await.map_err(late)??;
     process.switch_over().await.map_err(|e| e.to_string())
 }
 
 async fn transfer_disks(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Result<(), String> {
-    let process = leaves.target.process;
-    let command = Command::SwitchVm { vm: leaves.vm, process };
-    shared.propose_until_done(command).await.map_err(|e| e.to_string())?;
-    let map = shared.wait_for_newest_map().await;
-    let vm = map.vms.get(&leaves.vm);
-    let vm = vm
-        .filter(|vm| vm.run.is_some_and(|run| run.process == process))
-        .ok_or("the migration was aborted")?;
-    let fence = |volume| {
-        let generation = map.writers.get(&volume).map(|writer| writer.generation).unwrap_or_default();
-        let segments: Vec<SegmentKey> = map.segments_of(volume).map(|segment| segment.key).collect();
-        let target = FenceTarget { gateway: generation.fence(), session: SessionId(0) };
-        sessions::fence_everywhere(shared, segments.into_iter(), target)
-    };
-    futures::future::join_all(vm.definition.volumes().map(fence)).await;
+    shared.propose_until_done(leaves.handover()).await.map_err(|e| e.to_string())?;
+    let fences = leaves.fences(&*shared.wait_for_newest_map().await).ok_or("the migration was aborted")?;
+    let fence =
+        |(segments, target): (Vec<_>, _)| sessions::fence_everywhere(shared, segments.into_iter(), target);
+    futures::future::join_all(fences.into_iter().map(fence)).await;
     Ok(())
 }
 
@@ -202,15 +171,4 @@ async fn wait_for_incoming_process(shared: &Shared, process: ProcessId) -> Arc<P
         }
         sleep(RETRY_DELAY).await;
     }
-}
-
-/// Reports that the target process has all of the guest's memory, which makes it the VM's only process.
-pub(super) async fn report_loaded(shared: &Shared, vm: VmId, process: ProcessId) {
-    let command = Command::VmLoaded { vm, process, now: unix_seconds() };
-    if let Err(error) = shared.propose_until_done(command).await {
-        tracing::warn!(process = process.0, %error, "cannot report a completed migration to the control plane");
-    }
-    // Wait until the local map shows the completed migration. With a stale map, the agent would report it
-    // again.
-    shared.wait_for_newest_map().await;
 }

@@ -49,8 +49,8 @@ async fn apply_networks(shared: &Shared, map: &ClusterMap) -> std::io::Result<Br
         .values()
         .map(|network| Bridge { name: network.bridge.clone(), uplink: network.uplink.as_ref().map(uplink) });
     let found = reconcile_bridges(&format!("holdfast {}", map.cluster), &needed.collect::<Vec<_>>()).await?;
-    if let Some(processes) = shared.vms.processes.get() {
-        processes.reattach_taps().await?;
+    if let Some(driver) = shared.vms.driver.get() {
+        driver.processes.reattach_taps().await?;
     }
     Ok(found)
 }

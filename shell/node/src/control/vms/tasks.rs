@@ -77,7 +77,7 @@ pub(super) fn start_assigned(shared: &Arc<Shared>, map: &Arc<ClusterMap>) {
 
 async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
     let work = map.tasks.get(&task).map(|task| task.work).unwrap_or_default();
-    let done = match (work, migration::find_by_task(&map, task)) {
+    let done = match (work, holdfast_agent::OutgoingMigration::of_task(&map, task)) {
         (TaskWork::Check(volume), _) => check::volume(&shared, volume, task).await,
         (TaskWork::Rollback(subject), _) => {
             until_ended(&shared, task, rollback::execute(&shared, subject, task))

@@ -1,7 +1,7 @@
 //! Builds the API representation of VMs, images, networks and tasks from the cluster map and the nodes'
 //! process reports.
 
-use super::{ProcessReport, ProcessState};
+use super::{ProcessReport, ProcessState, Slots};
 use holdfast_api::images::Image;
 use holdfast_api::networks::{MissingBridge, Network};
 use holdfast_api::tasks::{Progress, Task, TaskState};
@@ -9,7 +9,8 @@ use holdfast_api::vms::{
     BootDevice, DiskBus, InterfaceModel, Vm, VmDisk, VmEnded, VmInterface, VmPendingConfig, VmState,
 };
 use holdfast_cluster::{
-    BootFrom, ClusterMap, DesiredState, Interface, NodeState, USER_NETWORK, UnixSeconds, VmExitKind,
+    BootFrom, ClusterMap, DesiredState, Interface, NodeState, USER_NETWORK, UnixSeconds, VmExitKind, VmStall,
+    slot,
 };
 use holdfast_director::HostIndex;
 use holdfast_director::vms::TAKEOVER_AFTER;
@@ -30,13 +31,18 @@ pub(crate) fn vm(
     has_majority: bool,
 ) -> Vm {
     let (state, reason) = state(map, hosts, vm, reports, clock, has_majority);
-    let disk = |disk: &holdfast_cluster::VmDisk| {
+    let process = report_of(vm, reports);
+    let lacks = |of: fn(Slots) -> u32, slot| {
+        process.and_then(|p| p.slots).is_some_and(|has| of(has) & Slots::bit(slot) == 0)
+    };
+    let disk = |position, disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
             volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
             size: volume.map_or(0, |v| v.size),
             bus: if disk.sata { DiskBus::Sata } else { DiskBus::Virtio },
             detaching: disk.detaching,
+            attaching: !disk.detaching && lacks(|has| has.disks, slot(disk.place, position)),
             outlives_vm: disk.outlives_vm,
         }
     };
@@ -56,20 +62,26 @@ pub(crate) fn vm(
         priority: vm.priority,
         image: Some(vm.definition.image.clone()).filter(|image| !image.is_empty()),
         uefi: vm.definition.uefi.is_some(),
+        windows: vm.definition.windows,
         boot: boot(&vm.definition.boot),
-        disks: vm.definition.disks.iter().map(|d| disk(d)).collect(),
+        disks: vm.definition.disks.iter().enumerate().map(|(position, d)| disk(position, d)).collect(),
         cdroms: vm.definition.cdroms.clone(),
         interfaces: vm
             .definition
             .interfaces
             .iter()
-            .map(|i| interface(i, guest_interfaces(vm, reports)))
+            .enumerate()
+            .map(|(position, i)| VmInterface {
+                attaching: !i.detaching && lacks(|has| has.interfaces, slot(i.place, position)),
+                ..interface(i, process.map_or(&[], |process| &process.interfaces))
+            })
             .collect(),
         pending_config: vm.pending_config.as_ref().map(|next| VmPendingConfig {
             cpus: next.cpus,
             memory: u64::from(next.memory_mib) << 20,
             cdroms: next.cdroms.clone(),
             boot: boot(&next.boot),
+            windows: next.windows,
         }),
         task: vm.creation_task.map(|task| task.0),
         migration_target: vm
@@ -98,11 +110,10 @@ pub(crate) fn revision(vm: &holdfast_cluster::Vm) -> String {
     crate::control::view::revision(&(&*vm.definition, &vm.pending_config, vm.priority, vm.pinned))
 }
 
-/// Returns the interfaces that the VM's guest has reported.
-fn guest_interfaces<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> &'a [GuestInterface] {
-    let reported = vm.run.and_then(|run| Some((run.process.0, reports.get(&run.node)?)));
-    let process = reported.and_then(|(number, all)| all.iter().find(|process| process.process == number));
-    process.map_or(&[], |process| &process.interfaces)
+/// Returns the report about the VM's current process.
+fn report_of<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> Option<&'a ProcessReport> {
+    let run = vm.run?;
+    reports.get(&run.node)?.iter().find(|report| report.process == run.process.0)
 }
 
 fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
@@ -116,6 +127,7 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
         network: network.into(),
         model,
         detaching: interface.detaching,
+        attaching: false,
     }
 }
 
@@ -167,13 +179,20 @@ fn state(
         };
         return (VmState::Unknown, Some(format!("node {node} does not answer: {next}")));
     }
-    let Some(processes) = reports.get(&node) else {
+    if !reports.contains_key(&node) {
         return (VmState::Unknown, Some(format!("node {node} does not report the state of its VMs")));
-    };
-    let process =
-        processes.iter().find(|process| process.process == run.process.0).map(|process| &process.state);
-    match process {
-        Some(_) if vm.wanted != DesiredState::Running => (VmState::ShuttingDown, None),
+    }
+    match report_of(vm, reports).map(|report| &report.state) {
+        Some(_) if vm.stall == Some(VmStall::Unresponsive) && !vm.is_stopping => {
+            let name = &vm.name;
+            (
+                VmState::Unknown,
+                Some(format!(
+                    "its QEMU does not answer; it may wait for a disk, or need `holdfast vm reset {name}`"
+                )),
+            )
+        }
+        Some(_) if vm.wanted_of_process() != DesiredState::Running => (VmState::ShuttingDown, None),
         None | Some(ProcessState::Starting) => (VmState::Starting, None),
         Some(ProcessState::Running) => {
             (VmState::Running, vm.migration.map(|target| format!("migrating to node {}", target.node)))

@@ -1,0 +1,98 @@
+//! The faults, and the operator's commands.
+
+use super::host::Qemu;
+use super::{Simulation, VMS};
+use holdfast_cluster::{Command, DesiredState};
+use holdfast_director::{HostIndex, migration};
+use holdfast_types::{NodeId, Time, VmId};
+use holdfast_vm::ExitReason;
+
+impl Simulation {
+    pub(super) fn inject_faults(&mut self) {
+        let cluster = &mut self.cluster;
+        // Migrations are short, so faults are more frequent during them.
+        if !cluster.rng.one_in(if self.transfers.is_empty() { 40 } else { 15 }) {
+            return;
+        }
+        let node = NodeId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
+        let (vm, now, clock) = (VmId(1 + cluster.rng.below(VMS.into())), cluster.now, cluster.clock());
+        let Some(host) = self.hosts.get_mut(&node) else { return };
+        let qemu = host.processes.values_mut().find(|qemu| qemu.vm == vm && qemu.life.is_alive());
+        let choice = cluster.rng.below(22);
+        let want = |wanted| Command::SetVmDesiredState { vm, wanted, now: clock };
+        let what = match (choice, qemu) {
+            (0, _) => {
+                host.processes.values_mut().for_each(Qemu::crash);
+                (host.daemon, host.down_until) = (None, cluster.within(30));
+                "loses power"
+            }
+            (1, _) => {
+                (host.daemon, host.down_until) = (None, cluster.within(15));
+                "loses its daemon"
+            }
+            (2 | 3, _) => {
+                host.cut_until = cluster.within(25);
+                "is cut off"
+            }
+            (4 | 5, Some(qemu)) => {
+                qemu.crash();
+                "has a QEMU that crashes"
+            }
+            (6, Some(qemu)) => {
+                qemu.hangs_since.get_or_insert(now);
+                "has a QEMU that hangs"
+            }
+            (7, Some(qemu)) if qemu.is_unresponsive(now) => {
+                qemu.end(ExitReason::Stopped);
+                "resets a VM"
+            }
+            (8, _) if cluster.rng.one_in(3) => {
+                cluster.full_until = cluster.within(40);
+                "fills the disks"
+            }
+            (9, _) if host.has_control => {
+                let wanted =
+                    if node.0.is_multiple_of(2) { DesiredState::ShutDown } else { DesiredState::Stopped };
+                cluster.propose(want(wanted));
+                cluster.checks.note_request(&cluster.map, vm, wanted);
+                if cluster.rng.one_in(2) {
+                    cluster.propose(want(DesiredState::Running));
+                }
+                "stops a VM"
+            }
+            (10..=13, _) if host.has_control => {
+                cluster.propose(want(DesiredState::Running));
+                "starts a VM"
+            }
+            (14, _) if host.has_control => {
+                let on = cluster.map.maintenance.is_empty();
+                let node = cluster.map.maintenance.keys().next().copied().unwrap_or(node);
+                cluster.propose(Command::SetMaintenance { node, on, now: clock });
+                "switches a maintenance"
+            }
+            (15.., _) if host.has_control => {
+                let (map, vm) = (&cluster.map, &cluster.map.vms[&vm]);
+                let to = HostIndex::new(map).migration_target(vm).ok();
+                if let Some(command) = to.and_then(|to| migration::command(map, vm, to, clock)) {
+                    cluster.propose(command);
+                }
+                "migrates a VM"
+            }
+            _ => return,
+        };
+        cluster.note(format!("node {node} {what}"));
+    }
+
+    pub(super) fn heal(&mut self) {
+        let cluster = &mut self.cluster;
+        (cluster.has_faults, cluster.full_until) = (false, Time(0));
+        for (node, host) in &mut self.hosts {
+            (host.down_until, host.cut_until) = (Time(0), Time(0));
+            for qemu in host.processes.values_mut().filter(|qemu| qemu.hangs_since.is_some()) {
+                (qemu.hangs_since, qemu.woke_at) = (None, cluster.now);
+            }
+            cluster.propose(Command::SetMaintenance { node: *node, on: false, now: cluster.clock() });
+        }
+        cluster.note("everything heals");
+    }
+}

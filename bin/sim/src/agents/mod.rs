@@ -1,0 +1,222 @@
+//! Simulates the life of VMs: the real leader, cluster map and agents, with a model of QEMU. Hosts lose power, are cut
+//! off or lose their daemon, QEMU crashes or hangs, disks fill up, and an operator starts, stops and migrates.
+//!
+//! The storage is reduced to its promise, which the main simulation checks: only the process that the map names can
+//! write. The checks here are:
+//! - no process ID is started twice;
+//! - no guest continues from memory that is older than its last write;
+//! - no agent lets a guest run beside its successor;
+//! - a stop request ends the process, whatever is requested next;
+//! - no action is repeated in a tight loop;
+//! - after the faults, each VM is in its desired state, and no other process is left.
+
+mod checks;
+mod faults;
+mod host;
+mod migration;
+
+use crate::failure::{Failure, Report, Trace};
+use holdfast_cluster::{
+    ClusterMap, Command, Definition, DesiredState, Format, HostCapabilities, Liveness, NewDisk, NewNode,
+    NewVm, UnixSeconds, apply,
+};
+use holdfast_director::{Leader, LeaderTimeouts, NodeObservation};
+use holdfast_store::testing::Rng;
+use holdfast_types::{ClusterId, DiskId, Duration, KeyHash, NodeId, Time};
+use host::Host;
+use std::collections::BTreeMap;
+
+const TICK: Duration = Duration::from_millis(100);
+const FAULTS_FOR: Duration = Duration::from_secs(600);
+/// Time for all VMs to settle. It exceeds the longest delay after crashes.
+const SETTLED_WITHIN: Duration = Duration::from_secs(400);
+/// Time without heartbeats after which the leader takes a node for dead.
+const DEAD_AFTER: Duration = Duration::from_secs(1);
+const VMS: u8 = 3;
+
+/// The number of times that something happened in a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    pub starts: u64,
+    pub migrations: u64,
+    /// Migrations that fell back to the source after the handover.
+    pub rollbacks: u64,
+    /// Guests that an isolated host has paused.
+    pub pauses: u64,
+    pub stalls: u64,
+}
+
+/// The state outside the hosts.
+struct Cluster {
+    now: Time,
+    rng: Rng,
+    map: ClusterMap,
+    /// The time until which writes fail for lack of space.
+    full_until: Time,
+    /// True while steps may fail at random.
+    has_faults: bool,
+    checks: checks::Checks,
+    counts: Counts,
+    trace: Trace,
+}
+
+struct Simulation {
+    cluster: Cluster,
+    leader: Leader,
+    hosts: BTreeMap<NodeId, Host>,
+    transfers: Vec<migration::Transfer>,
+}
+
+/// Runs one seed. `echo` prints the trace during the run.
+pub fn run(seed: u64, echo: bool) -> Result<Counts, Report> {
+    let mut simulation = Simulation::new(seed, echo);
+    match simulation.run() {
+        Ok(()) => Ok(simulation.cluster.counts),
+        Err(failure) => Err(Report { seed, failure, trace: simulation.cluster.trace.lines() }),
+    }
+}
+
+impl Cluster {
+    fn clock(&self) -> UnixSeconds {
+        UnixSeconds(1_800_000_000 + self.now.0 / 1_000_000_000)
+    }
+
+    fn note(&mut self, line: impl std::fmt::Display) {
+        self.trace.note(format!("{:7.1} {line}", Duration(self.now.0).as_secs_f64()));
+    }
+
+    /// Returns true if the command is accepted.
+    fn propose(&mut self, command: Command) -> bool {
+        let (text, version) = (format!("{command:?}"), self.map.version);
+        let is_accepted = apply(&mut self.map, command).is_ok();
+        if self.map.version != version {
+            self.note(format!("map {}: {text}", self.map.version));
+        }
+        is_accepted
+    }
+
+    /// Returns a random time between now and `seconds` from now.
+    fn within(&mut self, seconds: u64) -> Time {
+        self.now + Duration::from_millis(self.rng.below(seconds * 1000))
+    }
+}
+
+impl Simulation {
+    fn new(seed: u64, echo: bool) -> Self {
+        let mut cluster = Cluster {
+            now: Time(1),
+            rng: Rng(seed),
+            map: ClusterMap::default(),
+            full_until: Time(0),
+            has_faults: true,
+            checks: checks::Checks::default(),
+            counts: Counts::default(),
+            trace: Trace::new(echo),
+        };
+        let nodes = (1..=if seed.is_multiple_of(3) { 5 } else { 3 }).map(NodeId);
+        nodes.clone().flat_map(add_host).chain((1..=VMS).map(create_vm)).for_each(|command| {
+            assert!(cluster.propose(command), "the set-up is valid");
+        });
+        let never = Duration::from_secs(86_400);
+        let leader = Leader::new(LeaderTimeouts {
+            stuck_after: never,
+            replace_after: never,
+            ..LeaderTimeouts::default()
+        });
+        Self {
+            cluster,
+            leader,
+            hosts: nodes.map(|node| (node, Host::new(node))).collect(),
+            transfers: Vec::new(),
+        }
+    }
+
+    fn run(&mut self) -> Result<(), Failure> {
+        while self.cluster.now < Time(FAULTS_FOR.0) {
+            self.inject_faults();
+            self.tick()?;
+        }
+        self.heal();
+        let until = self.cluster.now + SETTLED_WITHIN;
+        loop {
+            self.tick()?;
+            match checks::settled(&self.cluster.map, &self.hosts) {
+                Err(_) if self.cluster.now < until => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn tick(&mut self) -> Result<(), Failure> {
+        self.cluster.now += TICK;
+        let now = self.cluster.now;
+        let connected = self.hosts.values().filter(|host| host.is_connected(now)).count();
+        let has_majority = 2 * connected > self.hosts.len();
+        self.hosts.values_mut().filter(|host| host.is_connected(now)).for_each(|host| host.heard_at = now);
+        if has_majority {
+            self.lead();
+        }
+        let heard: BTreeMap<NodeId, Time> =
+            self.hosts.iter().map(|(node, host)| (*node, host.heard_at)).collect();
+        for host in self.hosts.values_mut() {
+            host.has_control = has_majority && host.is_connected(now);
+            host.tick(&mut self.cluster, &heard)?;
+        }
+        self.drive_transfers();
+        self.cluster.checks.check(now, &self.cluster.map, &self.hosts)
+    }
+
+    fn lead(&mut self) {
+        let Cluster { now, map, .. } = &self.cluster;
+        let observe = |(node, host): (&NodeId, &Host)| {
+            let liveness =
+                if now.since(host.heard_at) < DEAD_AFTER { Liveness::Alive } else { Liveness::Dead };
+            (*node, NodeObservation { liveness, run: map.nodes[node].incarnation, max_format: Format::KNOWN })
+        };
+        self.leader.observe_map(*now, map);
+        let decision =
+            self.leader.decide(*now, self.cluster.clock(), map, &self.hosts.iter().map(observe).collect());
+        // Leave out the grants, because no segment has an owner that would activate them.
+        let commands = decision
+            .commands
+            .into_iter()
+            .filter(|c| !matches!(c, holdfast_cluster::SingleCommand::Segment(_)));
+        for command in commands {
+            self.cluster.propose(Command::Batch(vec![command]));
+        }
+    }
+}
+
+fn add_host(node: NodeId) -> Vec<Command> {
+    let name = format!("n{node}");
+    let new = NewNode { name: name.clone(), address: name.clone(), key: KeyHash([node.0 as u8; 32]) };
+    let facts =
+        HostCapabilities { cpus: 4, memory_mib: 16_384, qemu: "7.2".into(), ..HostCapabilities::default() };
+    let (disk, pool) = (DiskId(node.0.into()), "default".into());
+    vec![
+        match node.0 {
+            1 => Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new },
+            _ => Command::AddNode(new),
+        },
+        Command::RaiseFormat { to: Format::KNOWN },
+        Command::NodeStarted { node, boot_nonce: 0, address: name },
+        Command::AddDisk { disk, node, size: 10 << 30, path: "/disk".into(), pool, boot_nonce: 1 },
+        Command::SetHostCapabilities { node, facts: facts.into() },
+    ]
+}
+
+fn create_vm(number: u8) -> Command {
+    let name = format!("vm{number}");
+    let disk = NewDisk {
+        name: name.clone(),
+        size: 1 << 20,
+        copies: 3,
+        pool: "default".into(),
+        ..NewDisk::default()
+    };
+    let definition = Definition { cpus: 1, memory_mib: 512, ..Definition::default() }.into();
+    let (disks, wanted) = (vec![disk.into()], DesiredState::Running);
+    Command::CreateVm(
+        NewVm { name, uuid: number.into(), definition, disks, wanted, ..NewVm::default() }.into(),
+    )
+}

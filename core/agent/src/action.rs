@@ -1,0 +1,92 @@
+//! The actions that the agent asks for, and their outcomes.
+
+use alloc::{string::String, vec::Vec};
+use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmDevice, VmExit, VmExitKind, VmStall};
+use holdfast_types::{NodeId, ProcessId, VmId};
+use holdfast_vm::DeviceChange;
+
+/// An action on one process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Starts the process with the parameters of [`crate::launch`].
+    Start,
+    /// Asks the guest to shut down.
+    ShutDown,
+    /// Terminates the process.
+    Stop,
+    /// Pauses the guest, because another host may restart the VM.
+    Pause,
+    /// Cancels any migration in QEMU and resumes the guest. Check [`may_resume`] first.
+    Resume,
+    /// Resumes a guest that a disk error has paused, so that QEMU repeats the request. Check [`may_resume`] first.
+    RetryDisk,
+    /// Sets the guest's clock from its hardware clock, which has kept running during a pause.
+    SetClock,
+    ChangeDevice(DeviceChange),
+    /// Tells the guest the sizes of all its disks, as `(slot, bytes)`.
+    Grow(Vec<(u8, u64)>),
+    /// Reports that the guest has released a device.
+    ReportDetached(VmDevice),
+    /// Reports that a migration target has received all of the guest's memory.
+    ReportLoaded,
+    /// Reports that the guest makes no progress, or that it does again.
+    ReportStall(Option<VmStall>),
+    /// Reports that the process has exited or never started, with the reason.
+    ReportExit(VmExitKind, String),
+    /// Cleans up after an exited process that the map no longer lists.
+    Forget,
+}
+
+impl Action {
+    /// Returns true if the action does not wait for another one on the same process.
+    pub(crate) fn is_urgent(&self) -> bool {
+        matches!(self, Action::Stop | Action::Pause)
+    }
+}
+
+/// An action, and the process that it applies to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    pub process: ProcessId,
+    /// The process's VM. `None` if the map does not list the process.
+    pub vm: Option<VmId>,
+    pub action: Action,
+    /// True if the same action was tried shortly before, and need not be logged again.
+    pub is_repeat: bool,
+}
+
+impl Step {
+    /// Returns the command that a report proposes, or `None` for other actions. A report is done when the local map
+    /// includes its command.
+    pub fn command(&self, node: NodeId, now: UnixSeconds) -> Option<Command> {
+        let (vm, process) = (self.vm?, self.process);
+        Some(match self.action.clone() {
+            Action::ReportDetached(device) => Command::VmDeviceGone { vm, device, process },
+            Action::ReportLoaded => Command::VmLoaded { vm, process, now },
+            Action::ReportStall(stall) => Command::VmStalled { vm, process, stall },
+            Action::ReportExit(ending, reason) => Command::VmEnded {
+                vm,
+                process,
+                ended: VmExit { ending, reason, node, at: now, crashes: 0 }.into(),
+            },
+            _ => return None,
+        })
+    }
+}
+
+/// The result of a [`Step`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Done,
+    /// The action took its time without an answer, and may be repeated at once.
+    TimedOut,
+    /// The action failed for this reason.
+    Failed(String),
+}
+
+/// Returns true if the step's guest may resume. `newest` must be at least as new as the control plane's map was when
+/// the step began. An older map may not show that another host has restarted the VM.
+pub fn may_resume(newest: &ClusterMap, step: &Step) -> bool {
+    let run = step.vm.and_then(|vm| newest.vms.get(&vm)?.run);
+    run.is_some_and(|run| run.process == step.process && !run.loading_memory)
+}

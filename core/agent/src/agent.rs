@@ -1,0 +1,242 @@
+//! The agent's memory of each process, and the choice of its next step.
+
+use crate::devices::device_actions;
+use crate::isolation::Isolation;
+use crate::{Action, Case, HostFeatures, Outcome, PROCESS_LOST, Role, Step, launch};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{string::String, sync::Arc, vec::Vec};
+use holdfast_cluster::{ClusterMap, DesiredState, Format, Vm, VmExitKind, VmStall};
+use holdfast_director::ha::may_run_elsewhere;
+use holdfast_types::{Duration, NodeId, ProcessId, Time};
+use holdfast_vm::{Launch, Lifecycle, PauseReason};
+
+/// The longest time between two calls of [`Agent::plan`]. Also call it when the map or a process has changed, and
+/// after each step.
+pub const PLAN_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between requests that a guest may ignore, and between attempts to repeat a failed disk request.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay after the first failure of an action. It doubles with each further failure.
+const FIRST_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(30);
+/// Time for which a guest must run after a disk error before it no longer counts as stalled.
+const RECOVERED_AFTER: Duration = Duration::from_secs(5);
+/// The shortest pause after which the guest's clock is set. The hardware clock is accurate only to a second.
+const LONG_PAUSE: Duration = Duration::from_secs(3);
+
+/// A QEMU process on this host.
+#[derive(Clone, Debug)]
+pub struct LocalProcess {
+    /// The launch parameters, including later device changes.
+    pub launch: Arc<Launch>,
+    pub life: Lifecycle,
+    /// True if QEMU has stopped answering.
+    pub is_unresponsive: bool,
+}
+
+/// An action that must not be repeated yet.
+#[derive(Debug)]
+struct Delay {
+    action: Action,
+    length: Duration,
+    until: Time,
+}
+
+/// The agent's memory of one process.
+#[derive(Debug, Default)]
+struct History {
+    /// The actions in progress: at most one that is urgent, and one that is not.
+    running: Vec<Action>,
+    delays: Vec<Delay>,
+    /// The exit to report if the process does not exist, once it has been started or seen.
+    exit: Option<(VmExitKind, String)>,
+    /// The disk sizes that the guest was last told.
+    sizes: Vec<(u8, u64)>,
+    /// True if the guest was told to pause because this host is still cut off.
+    is_held: bool,
+    /// The start of the current pause. It is zero if the pause began before this agent did.
+    paused_since: Option<Time>,
+    needs_clock: bool,
+    /// The last time at which a disk error kept the guest paused.
+    disk_error: Option<Time>,
+}
+
+/// The decision state of one host's daemon.
+#[derive(Debug)]
+pub struct Agent {
+    node: NodeId,
+    host: HostFeatures,
+    isolation: Isolation,
+    histories: BTreeMap<ProcessId, History>,
+}
+
+impl Agent {
+    pub fn new(node: NodeId, host: HostFeatures) -> Self {
+        Self { node, host, isolation: Isolation::default(), histories: BTreeMap::new() }
+    }
+
+    /// Returns the steps to begin now. `hears` tells whether a node's last heartbeat is younger than
+    /// [`crate::HEARTBEAT_TIMEOUT`].
+    ///
+    /// The first `map` must be at least as new as the control plane's was when the daemon started. An older one may
+    /// assign this host a VM that already runs elsewhere.
+    pub fn plan(
+        &mut self,
+        now: Time,
+        map: &ClusterMap,
+        processes: &[LocalProcess],
+        hears: impl Fn(NodeId) -> bool,
+    ) -> Vec<Step> {
+        let assigned = assigned_processes(map, self.node);
+        let at_risk = assigned.values().filter(|(_, vm)| may_run_elsewhere(map, self.node, &hears, vm));
+        self.isolation.update(now, at_risk.map(|(_, vm)| vm.id));
+        let existing: BTreeMap<ProcessId, &LocalProcess> =
+            processes.iter().map(|p| (ProcessId(p.launch.process), p)).collect();
+        let all: BTreeSet<ProcessId> = existing.keys().chain(assigned.keys()).copied().collect();
+        self.histories.retain(|id, history| all.contains(id) || !history.running.is_empty());
+        let mut steps = Vec::new();
+        for id in all {
+            let (process, (role, vm)) = (existing.get(&id).copied(), assigned.get(&id).copied().unzip());
+            let case = Case {
+                role,
+                life: process.map(|process| &process.life),
+                wanted: vm.map_or(DesiredState::Stopped, Vm::wanted_of_process),
+                is_cut_off: vm.is_some_and(|vm| self.isolation.is_cut_off(now, vm.id)),
+                is_unresponsive: process.is_some_and(|process| process.is_unresponsive),
+            };
+            let history = self.histories.entry(id).or_default();
+            history.observe(now, &case);
+            let mut actions = Vec::from_iter(history.lifecycle_action(&case));
+            if let (Some(vm), Some(process)) = (vm, process) {
+                actions.extend(history.stall_report(now, map, vm, &case));
+                if runs_undisturbed(&case) {
+                    actions
+                        .extend((history.needs_clock && !process.launch.windows).then_some(Action::SetClock));
+                    let wanted = launch(map, &self.host, vm, id);
+                    actions.extend(device_actions(map, vm, (&process.launch, &wanted), &history.sizes));
+                }
+            }
+            if let Some(action) = actions.into_iter().find(|action| history.may_begin(now, action)) {
+                let is_repeat = history.begin(&action);
+                steps.push(Step { process: id, vm: vm.map(|vm| vm.id), action, is_repeat });
+            }
+        }
+        steps
+    }
+
+    /// Records the end of a step.
+    pub fn finish(&mut self, now: Time, step: &Step, outcome: Outcome) {
+        let Some(history) = self.histories.get_mut(&step.process) else { return };
+        let action = &step.action;
+        history.running.retain(|running| running != action);
+        let earlier = history.delays.extract_if(.., |delay| delay.action == *action).last();
+        let length = match (action, outcome) {
+            (Action::Start, Outcome::Failed(reason)) => {
+                return history.exit = Some((VmExitKind::Refused, reason));
+            }
+            (Action::Grow(sizes), Outcome::Done) => return history.sizes = sizes.clone(),
+            // A guest without a working agent corrects its clock by itself, or never.
+            (Action::SetClock, Outcome::Done | Outcome::Failed(_)) => return history.needs_clock = false,
+            (_, Outcome::Failed(_)) => {
+                earlier.map_or(FIRST_DELAY, |delay| MAX_DELAY.min(Duration(2 * delay.length.0)))
+            }
+            (Action::ShutDown | Action::Pause | Action::RetryDisk | Action::SetClock, _) => REQUEST_INTERVAL,
+            _ => return,
+        };
+        history.delays.push(Delay { action: action.clone(), length, until: now + length });
+    }
+
+    /// Returns true if the guest was paused because this host is cut off. QEMU confirms a pause only when the guest's
+    /// disk requests have completed, which they cannot.
+    pub fn holds_paused(&self, process: ProcessId) -> bool {
+        self.histories.get(&process).is_some_and(|history| history.is_held)
+    }
+}
+
+impl History {
+    fn observe(&mut self, now: Time, case: &Case<'_>) {
+        self.is_held &= case.is_cut_off;
+        let is_held = self.is_held;
+        self.delays
+            .retain(|delay| now < delay.until + MAX_DELAY && (is_held || delay.action != Action::Pause));
+        // An adopted process counts as starting until QEMU has told its state.
+        let Some(life) = case.life.filter(|life| **life != Lifecycle::Starting) else { return };
+        let is_adopted = self.exit.is_none();
+        self.exit.get_or_insert_with(lost);
+        if *life == Lifecycle::Paused(PauseReason::IoError) {
+            self.disk_error = Some(now);
+        }
+        let is_paused = is_held
+            || matches!(
+                life,
+                Lifecycle::Paused(PauseReason::ByUs | PauseReason::IoError | PauseReason::Outgoing)
+            );
+        let since = self.paused_since.unwrap_or(if is_adopted { Time(0) } else { now });
+        if !is_paused && self.paused_since.is_some() {
+            self.needs_clock |= since == Time(0) || now.since(since) >= LONG_PAUSE;
+        }
+        self.paused_since = is_paused.then_some(since);
+    }
+
+    fn lifecycle_action(&self, case: &Case<'_>) -> Option<Action> {
+        match (case.action()?, self.exit.clone()) {
+            (Action::Start, Some((kind, reason))) => Some(Action::ReportExit(kind, reason)),
+            (action, _) => Some(action),
+        }
+    }
+
+    fn stall_report(&self, now: Time, map: &ClusterMap, vm: &Vm, case: &Case<'_>) -> Option<Action> {
+        let has_disk_error = self.disk_error.is_some_and(|at| now.since(at) < RECOVERED_AFTER);
+        let stall = case
+            .is_unresponsive
+            .then_some(VmStall::Unresponsive)
+            .or(has_disk_error.then_some(VmStall::DiskError));
+        let is_current = matches!(case.role, Some(Role::Active | Role::Sending)) && case.life?.is_alive();
+        let may_report = is_current && !case.is_cut_off && map.format >= Format::VM_HEALTH;
+        (may_report && stall != vm.stall).then_some(Action::ReportStall(stall))
+    }
+
+    fn may_begin(&self, now: Time, action: &Action) -> bool {
+        let blocks =
+            |running: &Action| !action.is_urgent() || running.is_urgent() || *running == Action::Start;
+        !self.running.iter().any(blocks)
+            && !self.delays.iter().any(|delay| delay.action == *action && now < delay.until)
+    }
+
+    /// Records the start of an action. Returns true if it is a repetition.
+    fn begin(&mut self, action: &Action) -> bool {
+        self.exit.get_or_insert_with(lost);
+        self.is_held |= *action == Action::Pause;
+        self.running.push(action.clone());
+        self.delays.iter().any(|delay| delay.action == *action)
+    }
+}
+
+fn lost() -> (VmExitKind, String) {
+    (VmExitKind::Crashed, PROCESS_LOST.into())
+}
+
+/// Returns true if the guest runs, and its devices and clock may be changed.
+fn runs_undisturbed(case: &Case<'_>) -> bool {
+    let runs = case.role == Some(Role::Active) && case.life == Some(&Lifecycle::Running);
+    runs && case.wanted != DesiredState::Stopped && !case.is_cut_off && !case.is_unresponsive
+}
+
+/// Returns the processes that the map assigns to `node`, with their roles and VMs.
+fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<ProcessId, (Role, &Vm)> {
+    let mut assigned = BTreeMap::new();
+    for vm in map.vms.values() {
+        let Some(run) = vm.run else { continue };
+        let (role, other_role) = match (run.loading_memory, vm.migration) {
+            (true, _) => (Role::Loading, Role::Outgoing),
+            (false, Some(_)) => (Role::Sending, Role::Incoming),
+            (false, None) => (Role::Active, Role::Incoming),
+        };
+        if run.node == node {
+            assigned.insert(run.process, (role, &**vm));
+        }
+        if let Some(other) = vm.migration.filter(|m| m.node == node && m.process != ProcessId::NOBODY) {
+            assigned.insert(other.process, (other_role, vm));
+        }
+    }
+    assigned
+}

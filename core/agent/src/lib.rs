@@ -1,0 +1,28 @@
+//! A host's decisions about its VM processes. The leader decides where each VM runs (holdfast-director). The agent
+//! makes the host's QEMU processes match that, and reports what happens to them.
+//!
+//! [`Agent::plan`] compares the cluster map with the processes and returns [`Step`]s. The daemon or the simulator
+//! executes each, and calls [`Agent::finish`]. [`Case::action`] is the table of decisions.
+//!
+//! Guarantees:
+//! - A process ID is started at most once.
+//! - No other action can delay the stop of a process, or the pause of a guest on an isolated host.
+//! - An action that fails is repeated after growing delays.
+#![no_std]
+#![forbid(unsafe_code)]
+extern crate alloc;
+
+mod action;
+mod agent;
+mod cases;
+mod devices;
+mod isolation;
+mod launch;
+mod migration;
+
+pub use action::{Action, Outcome, Step, may_resume};
+pub use agent::{Agent, LocalProcess, PLAN_INTERVAL};
+pub use cases::{Case, PROCESS_LOST, Role};
+pub use isolation::HEARTBEAT_TIMEOUT;
+pub use launch::{HostFeatures, launch};
+pub use migration::{MigrationState, OutgoingMigration};

@@ -1,0 +1,83 @@
+//! The decisions of a migration's source host.
+//!
+//! The source sends memory while the guest runs. It then pauses the guest, proposes [`OutgoingMigration::handover`],
+//! fences every segment of the disks (docs/replication.md, W2) and sends the rest. The target cannot run without that
+//! rest. Until it is sent, the source may therefore resume, whatever the outcome of the proposal.
+
+use alloc::{string::String, vec::Vec};
+use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm};
+use holdfast_types::{Duration, ProcessId, SegmentKey, SessionId, VmId};
+
+/// The longest pause of a guest with small disks while these pass to the target.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
+/// Additional time for each segment, which must be fenced.
+const LIMIT_PER_SEGMENT: Duration = Duration::from_millis(1);
+
+/// A migration of a VM away from this host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutgoingMigration {
+    pub vm: VmId,
+    /// Name of the VM.
+    pub name: String,
+    pub source: ProcessId,
+    pub target: Migration,
+}
+
+/// The state of a migration according to a cluster map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MigrationState {
+    UnderWay,
+    /// The guest runs on the target.
+    Arrived,
+    Aborted,
+}
+
+impl OutgoingMigration {
+    /// Returns the migration that `task` executes. Returns `None` for other tasks and for aborted migrations.
+    pub fn of_task(map: &ClusterMap, task: TaskId) -> Option<Self> {
+        let leaves = |vm: &Vm| {
+            let target = vm.migration.filter(|other| other.task == task)?;
+            let run = vm.run.filter(|run| !run.loading_memory)?;
+            Some(Self { vm: vm.id, name: vm.name.clone(), source: run.process, target })
+        };
+        map.vms.values().find_map(|vm| leaves(vm))
+    }
+
+    pub fn state(&self, map: &ClusterMap) -> MigrationState {
+        match map.vms.get(&self.vm) {
+            Some(vm) if vm.migration.is_some_and(|other| other.task == self.target.task) => {
+                MigrationState::UnderWay
+            }
+            Some(vm) if self.is_with_target(vm) => MigrationState::Arrived,
+            _ => MigrationState::Aborted,
+        }
+    }
+
+    /// Returns the command that passes the disks to the target.
+    pub fn handover(&self) -> Command {
+        Command::SwitchVm { vm: self.vm, process: self.target.process }
+    }
+
+    /// Returns the time for the handover and its fences, after which the guest resumes on the source.
+    pub fn handover_limit(&self, map: &ClusterMap) -> Duration {
+        let volumes = map.vms.get(&self.vm).into_iter().flat_map(|vm| vm.definition.volumes());
+        let segments = volumes.flat_map(|volume| map.segments_of(volume)).count() as u64;
+        Duration(HANDOVER_LIMIT.0 + segments * LIMIT_PER_SEGMENT.0)
+    }
+
+    /// Returns the segments to fence for each disk, given a map that includes the handover. Returns `None` if the
+    /// target does not own the disks in it. The rest of the memory must then not be sent.
+    pub fn fences(&self, map: &ClusterMap) -> Option<Vec<(Vec<SegmentKey>, FenceTarget)>> {
+        let vm = map.vms.get(&self.vm).filter(|vm| self.is_with_target(vm))?;
+        let fence = |volume| {
+            let generation = map.writers.get(&volume).map(|writer| writer.generation).unwrap_or_default();
+            let segments = map.segments_of(volume).map(|segment| segment.key).collect();
+            (segments, FenceTarget { gateway: generation.fence(), session: SessionId(0) })
+        };
+        Some(vm.definition.volumes().map(fence).collect())
+    }
+
+    fn is_with_target(&self, vm: &Vm) -> bool {
+        vm.run.is_some_and(|run| run.process == self.target.process)
+    }
+}

@@ -1,0 +1,147 @@
+//! Tests of the decisions that depend on time, or on earlier steps.
+
+#[path = "../../director/tests/common/mod.rs"]
+mod common;
+
+use common::{CLOCK, at, cluster, must_apply, vms};
+use holdfast_agent::{Action, Agent, HostFeatures, LocalProcess, Outcome, OutgoingMigration, Step, launch};
+use holdfast_cluster::{ClusterMap, Command, DesiredState, Interface, VmExitKind, VmStall};
+use holdfast_director::migration;
+use holdfast_types::{NodeId, VmId};
+use holdfast_vm::{Lifecycle, PauseReason};
+
+const NODE: NodeId = NodeId(2);
+const VM: VmId = VmId(1);
+
+/// A host with one running guest.
+struct Host {
+    map: ClusterMap,
+    agent: Agent,
+    processes: Vec<LocalProcess>,
+    hears_others: bool,
+}
+
+impl Host {
+    fn new() -> Self {
+        let mut map = cluster(3, 3, 1);
+        vms(&mut map, &["a"], 400);
+        // The VM's disk has one copy. Run it where that copy is not, so that it may be restarted elsewhere.
+        let volume = map.vms[&VM].definition.disks[0].volume;
+        assert!(map.segments_of(volume).all(|segment| segment.members[0].node != NODE));
+        must_apply(&mut map, Command::StartVm { vm: VM, expect: None, node: NODE, now: CLOCK });
+        let process = map.vms[&VM].run.expect("it was started").process;
+        let launch = launch(&map, &HostFeatures::default(), &map.vms[&VM], process).into();
+        let processes = vec![LocalProcess { launch, life: Lifecycle::Running, is_unresponsive: false }];
+        let mut host =
+            Self { map, agent: Agent::new(NODE, HostFeatures::default()), processes, hears_others: true };
+        assert!(matches!(host.run(1..3, Outcome::Done)[..], [(1, Action::Grow(_))]));
+        host
+    }
+
+    fn plan(&mut self, second: u64) -> Option<Step> {
+        self.agent.plan(at(second), &self.map, &self.processes, |_| self.hears_others).pop()
+    }
+
+    /// Plans once per second. Applies reports, and ends all other steps with `outcome`.
+    fn run(&mut self, seconds: std::ops::Range<u64>, outcome: Outcome) -> Vec<(u64, Action)> {
+        let execute = |second| {
+            let step = self.plan(second)?;
+            let command = step.command(NODE, CLOCK);
+            self.agent.finish(
+                at(second),
+                &step,
+                if command.is_some() { Outcome::Done } else { outcome.clone() },
+            );
+            command.into_iter().for_each(|command| must_apply(&mut self.map, command));
+            Some((second, step.action))
+        };
+        seconds.filter_map(execute).collect()
+    }
+
+    fn want(&mut self, wanted: DesiredState) {
+        must_apply(&mut self.map, Command::SetVmDesiredState { vm: VM, wanted, now: CLOCK });
+    }
+}
+
+#[test]
+fn an_action_that_fails_is_repeated_ever_later_and_delays_no_other() {
+    let mut host = Host::new();
+    must_apply(&mut host.map, Command::AddVmInterface { vm: VM, interface: Interface::default().into() });
+    let times: Vec<u64> =
+        host.run(10..110, Outcome::Failed("no bridge".into())).into_iter().map(|(at, _)| at).collect();
+    assert_eq!(times, [10, 11, 13, 17, 25, 41, 71, 101]);
+    host.want(DesiredState::ShutDown);
+    assert_eq!(host.run(110..125, Outcome::Done), [(110, Action::ShutDown), (120, Action::ShutDown)]);
+}
+
+#[test]
+fn a_stop_waits_for_no_other_action_and_is_not_undone_by_a_start() {
+    let mut host = Host::new();
+    host.want(DesiredState::ShutDown);
+    assert_eq!(host.plan(10).map(|step| step.action), Some(Action::ShutDown));
+    host.want(DesiredState::Stopped);
+    host.want(DesiredState::Running);
+    assert_eq!(host.plan(11).map(|step| step.action), Some(Action::Stop));
+    assert_eq!(host.plan(12), None);
+}
+
+#[test]
+fn a_process_that_cannot_start_is_reported_and_not_started_again() {
+    let mut host = Host::new();
+    (host.agent, host.processes) = (Agent::new(NODE, HostFeatures::default()), Vec::new());
+    let refused = Action::ReportExit(VmExitKind::Refused, "no firmware".into());
+    assert_eq!(host.run(10..20, Outcome::Failed("no firmware".into())), [(10, Action::Start), (11, refused)]);
+}
+
+#[test]
+fn a_guest_with_a_full_disk_is_reported_once_retried_and_gets_its_clock_set() {
+    let mut host = Host::new();
+    host.processes[0].life = Lifecycle::Paused(PauseReason::IoError);
+    let stalled = Action::ReportStall(Some(VmStall::DiskError));
+    assert_eq!(
+        host.run(10..25, Outcome::Done),
+        [(10, Action::RetryDisk), (11, stalled), (20, Action::RetryDisk)]
+    );
+    host.processes[0].life = Lifecycle::Running;
+    assert_eq!(host.run(25..60, Outcome::Done), [(25, Action::SetClock), (29, Action::ReportStall(None))]);
+}
+
+#[test]
+fn an_isolated_host_holds_its_guest_although_qemu_does_not_confirm_the_pause() {
+    let mut host = Host::new();
+    let process = host.map.vms[&VM].run.expect("it runs").process;
+    host.hears_others = false;
+    assert_eq!(host.run(10..20, Outcome::TimedOut), [(13, Action::Pause)]);
+    assert!(host.agent.holds_paused(process));
+    let again = host.plan(23).expect("the request is repeated");
+    assert!(again.is_repeat, "it is not logged again");
+    host.agent.finish(at(23), &again, Outcome::TimedOut);
+    (host.hears_others, host.processes[0].life) = (true, Lifecycle::Paused(PauseReason::ByUs));
+    assert_eq!(host.run(24..25, Outcome::Done), [(24, Action::Resume)]);
+    assert!(!host.agent.holds_paused(process));
+    host.processes[0].life = Lifecycle::Running;
+    assert_eq!(host.run(25..40, Outcome::Done), [(25, Action::SetClock)]);
+}
+
+#[test]
+fn a_short_pause_leaves_the_clock_alone() {
+    let mut host = Host::new();
+    host.processes[0].life = Lifecycle::Paused(PauseReason::Outgoing);
+    assert_eq!(host.run(10..11, Outcome::Done), [(10, Action::Resume)]);
+    host.processes[0].life = Lifecycle::Running;
+    assert_eq!(host.run(11..20, Outcome::Done), []);
+}
+
+#[test]
+fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
+    let mut host = Host::new();
+    let command = migration::command(&host.map, &host.map.vms[&VM], NodeId(3), CLOCK).expect("it runs");
+    must_apply(&mut host.map, command);
+    let task = host.map.vms[&VM].migration.expect("it has begun").task;
+    let migration = OutgoingMigration::of_task(&host.map, task).expect("it is the task's");
+    assert_eq!(migration.handover_limit(&host.map).as_millis(), 2001);
+    let volume = host.map.vms[&VM].definition.disks[0].volume;
+    must_apply(&mut host.map, Command::ResizeVolume { volume, size: 20 << 30 });
+    assert_eq!(migration.handover_limit(&host.map).as_millis(), 2020);
+    assert_eq!(migration.fences(&host.map), None, "the target does not own the disks yet");
+}

@@ -1,0 +1,46 @@
+//! Ends a stream or WebSocket when the token or console session that opened it is no longer valid.
+
+use crate::endpoint::Caller;
+use crate::token::{AcceptedTokens, now_seconds};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Interval between checks for expiry. A revocation takes effect at once.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The conditions on which an authenticated caller's access depends.
+#[derive(Clone)]
+pub(crate) struct Lifetime {
+    accepted: AcceptedTokens,
+    /// The ID of the caller's named token.
+    token: Option<String>,
+    /// The expiry time of the caller's session, in seconds since 1970.
+    until: Option<u64>,
+    /// The session key, for a caller whose access ends when the admin token is rotated.
+    key: Option<String>,
+}
+
+impl Lifetime {
+    /// `key` is the session key from before the caller was authenticated.
+    pub(crate) fn new(accepted: &AcceptedTokens, caller: &Caller, key: String) -> Self {
+        let (token, until) = (caller.token.clone(), caller.session_until);
+        let key = (token.is_none() || until.is_some()).then_some(key);
+        Self { accepted: accepted.clone(), token, until, key }
+    }
+
+    fn is_valid(&self) -> bool {
+        self.until.is_none_or(|until| now_seconds() < until)
+            && self.token.as_ref().is_none_or(|id| self.accepted.role_of(id).is_some())
+            && self.key.as_ref().is_none_or(|key| *key == self.accepted.session_key())
+    }
+}
+
+/// Completes when the caller's access ends. Never completes for a caller at the Unix socket, which has no lifetime.
+pub(crate) async fn ended(lifetime: Option<Lifetime>) {
+    let Some(lifetime) = lifetime else { return std::future::pending().await };
+    let mut changes = lifetime.accepted.changes();
+    while lifetime.is_valid() {
+        // Check again in both cases.
+        let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
+    }
+}

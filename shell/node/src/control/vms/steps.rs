@@ -1,0 +1,127 @@
+//! Executes the steps of the VM agent. Every request to QEMU has a time limit, because QEMU may hang.
+
+use super::{Driver, watch_process};
+use crate::control::{Shared, unix_seconds};
+use holdfast_agent::{Action, Outcome, Step, launch, may_resume};
+use holdfast_cluster::{ClusterMap, NodeState, VmExitKind};
+use holdfast_qemu::{CommandError, Process};
+use holdfast_vm::LaunchDisk;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time limit for pausing or resuming a guest. QEMU answers only when the guest's disk requests have completed.
+const QUICK_LIMIT: Duration = Duration::from_secs(2);
+const LIMIT: Duration = Duration::from_secs(10);
+/// Interval between checks whether the host is still shutting down.
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Executes a step that was planned from `map`.
+pub(super) async fn execute(shared: &Arc<Shared>, driver: &Driver, map: &ClusterMap, step: &Step) -> Outcome {
+    let outcome = match (&step.action, driver.processes.get(step.process.0)) {
+        (Action::Start, _) => start(shared, driver, map, step).await,
+        (Action::Forget, _) => outcome_of(driver.processes.forget(step.process.0).await),
+        (Action::ReportExit(..), _) => {
+            wait_if_host_shutting_down(shared).await;
+            report(shared, step).await
+        }
+        (Action::ReportDetached(_) | Action::ReportLoaded | Action::ReportStall(_), _) => {
+            report(shared, step).await
+        }
+        (_, None) => Outcome::Done,
+        (Action::Stop, Some(process)) => {
+            process.stop().await;
+            Outcome::Done
+        }
+        (Action::ShutDown, Some(process)) => within(LIMIT, process.shutdown()).await,
+        (Action::Pause, Some(process)) => {
+            if !step.is_repeat {
+                shared.events.vm_paused(&process.launch().name);
+            }
+            within(QUICK_LIMIT, process.pause()).await
+        }
+        (Action::Resume | Action::RetryDisk, Some(process)) => {
+            match may_resume(&*shared.wait_for_newest_map().await, step) {
+                true => within(QUICK_LIMIT, process.cancel_migration()).await,
+                false => Outcome::Done,
+            }
+        }
+        (Action::SetClock, Some(process)) => within(LIMIT, process.set_clock()).await,
+        (Action::ChangeDevice(change), Some(process)) => {
+            within(LIMIT, driver.processes.change_device(&process, change)).await
+        }
+        (Action::Grow(sizes), Some(process)) => within(LIMIT, grow(&process, sizes)).await,
+    };
+    if let (Outcome::Failed(error), false) = (&outcome, step.is_repeat) {
+        let vm = step.vm.and_then(|vm| map.vms.get(&vm)).map(|vm| vm.name.as_str());
+        tracing::warn!(vm, process = step.process.0, action = ?step.action, error, "an action on a VM process failed");
+    }
+    outcome
+}
+
+fn outcome_of<T>(result: Result<T, impl Display>) -> Outcome {
+    result.map_or_else(|error| Outcome::Failed(error.to_string()), |_| Outcome::Done)
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, impl Display>>) -> Outcome {
+    timeout(limit, work).await.map_or(Outcome::TimedOut, outcome_of)
+}
+
+async fn start(shared: &Arc<Shared>, driver: &Driver, map: &ClusterMap, step: &Step) -> Outcome {
+    let Some(vm) = step.vm.and_then(|vm| map.vms.get(&vm)) else { return Outcome::Done };
+    if wait_if_host_shutting_down(shared).await {
+        let action = Action::ReportExit(VmExitKind::Stopped, "its host is shutting down".into());
+        return report(shared, &Step { action, ..step.clone() }).await;
+    }
+    tracing::info!(vm = vm.name, process = step.process.0, "starting a VM");
+    let started = driver.processes.start(launch(map, &driver.features, vm, step.process)).await;
+    outcome_of(started.inspect(|process| watch_process(shared, process)))
+}
+
+async fn grow(process: &Process, sizes: &[(u8, u64)]) -> Result<(), CommandError> {
+    let launch = process.launch();
+    let size = |disk: &LaunchDisk| sizes.iter().find(|(slot, _)| !disk.cdrom && *slot == disk.slot);
+    for disk in &launch.disks {
+        if let Some((_, size)) = size(disk) {
+            process.grow(disk, *size).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Proposes a step's report, and waits until the local map includes it.
+async fn report(shared: &Shared, step: &Step) -> Outcome {
+    let Some(command) = step.command(shared.node, unix_seconds()) else { return Outcome::Done };
+    let map = shared.map();
+    // Log an exit only if this process ran the guest. The migration's task reports the failure of its other process.
+    if let (Action::ReportExit(ending, reason), Some(vm)) =
+        (&step.action, step.vm.and_then(|vm| map.vms.get(&vm)))
+        && may_resume(&map, step)
+        && !step.is_repeat
+    {
+        let pid = shared.vms.process(step.process).and_then(|process| process.pid());
+        shared.events.vm_ended(&vm.name, *ending, reason, pid);
+    }
+    drop(map);
+    let outcome = outcome_of(shared.propose_until_done(command).await);
+    shared.wait_for_newest_map().await;
+    outcome
+}
+
+/// Returns true if this host is shutting down. In that case, first waits until the control plane stops
+/// placing VMs here.
+///
+/// Call this before reporting a VM's exit. Otherwise a VM that the host's shutdown terminated would be
+/// assigned to the same host again. If there is no other host, the wait lasts until the daemon exits, and the
+/// VM's exit is reported after the next start.
+async fn wait_if_host_shutting_down(shared: &Shared) -> bool {
+    let mut maps = shared.control.map();
+    let is_up = |map: &ClusterMap| map.nodes.get(&shared.node).is_some_and(|n| n.state == NodeState::Up);
+    while holdfast_qemu::is_host_shutting_down().await {
+        if timeout(SHUTDOWN_POLL_INTERVAL, maps.wait_for(|map| !is_up(map))).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
