@@ -14,11 +14,12 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_no_earlier_version_comes_bac
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1, 2, 3]));
-    let owner = cluster.owner(0);
+    writer.wait_more(300, LIMIT);
+    // The earlier version has raised the format too, when it created the cluster.
+    let (owner, raised) = (cluster.owner(0), cluster.events("format-raised").len());
     // Upgrade the owner last, so that the test covers upgraded replicas under an owner that still runs the
     // earlier version.
     for n in (1..=3).filter(|n| *n != owner).chain([owner]) {
-        writer.wait_more(300, LIMIT);
         cluster.cli(n, &["node", "stop"]);
         assert!(cluster.wait_exit(n).success());
         cluster.install(n, binary());
@@ -28,9 +29,11 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_no_earlier_version_comes_bac
         let name = format!("made-{n}");
         cluster.cli(n, &["volume", "create", &name, "--size", "64M", "--copies", "3"]);
         println!("node {n} is upgraded");
+        writer.wait_more(300, LIMIT);
     }
-    writer.wait_more(300, LIMIT);
-    until("the cluster goes on to the later format", LIMIT, || !cluster.events("format-raised").is_empty());
+    until("the cluster goes on to the later format", LIMIT, || {
+        cluster.events("format-raised").len() > raised
+    });
     cluster.wait_healthy();
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();

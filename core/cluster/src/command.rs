@@ -513,10 +513,11 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
         }
     }
 
-    /// Returns the first format that supports this command. Builds with an older format cannot decode it.
+    /// Returns the first format that supports this command. Builds with an older format must not read it.
     pub fn format(&self) -> Format {
         match self {
-            CommandOf::RaiseFormat { .. } => Format::AGREED,
+            // An older build could decode this one, but would then apply later commands by its own rules.
+            CommandOf::RaiseFormat { to } => *to,
             CommandOf::VmStalled { .. } => Format::VM_HEALTH,
             CommandOf::CreateVm(new) if new.definition.windows || new.checked_after.is_some() => {
                 Format::VM_HEALTH

@@ -66,6 +66,11 @@ mod tests {
     use holdfast_alarm::{AlarmChange, Mute, Problem, Subject};
 
     #[test]
+    fn raising_the_format_locks_out_builds_that_lack_it() {
+        assert_eq!(Command::RaiseFormat { to: Format::KNOWN }.format(), Format::KNOWN);
+    }
+
+    #[test]
     fn every_alarm_code_has_a_format_and_so_has_every_command_that_names_it() {
         for code in Code::ALL {
             let format = Format::of_alarm(code);

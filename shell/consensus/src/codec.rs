@@ -19,7 +19,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
 /// Version byte of values that every build can read.
-pub(crate) const VERSION: u8 = 4;
+const VERSION: u8 = 4;
 /// Version byte of messages within a Raft group that `holdfast recover` created. Their payload starts with
 /// the group's generation.
 const WITH_GENERATION: u8 = 5;
@@ -83,6 +83,11 @@ fn encode_as<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, CodecError
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_as(|version| version == VERSION || is_known(version), bytes)
+}
+
+/// Returns the format number in a version byte, or the byte itself if it names no format.
+pub(crate) fn format_number(version: u8) -> u8 {
+    version.checked_sub(WITH_FORMAT).unwrap_or(version)
 }
 
 /// Returns true if the version byte names a format that this build supports.

@@ -14,6 +14,7 @@ use super::pair::{Pair, open, reopen_after_failure};
 use super::{DatabaseDamage, StoreError};
 use crate::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::{codec, recover::GroupGeneration};
+use holdfast_cluster::Format;
 use holdfast_types::NodeId;
 use openraft::storage::LogFlushed;
 use redb::{Database, Durability, ReadableTable, Table, TableDefinition};
@@ -538,8 +539,8 @@ pub(super) fn read_file(path: &Path, node: NodeId) -> Result<LoadedFile, StoreEr
         ReadError::Codec { what, source } => match source {
             codec::CodecError::Version { found } => StoreError::UnknownVersion {
                 path: path.into(),
-                found: u32::from(found),
-                known: u32::from(codec::VERSION),
+                found: u32::from(codec::format_number(found)),
+                known: u32::from(Format::KNOWN.0),
             },
             other => StoreError::Corrupt { path: path.into(), what: format!("{what}: {other}") },
         },
