@@ -55,7 +55,7 @@ Development:
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
   soak             test that no running node is declared dead, with many daemons and killed leaders
-    --nodes N        number of daemons; each needs 1 GiB of disk space (default: 10; two cores do not carry 20)
+    --nodes N        number of daemons; each needs 1 GiB of disk space (default: 20)
     --minutes N      duration (default: 60)
   alarms           test which notifications real faults cause, and when (several minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
@@ -734,7 +734,7 @@ upgrade() {
 }
 
 soak() {
-    export HOLDFAST_SOAK_NODES=10 HOLDFAST_SOAK_MINUTES=60
+    export HOLDFAST_SOAK_NODES=20 HOLDFAST_SOAK_MINUTES=60
     while [ $# -gt 0 ]; do
         case $1 in
         --nodes) [[ ${2:-} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--nodes takes 3 to 99"; HOLDFAST_SOAK_NODES=$2; shift ;;
