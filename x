@@ -493,7 +493,7 @@ check_format() {
 
 check_habits() {
     say "project conventions"
-    cargo test --locked -q --workspace "${WITH_CLIPPY[@]}" --test tidy || fail "a project convention is violated; see the output above"
+    cargo test --locked -q --workspace "${WITH_CLIPPY[@]}" --test repository tidy:: || fail "a project convention is violated; see the output above"
 }
 
 # Installs version $2 of the cargo tool $1. An unoptimised build is ready much sooner, and is fast enough.
@@ -608,7 +608,7 @@ skipped_tests() {
     local program name
     cargo nextest list --workspace --locked "${WITH_CLIPPY[@]}" --cargo-quiet --run-ignored only --message-format oneline |
         while read -r program name; do
-            case ${program#holdfast-tests::} in
+            case ${name%%::*} in
             upgrade) say "$program $name: ./x upgrade BINARY" ;;
             soak) say "$program $name: ./x soak" ;;
             disasters) say "$program $name: ./x disasters" ;;
@@ -634,7 +634,7 @@ run_tests() {
     clusters_in_memory
     log=$(mktemp)
     cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(/^(upgrade|soak|disasters|alarm_faults|console_rules|snapshot_figures)$/)' 2>&1 | tee "$log" || failed=1
+        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(scenarios)' 2>&1 | tee "$log" || failed=1
     skipped_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
     try_new_seeds || failed=1
@@ -667,11 +667,11 @@ stalls() {
     build_binary
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN
-    local programs failed=0
-    # Run every test program that measures something. Ignored tests, such as those of `./x console`, stay out.
-    programs=$(grep -l record_measurement tests/tests/*.rs | xargs basename -s .rs | paste -sd '|')
+    local modules failed=0
+    # Run every test module that measures something. Ignored tests, such as those of `./x console`, stay out.
+    modules=$(grep -l record_measurement tests/tests/*/*.rs | xargs basename -s .rs | paste -sd '|')
     cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads 1 --retries 0 \
-        -E "package(holdfast-tests) and binary(/^($programs)\$/)" || failed=1
+        -E "package(holdfast-tests) and test(/^($modules)::/)" || failed=1
     say "" "Measurements:"
     sort -u "$HOLDFAST_RECORD/figures" || fail "nothing was measured; see the output above"
     [ $failed = 0 ] && [ ! -s "$HOLDFAST_RECORD/wrong" ] || fail "a test failed, so measurements may be missing; see the output above"
@@ -686,7 +686,7 @@ disasters() {
     build_binary
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN
-    cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'binary(disasters)'
+    cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'test(/^disasters::/)'
 }
 
 # Tests snapshots, clones and backups with the release build, and then prints what they cost.
@@ -697,9 +697,10 @@ snapshots() {
     build_binary
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN HOLDFAST_SNAPSHOT_ROUNDS=8
-    cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 -E 'binary(/^(snapshots|vm_snapshots|backup)$/)'
+    cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 \
+        -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|backup)::/)'
     # The measurements run without nextest, whose time limits are too short for them.
-    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test snapshot_figures -- --ignored --nocapture --test-threads 1 |
+    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios snapshot_figures:: -- --ignored --nocapture --test-threads 1 |
         sed -un 's/.*figure: //p; /FAILED/p'
     grep 'with snapshots' "$HOLDFAST_RECORD/figures"
 }
@@ -709,7 +710,7 @@ alarms() {
     [ $# = 0 ] || bad "alarms takes no arguments"
     build_tests
     cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads $(($(nproc) * 3)) --retries 0 \
-        --run-ignored only --success-output final -E 'binary(alarm_faults)'
+        --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
 }
 
 console() {
@@ -721,7 +722,7 @@ console() {
     unset HOLDFAST_BIN
     build_binary
     HOLDFAST_BIN=$(binary) HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
-        cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'binary(console_rules)'
+        cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'test(/^console_rules::/)'
 }
 
 upgrade() {
@@ -730,7 +731,7 @@ upgrade() {
     [ -x "$earlier" ] || bad "$earlier is not a program"
     build_tests
     HOLDFAST_EARLIER=$earlier cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only \
-        --no-capture -E 'binary(upgrade)'
+        --no-capture -E 'test(/^upgrade::/)'
 }
 
 soak() {
@@ -749,7 +750,7 @@ soak() {
     HOLDFAST_BIN=$(binary)
     export HOLDFAST_BIN
     # The test runs without nextest, whose time limits are too short for it.
-    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test soak -- --ignored --nocapture
+    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios soak:: -- --ignored --nocapture
 }
 
 scale() {

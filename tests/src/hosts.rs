@@ -9,6 +9,7 @@
 //! calling thread into that namespace.
 
 use crate::command::succeed;
+use crate::process::test_name;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -37,15 +38,16 @@ pub enum Cut {
     Loss,
 }
 
-/// Runs `test` in a private network namespace with its own loopback interface. `name` must be the exact name
-/// of the calling test.
-pub fn isolated(name: &str, test: impl FnOnce()) {
+/// Runs `test` in a private network namespace with its own loopback interface. The calling test starts again
+/// in a new process, so call this first, and on the test's own thread.
+pub fn isolated(test: impl FnOnce()) {
     if std::env::var_os(ISOLATED).is_some() {
         // Mount a private `/run`, because `ip netns` stores the names of namespaces there.
         succeed("mount", &["-t", "tmpfs", "tmpfs", "/run"]);
         succeed("ip", &["link", "set", "lo", "up"]);
         return test();
     }
+    let name = &test_name();
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount"]);
     if succeed("id", &["-u"]).trim() != "0" {

@@ -44,6 +44,13 @@ pub fn target_dir() -> PathBuf {
     profile.parent().expect("a profile lies in the target folder").to_path_buf()
 }
 
+/// Returns the full name of the test that runs on this thread, as `--exact` expects it.
+pub fn test_name() -> String {
+    // A wrong name would select no test, and the run would pass.
+    let name = std::thread::current().name().filter(|name| name.contains("::")).map(str::to_owned);
+    name.expect("the test runner names each thread after its module and test")
+}
+
 /// Returns the directory for test clusters. `./x test` puts it in memory if enough is available.
 pub fn clusters_dir() -> PathBuf {
     let dir = target_dir().join("clusters");

@@ -1,6 +1,6 @@
 //! Tests of the decisions that depend on time, or on earlier steps.
 
-#[path = "../../director/tests/common/mod.rs"]
+#[path = "../../director/tests/all/common/mod.rs"]
 mod common;
 
 use common::{CLOCK, at, cluster, must_apply, vms};

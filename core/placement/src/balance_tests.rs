@@ -1,4 +1,4 @@
-//! A table of balancing plans. `core/cluster/tests/balance.rs` tests whole histories.
+//! A table of balancing plans. `core/cluster/tests/all/balance.rs` tests whole histories.
 
 use super::*;
 use alloc::{format, string::String};

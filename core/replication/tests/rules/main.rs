@@ -5,7 +5,7 @@
 //! Rules implemented elsewhere are tested there:
 //!
 //! - H4, H5, H19, H20 and H22 also in the cluster map (`core/cluster`)
-//! - H13 also with real daemons (`tests/tests/late_writes.rs`)
+//! - H13 also with real daemons (`tests/tests/storage/late_writes.rs`)
 //! - H14, H15 and H16 in the store (`core/store/tests`)
 //! - H18 in the gateway's request splitting and in the SCSI target
 

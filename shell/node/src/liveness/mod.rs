@@ -5,7 +5,7 @@
 //! (docs/decisions/0053). Such work goes to the control thread, or to a blocking task.
 //!
 //! [`Liveness`] can start only the tasks that belong here, and none of them can reach the control thread's
-//! state. tests/tests/tidy.rs checks the sources, and tests/tests/load.rs checks a running daemon.
+//! state. tests/tests/repository/tidy.rs checks the sources, and tests/tests/control/load.rs checks a running daemon.
 
 pub mod heartbeat;
 pub mod rpc;

@@ -1,0 +1,16 @@
+//! Seeded runs of the VM agents. `cargo run -p holdfast-sim -- --agents --seed N --verbose` repeats one.
+
+use crate::common::{assert_happened, seeds};
+use holdfast_sim::agents::{Counts, run};
+
+#[test]
+fn each_vm_has_one_guest_through_failures_and_migrations() {
+    let run =
+        |seed| run(seed, false).unwrap_or_else(|report| panic!("{}\n{report}", report.trace.join("\n")));
+    let all: Vec<Counts> = seeds(0..600).map(run).collect();
+    let sum = |of: fn(&Counts) -> u64| all.iter().map(of).sum();
+    assert_happened("a guest migrated", sum(|counts| counts.migrations), 1000);
+    assert_happened("a migration fell back", sum(|counts| counts.rollbacks), 50);
+    assert_happened("an isolated host paused a guest", sum(|counts| counts.pauses), 1000);
+    assert_happened("a stall was reported", sum(|counts| counts.stalls), 1000);
+}

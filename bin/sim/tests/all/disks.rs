@@ -1,0 +1,104 @@
+//! Seeded runs with multiple disks per node, disks added during the run, and unreadable blocks. See
+//! `seeds.rs` for how to reproduce a failing seed.
+
+use crate::common::{assert_happened, seeds};
+use holdfast_sim::run::Summary;
+use holdfast_sim::{FaultKind, Options};
+
+fn run(options: &Options, faults: &[FaultKind]) -> Summary {
+    crate::common::run(&Options { faults: faults.iter().copied().collect(), ..options.clone() })
+}
+
+#[test]
+fn nodes_of_several_disks_keep_every_promise_under_random_faults() {
+    use FaultKind::{Control, Crash, Hang, Move, Partition, Pause, Slow, Stop, Volumes};
+    for seed in seeds(10_000..10_020) {
+        let options = Options { seed, disks: 2, steps: 500, discards: true, ..Options::default() };
+        run(&options, &[Crash, Partition, Pause, Control, Move, Stop, Volumes]);
+    }
+    for seed in seeds(10_020..10_030) {
+        run(&Options { seed, disks: 3, ..Options::default() }, &[Crash, Hang, Slow, Stop]);
+    }
+}
+
+/// The copies of the lost disk move to another disk of the same node, while the daemon keeps using its
+/// remaining disks.
+#[test]
+fn one_disk_of_several_is_lost_or_fails_and_its_node_goes_on() {
+    use FaultKind::{Crash, Fail, Gone, Partition, Pause};
+    let (mut replaced, mut failed) = (0, 0);
+    for seed in seeds(10_100..10_118) {
+        let options = Options { seed, disks: 2, steps: 800, ..Options::default() };
+        replaced += run(&options, &[Gone, Crash, Partition, Pause]).replaced;
+        failed += run(&options, &[Fail, Crash, Partition, Pause]).said_lost;
+    }
+    assert_happened("a copy was placed anew", replaced, 15);
+    assert_happened("a disk failed", failed, 12);
+}
+
+#[test]
+fn a_disk_is_added_where_others_are_full() {
+    use FaultKind::{Add, Crash, Partition, Stop};
+    let mut added = 0;
+    for seed in seeds(10_200..10_215) {
+        let options = Options { seed, small_disks: true, steps: 600, discards: true, ..Options::default() };
+        added += run(&options, &[Add, Crash, Partition, Stop]).added;
+    }
+    assert_happened("a disk was added", added, 12);
+}
+
+/// Damage to blocks in extents, in the journal and in metadata pages must lose no data. Either the block is
+/// repaired from other copies, or the whole disk is wiped and rebuilt.
+#[test]
+fn blocks_that_cannot_be_read_lose_nothing() {
+    use FaultKind::{BitFlip, Crash, Hang, Pause, Slow, Unreadable};
+    let mut damaged = 0;
+    for seed in seeds(10_300..10_330) {
+        let options = Options { seed, disks: 2, ..Options::default() };
+        damaged += run(&options, &[Unreadable, BitFlip, Crash, Pause]).damaged;
+    }
+    for seed in [920_307, 920_318] {
+        // With these seeds, an unreadable journal block has to be written back after a restart.
+        let options = Options { seed, steps: 600, ..Options::default() };
+        damaged += run(&options, &[Unreadable, Slow, Hang, Crash]).damaged;
+    }
+    assert_happened("a block was damaged", damaged, 61);
+}
+
+/// Copies move to another disk of their node, or to another node if each node has one disk. The operator's
+/// volumes have one to three copies.
+#[test]
+fn disks_are_evacuated_under_random_faults() {
+    use FaultKind::{Control, Crash, Evacuate, Fail, Hang, Partition, Pause, Stop, Volumes};
+    let others = [[Fail, Crash], [Volumes, Crash], [Partition, Control], [Hang, Stop], [Pause, Volumes]];
+    for (nodes, disks) in [(3, 2), (5, 1)] {
+        let mut moved = 0;
+        for (seed, [a, b]) in seeds(10_400..10_445).zip(others.into_iter().cycle()) {
+            let options = Options { seed, nodes, disks, steps: 500, discards: true, ..Options::default() };
+            moved += run(&options, &[Evacuate, a, b]).evacuated;
+        }
+        assert_happened("a copy was moved", moved, 30);
+    }
+}
+
+/// The pool begins uneven, because there are more disks than copies.
+#[test]
+fn disks_are_balanced_under_random_faults() {
+    use FaultKind::{Balance, Control, Crash, Evacuate, Fail, Hang, Partition, Pause, Slow, Stop, Volumes};
+    let others = [
+        [Fail, Crash],
+        [Volumes, Crash],
+        [Partition, Control],
+        [Hang, Stop],
+        [Pause, Evacuate],
+        [Slow, Volumes],
+    ];
+    for (nodes, disks) in [(3, 3), (5, 2)] {
+        let mut moved = 0;
+        for (seed, [a, b]) in seeds(10_500..10_548).zip(others.into_iter().cycle()) {
+            let options = Options { seed, nodes, disks, steps: 500, discards: true, ..Options::default() };
+            moved += run(&options, &[Balance, a, b]).balanced;
+        }
+        assert_happened("a copy was moved", moved, 30);
+    }
+}

@@ -1,0 +1,9 @@
+//! Tests of the engine and the agents in the simulator.
+
+mod agents;
+mod common;
+mod disks;
+mod seeds;
+mod self_repair;
+mod snapshots;
+mod vms;

@@ -1,0 +1,530 @@
+//! Seeded runs with random faults, and one test for each specific failure scenario. To reproduce a failing
+//! seed, run `cargo run -p holdfast-sim -- --seed N` with the options of its test.
+
+use crate::common::{assert_happened, run, runs_all_seeds, seeds};
+use holdfast_sim::disk::disk_id;
+use holdfast_sim::faults::{Healing, PermanentLoss};
+use holdfast_sim::run::drive;
+use holdfast_sim::{Checker, Failure, FaultKind, Options, World};
+use holdfast_store::testing::Cut;
+use holdfast_types::{Duration, NodeId, SegmentKey};
+use std::collections::BTreeSet;
+
+const BUSY: Duration = Duration::from_millis(400);
+const THINK_US: u64 = 4000;
+
+fn random_faults(all: std::ops::Range<u64>, nodes: u16, faults: &[FaultKind]) {
+    for seed in seeds(all) {
+        let faults: BTreeSet<FaultKind> = faults.iter().copied().collect();
+        run(&Options { seed, nodes, faults, ..Options::default() });
+    }
+}
+
+const FAIR: [FaultKind; 5] =
+    [FaultKind::Crash, FaultKind::Partition, FaultKind::Pause, FaultKind::Control, FaultKind::Disconnect];
+
+#[test]
+fn three_nodes_keep_every_promise_under_random_faults() {
+    random_faults(1000..1050, 3, &FAIR);
+}
+
+#[test]
+fn five_nodes_keep_every_promise_under_random_faults() {
+    random_faults(2000..2020, 5, &FAIR);
+}
+
+#[test]
+fn a_node_or_a_disk_that_is_lost_for_ever_is_replaced_under_random_faults() {
+    let mut replaced = 0;
+    for seed in seeds(8000..8040) {
+        let faults = FAIR.into_iter().chain([FaultKind::Gone]).collect();
+        // Run long enough that a lost copy is detected, removed and replaced while faults continue.
+        let options = Options { seed, nodes: 5, steps: 1200, faults, ..Options::default() };
+        replaced += run(&options).replaced;
+    }
+    assert_happened("a copy was placed anew", replaced, 31);
+}
+
+#[test]
+fn one_node_keeps_every_promise_under_random_faults() {
+    random_faults(
+        3000..3015,
+        1,
+        &[FaultKind::Crash, FaultKind::Pause, FaultKind::Control, FaultKind::Disconnect],
+    );
+}
+
+/// An isolated owner must not serve stale reads. If a new owner did not wait for the old owner's lease to
+/// expire, nine of these seeds would fail.
+#[test]
+fn an_owner_that_is_cut_off_reads_nothing_stale() {
+    random_faults(5000..5100, 3, &[FaultKind::Partition]);
+}
+
+/// Initiators switch sessions while their previous gateway is paused. Writes of the abandoned sessions must
+/// not take effect later. A gateway with a new incarnation therefore holds back a session's requests until it
+/// has registered the session again. Without that rule, two of these seeds fail.
+#[test]
+fn writes_of_an_abandoned_session_do_not_take_effect_after_failover() {
+    let mut superseded = 0;
+    for (range, faults) in [
+        (9300..9380, [FaultKind::Move, FaultKind::Pause].as_slice()),
+        (9400..9440, &[FaultKind::Move, FaultKind::Pause, FaultKind::Partition, FaultKind::Crash]),
+    ] {
+        for seed in seeds(range) {
+            let faults = faults.iter().copied().collect();
+            let options = Options { seed, faults, ..Options::default() };
+            superseded += run(&options).superseded;
+        }
+    }
+    assert_happened("a request was left under way", superseded, 2001);
+}
+
+/// All clients share one iSCSI initiator name, so a login may either add a path or replace an abandoned one.
+/// It must not end another session that is still in use.
+#[test]
+fn an_initiators_sessions_that_are_in_use_outlive_the_login_of_one_more() {
+    let mut superseded = 0;
+    for seed in seeds(9440..9460) {
+        let faults = [FaultKind::Move, FaultKind::Abort].into();
+        let summary = run(&Options { seed, faults, ..Options::default() });
+        assert_eq!(summary.ended_in_use, 0, "seed {seed}");
+        superseded += summary.superseded;
+    }
+    assert_happened("a request was left under way", superseded, 21);
+}
+
+#[test]
+fn an_aborted_command_does_not_take_effect_after_the_abort_is_confirmed() {
+    let mut aborted = 0;
+    for (range, faults) in [
+        (9460..9480, [FaultKind::Abort, FaultKind::Move, FaultKind::Partition].as_slice()),
+        (9480..9499, &[FaultKind::Abort, FaultKind::Move, FaultKind::Pause, FaultKind::Crash]),
+    ] {
+        for seed in seeds(range) {
+            let faults = faults.iter().copied().collect();
+            aborted += run(&Options { seed, faults, ..Options::default() }).aborted;
+        }
+    }
+    assert_happened("a command was aborted", aborted, 201);
+}
+
+/// Combines random faults with planned stops, volume creation and deletion, and discards of whole segments.
+#[test]
+fn planned_stops_and_changes_of_volumes_lose_nothing() {
+    let (mut stopped, mut volumes) = (0, 0);
+    for seed in seeds(9500..9540) {
+        let faults = FAIR.into_iter().chain([FaultKind::Stop, FaultKind::Volumes]).collect();
+        let options = Options { seed, faults, steps: 600, discards: true, ..Options::default() };
+        let summary = run(&options);
+        stopped += summary.stopped;
+        volumes += summary.volumes;
+    }
+    assert_happened("a daemon stopped as it was asked to", stopped, 51);
+    assert_happened("a volume was made", volumes, 51);
+}
+
+/// An operator declares a node lost that later returns, or a disk that is only slow. No acknowledged write
+/// may be lost.
+#[test]
+fn a_node_or_disk_wrongly_declared_lost_does_no_harm() {
+    let of_five: &[FaultKind] = &[FaultKind::Lost, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition];
+    let of_three: &[FaultKind] = &[FaultKind::Lost, FaultKind::Crash, FaultKind::Slow];
+    let mut taken = 0;
+    for (range, nodes, faults) in [(9600..9620, 5, of_five), (9630..9640, 3, of_three)] {
+        for seed in seeds(range) {
+            let faults = faults.iter().copied().collect();
+            let options = Options { seed, nodes, steps: 800, faults, ..Options::default() };
+            taken += run(&options).said_lost;
+        }
+    }
+    assert_happened("something was taken for lost", taken, 13);
+}
+
+/// A disk starts to fail writes or flushes, which invalidates every copy on it. Clients must see no errors
+/// and lose no data.
+#[test]
+fn the_cluster_survives_a_failed_disk() {
+    let mut failed = 0;
+    for (range, nodes) in [(9700..9715, 3), (9715..9730, 5)] {
+        for seed in seeds(range) {
+            let faults = [FaultKind::Fail, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition].into();
+            let options = Options { seed, nodes, faults, ..Options::default() };
+            failed += run(&options).said_lost;
+        }
+    }
+    assert_happened("a disk failed", failed, 21);
+}
+
+/// A delayed write for a deleted volume must not overwrite space that another volume has reused.
+#[test]
+fn volumes_come_and_go_beside_disks_that_are_late() {
+    random_faults(9650..9680, 3, &[FaultKind::Volumes, FaultKind::Slow, FaultKind::Hang, FaultKind::Stop]);
+}
+
+#[test]
+fn a_disk_that_flips_bits_serves_no_wrong_data() {
+    random_faults(4000..4015, 3, &[FaultKind::BitFlip, FaultKind::Crash, FaultKind::Pause]);
+}
+
+#[test]
+fn full_disks_refuse_new_data_and_lose_nothing() {
+    let (mut refused, mut swapped, mut checks) = (0, 0, 0);
+    for seed in seeds(7000..7250) {
+        let options = Options { seed, small_disks: true, ..Options::default() };
+        let summary = run(&options);
+        refused += summary.refused;
+        swapped += summary.swapped;
+        checks += summary.checks;
+    }
+    assert_happened("a full disk refused a write", refused, 301);
+    assert_happened("sectors were compared and written", swapped, 301);
+    assert_happened("copies were compared", checks, 301);
+}
+
+/// With five nodes and full disks, a copy sometimes stays out of sync because its disk cannot hold it. The
+/// copy moves to a disk with enough space, or waits if there is none. Seeing both cases takes hundreds of
+/// seeds.
+#[test]
+fn a_copy_that_its_full_disk_cannot_hold_goes_where_there_is_room_or_there_is_none() {
+    let (mut moved, mut left) = (0, 0);
+    for seed in 10_450..13_400 {
+        let options = Options { seed, nodes: 5, small_disks: true, ..Options::default() };
+        let summary = run(&options);
+        moved += summary.moved_for_room;
+        left += summary.without_room;
+        if moved > 0 && left >= 4 || left > 0 && !runs_all_seeds() {
+            return;
+        }
+    }
+    assert_happened("a copy went elsewhere", moved, 1);
+    assert_happened("a copy had nowhere to go", left, 4);
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run() {
+    let options = Options { seed: 7, ..Options::default() };
+    let run = || {
+        let mut world = World::new(&options).expect("it starts");
+        busy(&mut world);
+        world.inject_faults();
+        world.run_for(Duration::from_secs(5)).expect("nothing fails");
+        (world.trace.lines(), world.summary())
+    };
+    assert_eq!(run(), run());
+}
+
+fn world(seed: u64) -> World {
+    let options = Options { seed, faults: BTreeSet::new(), ..Options::default() };
+    World::new(&options).expect("a cluster without faults starts")
+}
+
+/// Makes the clients read and write continuously.
+fn busy(world: &mut World) {
+    world.watch.requests_left = u64::MAX;
+    world.watch.think_us = THINK_US;
+}
+
+fn first_segment(world: &World) -> SegmentKey {
+    world.map().segments.values().next().expect("the volume has segments").key
+}
+
+/// Runs a failure scenario on a busy cluster for each seed, followed by the final checks.
+fn disaster(all: std::ops::Range<u64>, happen: impl Fn(&mut World) -> Result<(), Failure>) {
+    for seed in seeds(all) {
+        let mut world = world(seed);
+        let result = drive(&mut world, |world| {
+            busy(world);
+            world.run_for(BUSY)?;
+            happen(world)?;
+            world.finish()
+        });
+        if let Err(failure) = result {
+            panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
+        }
+        assert!(world.watch.answered > 200, "seed {seed}: the clients did next to nothing");
+    }
+}
+
+#[test]
+fn the_owner_crashes_under_writes() {
+    disaster(1..6, |world| {
+        let owner = world.owner_of(first_segment(world));
+        world.crash(owner, Cut::Torn);
+        let before = world.watch.answered;
+        world.run_for(Duration::from_secs(6))?;
+        assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
+        assert!(world.watch.answered > before + 100, "the other clients go on without it");
+        world.start(owner);
+        world.run_for(Duration::from_secs(3))
+    });
+}
+
+#[test]
+fn all_three_lose_power_at_once() {
+    for cut in [Cut::LoseAll, Cut::Torn] {
+        disaster(10..14, |world| {
+            let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
+            nodes.iter().for_each(|n| world.crash(*n, cut));
+            world.run_for(Duration::from_secs(2))?;
+            nodes.iter().for_each(|n| world.start(*n));
+            world.run_for(Duration::from_secs(5))
+        });
+    }
+}
+
+#[test]
+fn two_of_three_are_away_and_come_back() {
+    disaster(20..25, |world| {
+        let away = [NodeId(2), NodeId(3)];
+        away.iter().for_each(|n| world.crash(*n, Cut::LoseAll));
+        world.run_for(Duration::from_secs(2))?;
+        let before = world.watch.answered;
+        world.run_for(Duration::from_secs(20))?;
+        assert_eq!(world.watch.answered, before, "without a quorum nothing is answered, and nothing fails");
+        away.iter().for_each(|n| world.start(*n));
+        world.run_for(Duration::from_secs(3))
+    });
+}
+
+#[test]
+fn a_paused_owner_that_goes_on_after_a_takeover_reads_nothing_stale() {
+    disaster(30..36, |world| {
+        let owner = world.owner_of(first_segment(world));
+        world.pause(owner);
+        world.run_for(Duration::from_secs(8))?;
+        assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
+        world.resume(owner);
+        world.run_for(BUSY)?;
+        world.check_history()
+    });
+}
+
+/// Asserts that another node has taken over the first segment from `owner`, whose disk is hung or slow.
+/// Requests must keep completing, and ownership must not return.
+fn assert_others_serve(world: &mut World, owner: NodeId) -> Result<(), Failure> {
+    assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
+    let before = world.watch.answered;
+    world.run_for(Duration::from_secs(8))?;
+    let answered = world.watch.answered - before;
+    assert!(answered > 1000, "hardly anything was answered: {answered}");
+    assert_ne!(world.owner_of(first_segment(world)), owner, "it gets nothing back before its disk does well");
+    Ok(())
+}
+
+#[test]
+fn while_an_owners_disk_hangs_another_node_serves() {
+    disaster(310..316, |world| {
+        let owner = world.owner_of(first_segment(world));
+        world.hang(disk_id(owner, 0));
+        world.run_for(Duration::from_secs(4))?;
+        assert_others_serve(world, owner)?;
+        world.resume_disk(disk_id(owner, 0));
+        world.run_for(BUSY)?;
+        world.check_history()
+    });
+}
+
+#[test]
+fn disks_that_hang_lose_nothing_under_random_faults() {
+    let faults: Vec<FaultKind> = FAIR.into_iter().chain([FaultKind::Hang]).collect();
+    random_faults(9000..9030, 3, &faults);
+    random_faults(9030..9045, 5, &faults);
+    random_faults(9045..9075, 3, &[FaultKind::Hang]);
+}
+
+#[test]
+fn ownership_leaves_a_slow_disk_until_it_keeps_up() {
+    disaster(320..323, |world| {
+        let owner = world.owner_of(first_segment(world));
+        world.slow_down(disk_id(owner, 0));
+        world.run_for(Duration::from_secs(15))?;
+        assert_others_serve(world, owner)?;
+        world.heal(Healing::RestoreDiskSpeed(disk_id(owner, 0)));
+        let keeps_up = |w: &World| w.map().disks.values().all(|d| !d.slow);
+        world.run_until(Duration::from_secs(60), "the disk keeps up", keeps_up)?;
+        world.run_until(Duration::from_secs(30), "every copy is in S", World::all_copies_in_set)?;
+        world.check_history()
+    });
+}
+
+#[test]
+fn slow_disks_lose_nothing_under_random_faults() {
+    let faults: Vec<FaultKind> = FAIR.into_iter().chain([FaultKind::Slow, FaultKind::Hang]).collect();
+    random_faults(9100..9110, 3, &faults);
+    random_faults(9110..9115, 5, &faults);
+    random_faults(9115..9120, 3, &[FaultKind::Slow]);
+}
+
+/// A node starts a new epoch while its disk still has operations of the previous epoch in flight. The new
+/// epoch's owner reuses their operation IDs, but must ignore their completions. If it took them for its own,
+/// five of these seeds would lose or mix up writes.
+#[test]
+fn disk_completions_from_an_earlier_epoch_are_ignored() {
+    random_faults(40060..40130, 3, &[FaultKind::Slow, FaultKind::Partition]);
+}
+
+#[test]
+fn a_replica_that_missed_writes_is_resynced() {
+    disaster(48..52, |world| {
+        let owner = world.owner_of(first_segment(world));
+        let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
+        let cut_off = nodes.iter().copied().find(|n| *n != owner).expect("there are three");
+        nodes.iter().for_each(|n| world.cut(cut_off, *n));
+        let left = |w: &World| w.map().segments.values().all(|s| s.active.set.len() == 2);
+        world.run_until(Duration::from_secs(30), "the copy has left S", left)?;
+        world.run_for(BUSY)?;
+        nodes.iter().for_each(|n| world.restore_path(cut_off, *n));
+        world.run_until(Duration::from_secs(30), "the copy is back in S", World::all_copies_in_set)?;
+        assert!(world.watch.resyncs > 0, "it came back by a resync");
+        Ok(())
+    });
+}
+
+/// Permanently loses one of three copies in a busy five-node cluster, and checks that it is replaced.
+fn check_permanent_loss(all: std::ops::Range<u64>, gone: impl Fn(NodeId) -> PermanentLoss) {
+    for seed in seeds(all) {
+        let options =
+            Options { seed, nodes: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
+        let mut world = World::new(&options).expect("a cluster starts");
+        let result = drive(&mut world, |world| {
+            busy(world);
+            world.run_for(BUSY)?;
+            let info = world.map().segments.values().next().cloned().expect("the volume has segments");
+            let lost = info.members[seed as usize % info.members.len()].node;
+            world.lose(gone(lost));
+            let replaced =
+                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.node != lost));
+            world.run_until(Duration::from_secs(30), "its copies are placed anew", replaced)?;
+            world.run_until(Duration::from_secs(60), "every copy is in its set", World::all_copies_in_set)?;
+            world.finish()
+        });
+        if let Err(failure) = result {
+            panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
+        }
+    }
+}
+
+#[test]
+fn a_host_that_is_gone_for_good_is_replaced() {
+    check_permanent_loss(80..89, PermanentLoss::Node);
+}
+
+#[test]
+fn a_disk_that_died_is_replaced() {
+    check_permanent_loss(90..99, |node| PermanentLoss::Disk(disk_id(node, 0)));
+}
+
+#[test]
+fn a_returning_node_frees_its_replaced_copies() {
+    for seed in seeds(100..106) {
+        let options =
+            Options { seed, nodes: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
+        let mut world = World::new(&options).expect("a cluster starts");
+        let result = drive(&mut world, |world| {
+            busy(world);
+            world.run_for(BUSY)?;
+            let lost = world.owner_of(first_segment(world));
+            world.crash(lost, Cut::Torn);
+            let replaced =
+                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.node != lost));
+            world.run_until(Duration::from_secs(60), "its copies are placed anew", replaced)?;
+            assert!(!world.map().tombstones.is_empty(), "they are to be freed");
+            world.start(lost);
+            world.finish()?;
+            assert!(world.map().tombstones.is_empty(), "they are freed");
+            Ok(())
+        });
+        if let Err(failure) = result {
+            panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
+        }
+    }
+}
+
+/// A node crashes, and its copy is reassigned to a disk that is too full to hold it. The node then returns
+/// and frees its old copy. Its now empty disk must take over a copy, of either segment, that does not fit
+/// elsewhere.
+#[test]
+fn a_disk_that_is_empty_again_takes_a_copy_that_lacked_room() {
+    let mut moved = 0;
+    for seed in seeds(285..305) {
+        let faults = BTreeSet::from([FaultKind::Gone]);
+        let options = Options { seed, nodes: 5, small_disks: true, faults, ..Options::default() };
+        let mut world = World::new(&options).expect("a cluster starts");
+        let result = drive(&mut world, |world| {
+            (world.watch.requests_left, world.watch.think_us) = (200, 25 * THINK_US);
+            world.run_for(Duration::from_secs(4))?;
+            let (owner, key) = (world.owner_of(first_segment(world)), first_segment(world));
+            let members: Vec<NodeId> =
+                world.map().segments[&key.segment].members.iter().map(|m| m.node).collect();
+            let others = |w: &World, node| {
+                w.map().segments.values().filter(|s| s.members.iter().any(|m| m.node == node)).count()
+            };
+            let lost = members.iter().copied().find(|n| *n != owner && others(world, *n) == 1);
+            let lost = lost.expect("one that carries nothing else");
+            world.crash(lost, Cut::LoseAll);
+            let replaced =
+                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.node != lost));
+            world.run_until(Duration::from_secs(60), "its copy is placed anew", replaced)?;
+            world.start(lost);
+            // `finish` checks that no copy lacks space while an eligible disk could hold it.
+            world.finish()
+        });
+        if let Err(failure) = result {
+            panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
+        }
+        moved += world.watch.moved_for_room;
+    }
+    assert_happened("a copy lacked room", moved, 1);
+}
+
+#[test]
+fn a_gateway_whose_daemon_restarts_loses_nothing_that_it_acknowledged() {
+    disaster(50..55, |world| {
+        let owner = world.owner_of(first_segment(world));
+        let gateway = world.nodes.keys().copied().find(|n| *n != owner).expect("there are three");
+        for _ in 0..3 {
+            world.crash(gateway, Cut::KeepAll);
+            world.run_for(Duration::from_millis(50))?;
+            world.start(gateway);
+            world.run_for(Duration::from_secs(1))?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn acknowledging_before_the_flush_is_found_out_by_the_checker() {
+    for seed in seeds(60..66) {
+        let options = Options { seed, faults: BTreeSet::new(), disks_lie: true, ..Options::default() };
+        let mut world = World::new(&options).expect("a cluster without faults starts");
+        let result = drive(&mut world, |world| {
+            busy(world);
+            world.run_for(BUSY)?;
+            let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
+            nodes.iter().for_each(|n| world.crash(*n, Cut::LoseAll));
+            nodes.iter().for_each(|n| world.start(*n));
+            world.run_for(Duration::from_secs(5))?;
+            world.finish()
+        });
+        let checker = result.expect_err("acknowledged writes are lost").checker;
+        let right = matches!(checker, Checker::Durability | Checker::Linearizability);
+        assert!(right, "seed {seed}: found by {checker} only");
+    }
+}
+
+#[test]
+fn a_healing_that_is_not_due_changes_nothing() {
+    let mut world = world(70);
+    world.heal_all();
+    assert!(world.nodes.values().all(|n| n.run == 1), "no node started twice: {:?}", Healing::Control);
+    assert!(world.check_history().is_ok(), "{}", Checker::Linearizability);
+}
+
+/// Replays the `--mixed` seeds that have failed before. `./x test` appends to the list.
+#[test]
+fn seeds_that_once_failed_pass() {
+    for seed in include_str!("../failed_seeds.txt").lines() {
+        run(&Options::mixed(seed.parse().expect("a seed on each line")));
+    }
+}

@@ -1,0 +1,45 @@
+//! Seeded runs in which an operator takes, reads, clones and deletes snapshots. See `seeds.rs` for how to
+//! reproduce a failing seed.
+
+use crate::common::{assert_happened, run, seeds};
+use holdfast_sim::FaultKind::{self, *};
+use holdfast_sim::Options;
+use std::ops::Range;
+
+fn run_with(all: Range<u64>, base: &Options, others: &[[FaultKind; 2]]) {
+    let (mut read, mut clones) = (0, 0);
+    for (seed, [a, b]) in seeds(all).zip(others.iter().cycle()) {
+        let faults = [Snapshots, *a, *b].into();
+        let summary = run(&Options { seed, faults, steps: 600, discards: true, ..base.clone() });
+        (read, clones) = (read + summary.snapshots_read, clones + summary.clones);
+    }
+    assert_happened("a snapshot was read", read, 300);
+    assert_happened("a clone was written", clones, 30);
+}
+
+#[test]
+fn snapshots_show_one_instant_while_nodes_fail() {
+    let others =
+        [[Crash, Partition], [Pause, Control], [Vms, Crash], [Move, Stop], [Hang, Abort], [Vms, Control]];
+    run_with(11_000..11_090, &Options::default(), &others);
+}
+
+#[test]
+fn snapshots_survive_resyncs_and_moves() {
+    let others = [[Away, Crash], [Gone, Crash], [Evacuate, Away], [Fail, Partition]];
+    run_with(11_100..11_160, &Options { nodes: 5, ..Options::default() }, &others);
+}
+
+#[test]
+fn snapshots_survive_damaged_blocks() {
+    run_with(11_200..11_245, &Options::default(), &[[BitFlip, Crash], [Unreadable, Away], [Blackout, Pause]]);
+}
+
+#[test]
+fn snapshots_survive_full_disks() {
+    run_with(
+        11_300..11_330,
+        &Options { wide: true, ..Options::default() },
+        &[[Crash, Away], [NoSpace, Crash]],
+    );
+}

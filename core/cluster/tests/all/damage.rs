@@ -1,0 +1,145 @@
+//! Tests for decisions that depend on what the copies report about themselves.
+
+use crate::common::*;
+use CopyCondition::{Complete, Damaged};
+use holdfast_cluster::*;
+use holdfast_types::*;
+use std::collections::BTreeSet;
+
+fn current_cluster(nodes: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
+    let mut map = cluster(nodes, copies, 1);
+    apply(&mut map, Command::RaiseFormat { to: Format::KNOWN }).expect("the format is known");
+    let copies = info(&map, 0).members;
+    (map, copies)
+}
+
+/// Reports a copy whose log holds the records after `trimmed`, up to `last`.
+fn report(map: &mut ClusterMap, copy: ReplicaRef, condition: CopyCondition, trimmed: u64, last: u64) {
+    let (segment, epoch) = (info(map, 0).key, info(map, 0).active.epoch);
+    let at = |lsn| LogPosition::new(epoch, Lsn(lsn));
+    let report = CopyReport { condition, trimmed: at(trimmed), last: at(last) };
+    apply(map, Command::ReportCopy { segment, epoch, copy, report: report.into() }).expect("a report");
+}
+
+fn needs_salvage(map: &ClusterMap) -> bool {
+    map.needs_salvage(&info(map, 0))
+}
+
+fn salvage(map: &mut ClusterMap) -> Result<CommandResult, CommandError> {
+    apply(map, Command::Salvage { volume: VolumeId(1) })
+}
+
+fn lose_node(
+    map: &mut ClusterMap,
+    copy: ReplicaRef,
+    accept_loss: bool,
+) -> Result<CommandResult, CommandError> {
+    down(map, copy.node.0);
+    apply(map, Command::NodeLost { node: copy.node, accept_loss })
+}
+
+fn grant(map: &mut ClusterMap, set: &[ReplicaRef], reason: GrantReason) -> SegmentCommandResult {
+    let (key, expect) = (info(map, 0).key, info(map, 0).granted.epoch);
+    let (owner, owner_incarnation, set) = (set[0].node, ProcessIncarnation(1), set.to_vec());
+    let result =
+        segment(map, SegmentCommand::Grant { segment: key, expect, owner, owner_incarnation, set, reason });
+    activate(map);
+    result
+}
+
+#[test]
+fn a_copy_that_has_not_reported_is_waited_for_until_it_is_declared_lost() {
+    let (mut map, copies) = current_cluster(3, 3);
+    report(&mut map, copies[0], Damaged, 50, 90);
+    report(&mut map, copies[1], Damaged, 50, 100);
+    assert!(!needs_salvage(&map));
+    assert!(matches!(salvage(&mut map), Err(CommandError::NothingToSalvage { .. })));
+    assert_eq!(lose_node(&mut map, copies[2], false), Err(CommandError::WouldLose { segments: 1 }));
+    lose_node(&mut map, copies[2], true).expect("the loss is accepted");
+    assert_eq!(segments_to_salvage(&map), [(VolumeId(1), 1)].into());
+    assert_eq!(segments_needing_disk(&map, copies[2].disk), 1, "it may have the only complete copy");
+
+    salvage(&mut map).expect("damaged copies are left");
+    assert_eq!(info(&map, 0).active.set, [copies[1]], "the longest log is kept");
+    report(&mut map, copies[1], Damaged, 50, 100);
+    assert!(!needs_salvage(&map), "a late report does not undo the decision");
+    assert_eq!(grant(&mut map, &copies[1..2], GrantReason::Takeover), DONE);
+    assert!(map.copy_reports.is_empty());
+}
+
+#[test]
+fn a_complete_copy_counts_only_if_it_can_catch_up() {
+    let (mut map, copies) = current_cluster(3, 3);
+    lose_node(&mut map, copies[2], false).expect("two copies are left");
+    report(&mut map, copies[0], Damaged, 50, 100);
+    report(&mut map, copies[1], Complete, 0, 50);
+    assert!(!needs_salvage(&map));
+    report(&mut map, copies[0], Damaged, 51, 100);
+    assert!(needs_salvage(&map));
+    salvage(&mut map).expect("a damaged copy is left");
+    assert_eq!(info(&map, 0).active.set, [copies[0]]);
+}
+
+#[test]
+fn a_salvage_never_chooses_an_unreachable_copy() {
+    let (mut map, copies) = current_cluster(3, 3);
+    copies.iter().for_each(|copy| report(&mut map, *copy, Damaged, 0, 9));
+    down(&mut map, copies[2].node.0);
+    let mut ahead = map.clone();
+    report(&mut ahead, copies[2], Damaged, 0, 10);
+    assert!(matches!(salvage(&mut ahead), Err(CommandError::NothingToSalvage { .. })));
+    salvage(&mut map).expect("a reachable copy has the same log");
+    assert_eq!(info(&map, 0).active.set, [copies[1]]);
+}
+
+#[test]
+fn a_working_disk_may_be_declared_lost_if_its_copy_is_damaged() {
+    let (mut map, copies) = current_cluster(3, 2);
+    let lose = Command::DiskLost { disk: copies[0].disk, accept_loss: false };
+    assert_eq!(apply(&mut map, lose.clone()), Err(CommandError::DiskServes { disk: copies[0].disk }));
+    report(&mut map, copies[0], Damaged, 0, 9);
+    assert_eq!(lose_node(&mut map.clone(), copies[1], false), Err(CommandError::WouldLose { segments: 1 }));
+    assert_eq!(apply(&mut map, lose), Ok(CommandResult::Done));
+}
+
+#[test]
+fn reports_end_when_the_damaged_copy_leaves_the_set() {
+    let (mut map, copies) = current_cluster(3, 3);
+    let before = map.clone();
+    report(&mut map, copies[0], Complete, 0, 9);
+    assert_eq!(map, before, "complete copies are recorded only beside a damaged one");
+    report(&mut map, copies[2], Damaged, 0, 9);
+    let (segment, epoch) = (info(&map, 0).key, info(&map, 0).active.epoch);
+    let report = (*map.copy_report(segment.segment, copies[2].disk).expect("it is recorded")).into();
+    assert_eq!(grant(&mut map, &copies[..2], GrantReason::Drop), DONE);
+    assert_eq!(grant(&mut map, &copies, GrantReason::Add), DONE);
+    apply(&mut map, Command::ReportCopy { segment, epoch, copy: copies[2], report }).expect("a late report");
+    assert!(map.copy_reports.is_empty());
+}
+
+#[test]
+fn a_segment_without_a_usable_copy_is_not_passed_from_owner_to_owner() {
+    let (mut map, copies) = current_cluster(3, 3);
+    let (key, expect, set) = (info(&map, 0).key, info(&map, 0).granted.epoch, copies.clone());
+    let (owner, owner_incarnation, reason) = (copies[1].node, ProcessIncarnation(1), GrantReason::Takeover);
+    segment(&mut map, SegmentCommand::Grant { segment: key, expect, owner, owner_incarnation, set, reason });
+    let stuck = BTreeSet::from([key.segment]);
+    assert_eq!(plan_grants(&map, &stuck).grants.len(), 1);
+    copies.iter().for_each(|copy| report(&mut map, *copy, Damaged, 0, 9));
+    assert_eq!(plan_grants(&map, &stuck).grants, []);
+}
+
+/// The dropped copy may have applied records that the survivor lacks, and the survivor will reuse their LSNs.
+#[test]
+fn a_member_outside_the_set_starts_empty_after_a_salvage() {
+    let (mut map, copies) = current_cluster(5, 4);
+    assert_eq!(grant(&mut map, &copies[..3], GrantReason::Drop), DONE);
+    copies[1..3].iter().for_each(|copy| drop(lose_node(&mut map, *copy, true).expect("it is lost")));
+    salvage(&mut map).expect("one copy is left");
+    assert_eq!(grant(&mut map, &copies[..1], GrantReason::Takeover), DONE);
+    let segment = info(&map, 0).key;
+    assert_eq!(map.tombstones[&segment].copies, [copies[3]]);
+    assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), REFUSED);
+    apply(&mut map, Command::SegmentFreed { segment, disk: copies[3].disk }).expect("it is freed");
+    assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), DONE);
+}

@@ -1,0 +1,11 @@
+//! Tests of the cluster map.
+
+mod balance;
+mod common;
+mod damage;
+mod evacuate;
+mod lost;
+mod random;
+mod recover;
+mod replace;
+mod scrub;

@@ -1,0 +1,67 @@
+//! Test fixtures: a healthy cluster map, and helpers that apply the leader's decisions.
+#![allow(dead_code, unused_imports, reason = "each test file uses its part")]
+
+#[path = "../../../../cluster/tests/all/common/mod.rs"]
+mod clusters;
+
+pub use clusters::{add_disk, cluster, disk_of, finish_moves, free_tombstones, new_node, set_used};
+use holdfast_cluster::*;
+use holdfast_director::{
+    ACTIVATION_TIMEOUT, BALANCE_PAUSE, Decision, DecisionOutcome, LeaderTimeouts, NodeObservation,
+};
+use holdfast_types::{Duration, NodeId, Time};
+use std::collections::BTreeMap;
+
+pub const TERMS: LeaderTimeouts = LeaderTimeouts {
+    stuck_after: ACTIVATION_TIMEOUT,
+    replace_after: Duration::from_secs(600),
+    balance_pause: Some(BALANCE_PAUSE),
+    evacuate_after: Some(Duration::from_secs(3600)),
+};
+
+pub const CLOCK: UnixSeconds = UnixSeconds(1000);
+
+pub fn at(seconds: u64) -> Time {
+    Time(seconds * 1_000_000_000)
+}
+
+/// Returns observations in which every node is alive and supports the format `knows`.
+pub fn all_alive(map: &ClusterMap, knows: Format) -> BTreeMap<NodeId, NodeObservation> {
+    let alive = |run| NodeObservation { liveness: Liveness::Alive, run, max_format: knows };
+    map.nodes.values().map(|n| (n.id, alive(n.incarnation))).collect()
+}
+
+pub fn apply_decision(map: &mut ClusterMap, decision: &Decision) -> DecisionOutcome {
+    let result = apply(map, Command::Batch(decision.commands.clone())).expect("a batch");
+    decision.outcome(&result)
+}
+
+/// Gives every host 1300 MiB of memory for VMs, and creates VMs whose desired state is `Running`.
+pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
+    let facts =
+        HostCapabilities { cpus: 4, memory_mib: 2600, qemu: "7.2".into(), ..HostCapabilities::default() };
+    must_apply(map, Command::RaiseFormat { to: Format::KNOWN });
+    for node in map.nodes.keys().copied().collect::<Vec<_>>() {
+        must_apply(map, Command::SetHostCapabilities { node, facts: facts.clone().into() });
+    }
+    for name in names {
+        let disk = NewDisk {
+            name: (*name).into(),
+            size: 1 << 20,
+            copies: 1,
+            pool: "default".into(),
+            ..NewDisk::default()
+        };
+        let definition = Definition { cpus: 1, memory_mib, ..Definition::default() }.into();
+        let uuid = name.bytes().fold(0, |sum, byte| sum << 8 | u128::from(byte));
+        let (name, disks, wanted) = ((*name).into(), vec![disk.into()], DesiredState::Running);
+        must_apply(
+            map,
+            Command::CreateVm(NewVm { name, uuid, definition, disks, wanted, ..NewVm::default() }.into()),
+        );
+    }
+}
+
+pub fn must_apply(map: &mut ClusterMap, command: Command) {
+    apply(map, command).expect("it is allowed");
+}

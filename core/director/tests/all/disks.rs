@@ -1,0 +1,159 @@
+//! Tests for the pace of balancing, and for the automatic evacuation of failing disks.
+
+use crate::common::*;
+use holdfast_cluster::*;
+use holdfast_director::{Decision, Leader, LeaderTimeouts};
+use holdfast_types::*;
+
+const HOUR: u64 = 3600;
+const DAY: u64 = 24 * HOUR;
+
+/// A leader and its map: three nodes with three copies of six segments.
+struct Rig {
+    map: ClusterMap,
+    leader: Leader,
+}
+
+impl Rig {
+    fn new(terms: LeaderTimeouts) -> Self {
+        let mut map = cluster(3, 3, 6);
+        must_apply(&mut map, Command::RaiseFormat { to: Format::KNOWN });
+        (1..=3).for_each(|node| set_used(&mut map, disk_of(node, 0), 6 << 30));
+        Self { map, leader: Leader::new(terms) }
+    }
+
+    /// Returns a rig that does not balance, with an empty second disk on each of `nodes`.
+    fn with_spares(nodes: &[u16]) -> Self {
+        let mut rig = Self::new(LeaderTimeouts { balance_pause: None, ..TERMS });
+        nodes.iter().for_each(|node| add_disk(&mut rig.map, *node, 1));
+        rig
+    }
+
+    fn step(&mut self, seconds: u64) -> Decision {
+        self.leader.observe_map(at(seconds), &self.map);
+        let seen = all_alive(&self.map, Format::KNOWN);
+        let decision = self.leader.decide(at(seconds), CLOCK, &self.map, &seen);
+        apply_decision(&mut self.map, &decision);
+        decision
+    }
+
+    /// Returns the evacuating disks after a step.
+    fn evacuating(&mut self, seconds: u64) -> Vec<DiskId> {
+        self.step(seconds);
+        self.map.evacuating.iter().copied().collect()
+    }
+
+    fn slow(&mut self, node: u16, slow: bool) {
+        let (disk, incarnation) = (disk_of(node, 0), DiskIncarnation(1));
+        must_apply(&mut self.map, Command::DiskSlow { disk, incarnation, slow });
+    }
+
+    fn damage(&mut self, node: u16, extents: std::ops::Range<usize>, now: u64) {
+        let (disk, now) = (disk_of(node, 0), UnixSeconds(now));
+        let segment = SegmentId { volume: VolumeId(1), index: 0 };
+        for extent in extents.map(|n| ExtentIndex(n as u32)) {
+            must_apply(&mut self.map, Command::ReportDamage { disk, segment, extent, now });
+        }
+    }
+}
+
+#[test]
+fn a_round_moves_two_copies_and_the_next_waits_until_they_are_freed_and_reported() {
+    let mut rig = Rig::new(TERMS);
+    add_disk(&mut rig.map, 1, 1);
+    let moves = |rig: &mut Rig, seconds| rig.step(seconds).replacements.len();
+    assert_eq!([0, 9, 10, 100].map(|seconds| moves(&mut rig, seconds)), [0, 0, 2, 0]);
+    finish_moves(&mut rig.map);
+    assert_eq!([101, 200].map(|seconds| moves(&mut rig, seconds)), [0, 0]);
+    free_tombstones(&mut rig.map);
+    set_used(&mut rig.map, disk_of(1, 0), 4 << 30);
+    set_used(&mut rig.map, disk_of(1, 1), 2 << 30);
+    assert_eq!([300, 309, 310].map(|seconds| moves(&mut rig, seconds)), [0, 0, 1]);
+}
+
+#[test]
+fn a_new_leader_waits_for_the_moves_of_the_old_one() {
+    let mut rig = Rig::new(TERMS);
+    add_disk(&mut rig.map, 1, 1);
+    rig.step(0);
+    rig.step(10);
+    rig.leader = Leader::new(TERMS);
+    assert_eq!([20, 100].map(|seconds| rig.step(seconds).commands), [[], []]);
+}
+
+#[test]
+fn a_disk_is_evacuated_only_after_it_was_slow_without_a_break() {
+    let mut rig = Rig::with_spares(&[1]);
+    for (seconds, slow) in [(0, true), (HOUR - 1, false), (HOUR, true), (2 * HOUR - 1, true)] {
+        rig.slow(1, slow);
+        assert_eq!(rig.evacuating(seconds), []);
+    }
+    assert_eq!(rig.evacuating(2 * HOUR), [disk_of(1, 0)]);
+    assert_eq!(rig.map.symptom(disk_of(1, 0)), Some(Symptom::Slowness));
+}
+
+#[test]
+fn nothing_is_evacuated_if_most_disks_are_slow_or_the_feature_is_off() {
+    let mut rig = Rig::with_spares(&[1]);
+    (1..=3).for_each(|node| rig.slow(node, true));
+    assert_eq!([0, DAY].map(|seconds| rig.evacuating(seconds)), [[], []]);
+    let mut rig = Rig::with_spares(&[1]);
+    rig.leader = Leader::new(LeaderTimeouts { evacuate_after: None, ..TERMS });
+    rig.damage(1, 0..FAILING_EXTENTS, 0);
+    assert_eq!(rig.evacuating(0), []);
+}
+
+#[test]
+fn damage_counts_once_per_extent_and_is_forgotten() {
+    let mut rig = Rig::with_spares(&[1]);
+    let later = DAMAGE_MEMORY_DAYS * DAY;
+    rig.damage(1, 0..FAILING_EXTENTS - 1, 0);
+    rig.damage(1, 0..FAILING_EXTENTS - 1, DAY);
+    rig.damage(1, 100..99 + FAILING_EXTENTS, later);
+    assert_eq!(rig.evacuating(0), []);
+    rig.damage(1, 0..1, later);
+    assert_eq!(rig.evacuating(1), [disk_of(1, 0)]);
+    assert_eq!(rig.map.symptom(disk_of(1, 0)), Some(Symptom::Damage));
+}
+
+#[test]
+fn a_failing_disk_waits_for_a_target_with_room_and_for_all_hosts() {
+    let mut rig = Rig::with_spares(&[2]);
+    rig.damage(1, 0..FAILING_EXTENTS, 0);
+    assert_eq!(rig.evacuating(0), [], "node 2 has a copy of each segment");
+    add_disk(&mut rig.map, 1, 1);
+    set_used(&mut rig.map, disk_of(1, 1), 4 << 30);
+    assert_eq!(rig.evacuating(100), [], "the target would be full");
+    set_used(&mut rig.map, disk_of(1, 1), 3 << 30);
+    let maintenance = |on| Command::SetMaintenance { node: NodeId(3), on, now: CLOCK };
+    must_apply(&mut rig.map, maintenance(true));
+    assert_eq!(rig.evacuating(200), []);
+    must_apply(&mut rig.map, maintenance(false));
+    assert_eq!(rig.evacuating(300), [disk_of(1, 0)]);
+}
+
+#[test]
+fn the_next_failing_disk_waits_until_the_first_is_removed() {
+    let mut rig = Rig::with_spares(&[1, 2]);
+    (1..=2).for_each(|node| rig.damage(node, 0..FAILING_EXTENTS, 0));
+    for round in 0..5 {
+        assert_eq!(rig.evacuating(100 * round), [disk_of(1, 0)]);
+        finish_moves(&mut rig.map);
+    }
+    must_apply(&mut rig.map, Command::RemoveDisk { disk: disk_of(1, 0) });
+    assert_eq!(rig.evacuating(1000), [disk_of(2, 0)]);
+}
+
+#[test]
+fn a_cancelled_evacuation_is_not_started_again() {
+    let (mut rig, disk) = (Rig::with_spares(&[1]), disk_of(1, 0));
+    rig.slow(1, true);
+    rig.step(0);
+    assert_eq!(rig.evacuating(HOUR), [disk]);
+    must_apply(&mut rig.map, Command::EvacuateDisk { disk, on: false });
+    // The command may come from a leader that has not seen the cancellation.
+    must_apply(&mut rig.map, Command::EvacuateFailingDisk { disk });
+    rig.damage(1, 0..FAILING_EXTENTS, 0);
+    assert_eq!((rig.step(DAY).commands, rig.evacuating(2 * DAY)), (vec![], vec![]));
+    assert_eq!(rig.map.symptom(disk), None);
+}

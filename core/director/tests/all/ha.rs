@@ -1,0 +1,165 @@
+//! Tests for failover predictions, and for an isolated host's check whether its VMs may run elsewhere.
+
+use crate::common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
+use holdfast_cluster::*;
+use holdfast_director::Leader;
+use holdfast_director::ha::{
+    has_failover_capacity_for, may_run_elsewhere, predict_failover, unprotected_vms, vms_without_capacity,
+};
+use holdfast_director::outage::volumes_blocked_without;
+use holdfast_types::*;
+
+fn start(map: &mut ClusterMap, vm: u64, node: u16) {
+    must_apply(map, Command::StartVm { vm: VmId(vm), expect: None, node: NodeId(node), now: CLOCK });
+}
+
+#[test]
+fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a", "b", "c", "d", "e", "f"], 400);
+    (1..=6).for_each(|vm| start(&mut map, vm, (vm as u16 - 1) / 2 + 1));
+    let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
+    assert_eq!(goes.len(), 2);
+    assert!(
+        goes.iter().all(|l| l.to.as_ref().is_err_and(|why| why.contains("no host has 532 MiB"))),
+        "{goes:?}"
+    );
+    assert_eq!(vms_without_capacity(&map, CLOCK).count(), 6);
+    let ended = VmExit { at: CLOCK, ..VmExit::default() };
+    let process = map.vms[&VmId(6)].run.unwrap().process;
+    must_apply(
+        &mut map,
+        Command::SetVmDesiredState { vm: VmId(6), wanted: DesiredState::Stopped, now: CLOCK },
+    );
+    must_apply(&mut map, Command::VmEnded { vm: VmId(6), process, ended: ended.into() });
+    map.vms.get_mut(&VmId(2)).unwrap().make_mut().priority = 1;
+    let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
+    assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(NodeId(3))));
+    assert!(goes[1].to.is_err());
+}
+
+#[test]
+fn a_new_machine_leaves_room_for_the_loss_of_a_host() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a", "b", "c", "d"], 400);
+    [1, 2, 3, 2].into_iter().zip(1..).for_each(|(node, vm)| start(&mut map, vm, node));
+    let new = |memory_mib| {
+        let disk = NewDisk {
+            name: "new".into(),
+            size: 1 << 20,
+            copies: 1,
+            pool: "default".into(),
+            ..NewDisk::default()
+        };
+        let definition = Definition { cpus: 1, memory_mib, ..Definition::default() }.into();
+        NewVm { name: "new".into(), uuid: 1000, definition, disks: vec![disk.into()], ..NewVm::default() }
+    };
+    assert!(has_failover_capacity_for(&map, &new(100), CLOCK));
+    assert!(!has_failover_capacity_for(&map, &new(450), CLOCK), "the two of node 2 would not find a place");
+    assert!(has_failover_capacity_for(&map, &NewVm { pinned: true, ..new(450) }, CLOCK));
+}
+
+#[test]
+fn a_host_starts_some_machines_at_a_time() {
+    let mut map = cluster(1, 1, 1);
+    vms(&mut map, &["a", "b", "c", "d", "e", "f"], 50);
+    let mut leader = Leader::new(TERMS);
+    let seen = all_alive(&map, Format::KNOWN);
+    let mut starts = |map: &mut ClusterMap, clock: u64| {
+        leader.observe_map(at(0), map);
+        let decision = leader.decide(at(0), UnixSeconds(clock), map, &seen);
+        crate::common::apply_decision(map, &decision).started.len()
+    };
+    assert_eq!((starts(&mut map, 1000), starts(&mut map, 1004), starts(&mut map, 1005)), (4, 0, 2));
+}
+
+#[test]
+fn a_disarmed_cluster_starts_no_machine_of_a_dead_host() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    start(&mut map, 1, 1);
+    let incarnation = map.nodes[&NodeId(1)].incarnation;
+    must_apply(&mut map, Command::NodeDown { node: NodeId(1), incarnation });
+    must_apply(&mut map, Command::DisarmHa { until: UnixSeconds(2000) });
+    let mut leader = Leader::new(TERMS);
+    let mut seen = all_alive(&map, Format::KNOWN);
+    seen.get_mut(&NodeId(1)).unwrap().liveness = Liveness::Dead;
+    leader.observe_map(at(0), &map);
+    assert!(leader.decide(at(60), UnixSeconds(1999), &map, &seen).starts.is_empty());
+    assert_eq!(leader.decide(at(60), UnixSeconds(2000), &map, &seen).starts.len(), 1);
+}
+
+#[test]
+fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    let alone = |map: &ClusterMap, hears: &[u16]| {
+        let node = map.segments.values().next().unwrap().members[0].node;
+        may_run_elsewhere(map, node, |other| hears.contains(&other.0) && other != node, &map.vms[&VmId(1)])
+    };
+    assert!(!alone(&map, &[]), "its disk has one copy, which is here");
+    let members = map.segments.values().next().unwrap().members.clone();
+    let elsewhere = (1..=3).map(NodeId).find(|n| *n != members[0].node).unwrap();
+    let vm = map.vms[&VmId(1)].clone();
+    assert!(may_run_elsewhere(&map, elsewhere, |_| false, &vm));
+    assert!(
+        !may_run_elsewhere(&map, elsewhere, |other| other != members[0].node, &vm),
+        "it hears a majority"
+    );
+    map.vms.get_mut(&VmId(1)).unwrap().make_mut().pinned = true;
+    assert!(!may_run_elsewhere(&map, elsewhere, |_| false, &map.vms[&VmId(1)]), "nobody starts it elsewhere");
+}
+
+fn down(map: &mut ClusterMap, node: NodeId) {
+    let incarnation = map.nodes[&node].incarnation;
+    must_apply(map, Command::NodeDown { node, incarnation });
+}
+
+#[test]
+fn no_restart_is_promised_if_the_failure_would_leave_no_majority() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 100);
+    start(&mut map, 1, 2);
+    let voters = [1, 2, 3].map(NodeId);
+    assert!(unprotected_vms(&map, &voters, CLOCK).is_empty());
+    down(&mut map, NodeId(1));
+    assert!(vms_without_capacity(&map, CLOCK).next().is_none(), "node 3 has the memory");
+    let goes = predict_failover(&map, &voters, NodeId(2), CLOCK);
+    assert!(goes[0].to.as_ref().is_err_and(|why| why.contains("no majority")), "{goes:?}");
+    assert_eq!(unprotected_vms(&map, &voters, CLOCK).len(), 1);
+    assert!(unprotected_vms(&map, &[NodeId(3)], CLOCK).is_empty(), "only voters count");
+}
+
+#[test]
+fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
+    // Each case lists the copies, how many others are down, and whether stopping one more node blocks I/O.
+    for (copies, absent, blocks) in
+        [(1, 0, true), (2, 0, false), (2, 1, true), (3, 0, false), (3, 1, true), (5, 1, false), (5, 2, true)]
+    {
+        let mut map = cluster(5, 5, 5);
+        let (name, pool) = ("v".into(), "default".into());
+        must_apply(&mut map, Command::CreateVolume { name, size: 1 << 30, copies, pool, created: CLOCK });
+        let volume = map.volume_named("v").unwrap().id;
+        let members = map.segments_of(volume).next().unwrap().members.clone();
+        members[1..=absent].iter().for_each(|copy| down(&mut map, copy.node));
+        let is_blocked = |node| volumes_blocked_without(&map, node).contains(&volume);
+        assert_eq!(is_blocked(members[0].node), blocks, "{copies} copies, {absent} down");
+        let mut uninvolved = map.nodes.keys().filter(|node| members.iter().all(|copy| copy.node != **node));
+        assert!(!uninvolved.any(|node| is_blocked(*node)));
+    }
+}
+
+#[test]
+fn vms_that_are_still_being_created_use_up_failover_capacity() {
+    let mut map = cluster(2, 2, 1);
+    vms(&mut map, &["a", "b"], 400);
+    map.vms.values_mut().for_each(|vm| vm.make_mut().creation_task = Some(TaskId(1)));
+    let disk =
+        NewDisk { name: "c".into(), size: 1 << 20, copies: 1, pool: "default".into(), ..NewDisk::default() };
+    let definition = Definition { cpus: 1, memory_mib: 400, ..Definition::default() }.into();
+    let new =
+        NewVm { name: "c".into(), uuid: 1000, definition, disks: vec![disk.into()], ..NewVm::default() };
+    assert!(!has_failover_capacity_for(&map, &new, CLOCK));
+    let outdated = NewVm { checked_after: Some(1), ..new };
+    assert_eq!(apply(&mut map, Command::CreateVm(outdated.into())), Err(CommandError::MapChanged));
+}

@@ -1,0 +1,105 @@
+//! Tests for the leader's decisions, given a map and observations of the nodes.
+
+use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_node};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandResult, Format, IdempotentRequest, Liveness, NodeState, SingleCommand, apply,
+};
+use holdfast_director::{Decision, DecisionOutcome, Leader, NodeObservation};
+use holdfast_types::*;
+
+#[test]
+fn nothing_is_proposed_while_all_is_well() {
+    let map = cluster(3, 3, 3);
+    let mut leader = Leader::new(TERMS);
+    leader.observe_map(at(0), &map);
+    assert_eq!(leader.decide(at(1), CLOCK, &map, &all_alive(&map, Format::FIRST)), Decision::default());
+}
+
+#[test]
+fn a_dead_node_is_down_and_its_segments_are_granted_in_one_batch_and_it_is_up_in_its_next_run_only() {
+    let mut map = cluster(3, 3, 3);
+    let mut seen = all_alive(&map, Format::FIRST);
+    let owned = map.segments.values().filter(|s| s.granted.owner == NodeId(2)).count();
+    seen.get_mut(&NodeId(2)).expect("it was seen").liveness = Liveness::Dead;
+    let mut leader = Leader::new(TERMS);
+    let decision = leader.decide(at(1), CLOCK, &map, &seen);
+    assert_eq!((decision.down.as_slice(), decision.up.as_slice()), (&[NodeId(2)][..], &[][..]));
+    assert_eq!(
+        apply_decision(&mut map, &decision),
+        DecisionOutcome { grants: owned, ..DecisionOutcome::default() }
+    );
+    assert!(owned > 0 && map.segments.values().all(|s| s.granted.owner != NodeId(2)));
+    // Heartbeats from an earlier daemon incarnation must not mark the node as up.
+    let node = seen.get_mut(&NodeId(2)).expect("it was seen");
+    *node = NodeObservation { liveness: Liveness::Alive, run: ProcessIncarnation(0), ..*node };
+    assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, []);
+    seen.get_mut(&NodeId(2)).expect("it was seen").run = map.nodes[&NodeId(2)].incarnation;
+    let decision = leader.decide(at(3), CLOCK, &map, &seen);
+    apply_decision(&mut map, &decision);
+    assert_eq!(map.nodes[&NodeId(2)].state, NodeState::Up);
+}
+
+#[test]
+fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
+    let mut map = cluster(3, 3, 3);
+    let mut seen = all_alive(&map, Format::FIRST);
+    seen.get_mut(&NodeId(2)).expect("it was seen").liveness = Liveness::Dead;
+    let mut leader = Leader::new(TERMS);
+    let decision = leader.decide(at(0), CLOCK, &map, &seen);
+    apply_decision(&mut map, &decision);
+    let owners = |map: &ClusterMap| map.segments.values().map(|s| s.granted.owner).collect::<Vec<_>>();
+    let first = owners(&map);
+    assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, [], "it was just granted");
+    let decision = leader.decide(at(4), CLOCK, &map, &seen);
+    assert!(apply_decision(&mut map, &decision).grants > 0 && owners(&map) != first);
+    assert_eq!(leader.decide(at(5), CLOCK, &map, &seen).commands, [], "a full term");
+}
+
+#[test]
+fn a_later_format_is_proposed_once_every_node_said_in_its_current_run_that_it_knows_it() {
+    let mut map = cluster(3, 3, 3);
+    let mut leader = Leader::new(TERMS);
+    let mut seen = all_alive(&map, Format::KNOWN);
+    seen.get_mut(&NodeId(3)).expect("it was seen").max_format = Format::FIRST;
+    assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, [], "node 3 has an earlier build");
+    seen.remove(&NodeId(3));
+    assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, [], "nobody knows which build node 3 has");
+    seen = all_alive(&map, Format::KNOWN);
+    seen.get_mut(&NodeId(3)).expect("it was seen").run = ProcessIncarnation(9);
+    assert_eq!(
+        leader.decide(at(3), CLOCK, &map, &seen).commands,
+        [],
+        "it may have another build in this run"
+    );
+    apply(&mut map, Command::AddNode(new_node(4))).expect("a node");
+    assert_eq!(
+        leader.decide(at(4), CLOCK, &map, &all_alive(&map, Format::KNOWN)).commands,
+        [],
+        "node 4 never ran"
+    );
+    apply(&mut map, Command::RemoveNode { node: NodeId(4) }).expect("it never ran");
+    let decision = leader.decide(at(5), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    assert_eq!(decision.commands, [SingleCommand::RaiseFormat { to: Format::KNOWN }]);
+    let raised = DecisionOutcome { raised: Some(Format::KNOWN), ..DecisionOutcome::default() };
+    assert_eq!((apply_decision(&mut map, &decision), map.format), (raised, Format::KNOWN));
+    assert_eq!(leader.decide(at(6), CLOCK, &map, &all_alive(&map, Format::KNOWN)).commands, []);
+}
+
+#[test]
+fn an_unapplied_batch_has_an_empty_outcome() {
+    let map = cluster(3, 3, 3);
+    let decision = Leader::new(TERMS).decide(at(1), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    assert_eq!(decision.outcome(&CommandResult::Done), DecisionOutcome::default());
+}
+
+#[test]
+fn an_idempotent_request_is_abandoned_when_its_daemon_restarts() {
+    let (mut map, node) = (cluster(3, 3, 1), NodeId(2));
+    let request =
+        IdempotentRequest { daemon: Some((node, map.nodes[&node].incarnation)), ..Default::default() };
+    assert_eq!(request.abandoned_by(&map), None);
+    apply(&mut map, Command::NodeStarted { node, boot_nonce: 99, address: "n2".into() })
+        .expect("it restarts");
+    assert_eq!(request.abandoned_by(&map), Some(node));
+    assert_eq!(IdempotentRequest { status: 200, ..request }.abandoned_by(&map), None, "it has a response");
+}

@@ -1,0 +1,9 @@
+//! Tests of the leader's decisions.
+
+mod common;
+mod disks;
+mod ha;
+mod leader;
+mod migration;
+mod protection;
+mod vms;

@@ -1,0 +1,144 @@
+//! Tests for planning live migrations and evacuations.
+
+use crate::common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
+use holdfast_cluster::*;
+use holdfast_director::HostIndex;
+use holdfast_director::Leader;
+use holdfast_director::migration::{Obstacle, evacuation};
+use holdfast_types::*;
+
+/// Returns a three-node cluster with all the named VMs running on node 1.
+fn on_node_1(names: &[&str], memory_mib: u32) -> ClusterMap {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, names, memory_mib);
+    for vm in map.vms.keys().copied().collect::<Vec<_>>() {
+        must_apply(&mut map, Command::StartVm { vm, expect: None, node: NodeId(1), now: CLOCK });
+    }
+    map
+}
+
+fn facts(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
+    let mut facts = map.hosts[&NodeId(node)].clone();
+    change(facts.make_mut());
+    must_apply(map, Command::SetHostCapabilities { node: NodeId(node), facts });
+}
+
+fn obstacle(map: &ClusterMap, node: u16) -> Option<Obstacle> {
+    HostIndex::new(map).can_take(&map.vms[&VmId(1)], NodeId(node)).err()
+}
+
+#[test]
+fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
+    let mut map = on_node_1(&["a"], 400);
+    assert_eq!((obstacle(&map, 1), obstacle(&map, 2)), (Some(Obstacle::SameHost), None));
+    facts(&mut map, 2, |host| host.qemu = "7.1.0".into());
+    assert_eq!(obstacle(&map, 2).unwrap().to_string(), "it has QEMU 7.1.0, but the VM was started with 7.2");
+    [1, 2, 3].into_iter().for_each(|node| {
+        facts(&mut map, node, |host| {
+            (host.kvm, host.qemu, host.processor) = (true, "10.0.2".into(), "EPYC 9354".into());
+        });
+    });
+    assert_eq!(obstacle(&map, 2), None, "a later QEMU has it, too");
+    facts(&mut map, 2, |host| host.processor = "EPYC 7302".into());
+    assert_eq!(
+        obstacle(&map, 2).unwrap().to_string(),
+        "the VM runs on EPYC 9354, but the host has EPYC 7302"
+    );
+    assert_eq!(HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]), Ok(NodeId(3)));
+    facts(&mut map, 3, |host| host.memory_mib = 400);
+    assert_eq!(
+        HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]).unwrap_err(),
+        "node 2: the VM runs on EPYC 9354, but the host has EPYC 7302; node 3: it has 200 MiB of memory free, but the VM needs 532"
+    );
+}
+
+#[test]
+fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
+    let mut map = on_node_1(&["a", "b", "c", "d", "e"], 400);
+    let plan = evacuation(&map, NodeId(1));
+    let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
+    assert_eq!(stays, ["e"], "two fit each of the others");
+    assert!(map.maintenance.is_empty(), "it was only asked");
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
+    let mut leader = Leader::new(TERMS);
+    let seen = all_alive(&map, Format::KNOWN);
+    let mut moved = 0;
+    for round in 0..4 {
+        leader.observe_map(at(round), &map);
+        let decision = leader.decide(at(round), CLOCK, &map, &seen);
+        let moves = decision.commands.iter().filter(|c| matches!(c, SingleCommand::MigrateVm { .. }));
+        let moves: Vec<SingleCommand> = moves.cloned().collect();
+        assert!(moves.len() <= 2, "{moves:?}");
+        moved += moves.len();
+        for command in moves {
+            let SingleCommand::MigrateVm { vm, .. } = command else { continue };
+            apply(&mut map, command).expect("it is allowed");
+            let process = map.vms[&vm].migration.expect("it moves").process;
+            must_apply(&mut map, Command::SwitchVm { vm, process });
+            must_apply(&mut map, Command::VmLoaded { vm, process, now: CLOCK });
+        }
+    }
+    assert_eq!(moved, 4);
+    assert_eq!(map.vms.values().filter(|vm| vm.run.unwrap().node == NodeId(1)).count(), 1);
+}
+
+#[test]
+fn a_move_that_failed_is_begun_again_after_a_while() {
+    let mut map = on_node_1(&["a"], 400);
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
+    let mut leader = Leader::new(TERMS);
+    let seen = all_alive(&map, Format::KNOWN);
+    let mut moves = |map: &ClusterMap, clock: u64| {
+        leader.observe_map(at(0), map);
+        let commands = leader.decide(at(0), UnixSeconds(clock), map, &seen).commands;
+        commands.into_iter().find(|c| matches!(c, SingleCommand::MigrateVm { .. }))
+    };
+    let begin = moves(&map, 1000).expect("it leaves");
+    apply(&mut map, begin).expect("it is allowed");
+    assert_eq!(moves(&map, 1001), None, "it is on its way");
+    let task = map.vms[&VmId(1)].migration.expect("it moves").task;
+    must_apply(&mut map, Command::EndTask { task, error: "no".into(), now: UnixSeconds(1002) });
+    assert_eq!(moves(&map, 1061), None);
+    assert!(moves(&map, 1062).is_some());
+}
+
+/// The target host dies after it has taken ownership of the disks, but before it has loaded all memory. The
+/// VM must resume in its source process instead of being restarted.
+#[test]
+fn a_machine_whose_target_is_lost_goes_on_where_it_came_from() {
+    let mut map = on_node_1(&["a"], 400);
+    let task = NewTask { node: NodeId(1), run: map.nodes[&NodeId(1)].incarnation, ..NewTask::default() };
+    let source = map.vms[&VmId(1)].run.unwrap();
+    let command = Command::MigrateVm {
+        vm: VmId(1),
+        expect: source.process,
+        node: NodeId(2),
+        task: task.into(),
+        now: CLOCK,
+    };
+    must_apply(&mut map, command);
+    let process = map.vms[&VmId(1)].migration.unwrap().process;
+    must_apply(&mut map, Command::SwitchVm { vm: VmId(1), process });
+    let incarnation = map.nodes[&NodeId(2)].incarnation;
+    must_apply(&mut map, Command::NodeDown { node: NodeId(2), incarnation });
+    let mut leader = Leader::new(TERMS);
+    let mut seen = all_alive(&map, Format::KNOWN);
+    seen.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Dead;
+    leader.observe_map(at(0), &map);
+    assert!(leader.decide(at(9), CLOCK, &map, &seen).starts.is_empty());
+    let decision = leader.decide(at(10), CLOCK, &map, &seen);
+    assert!(decision.starts.is_empty());
+    crate::common::apply_decision(&mut map, &decision);
+    let run = map.vms[&VmId(1)].run.unwrap();
+    assert_eq!((run.process, run.loading_memory, map.vms[&VmId(1)].migration), (source.process, false, None));
+}
+
+#[test]
+fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
+    let mut map = on_node_1(&["a"], 400);
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
+    for (failed, planned) in [(CLOCK.0 - 59, 0), (CLOCK.0 - 60, 1), (CLOCK.0 + 365 * 86_400, 1)] {
+        map.vms.values_mut().for_each(|vm| vm.make_mut().migration_failed = UnixSeconds(failed));
+        assert_eq!(holdfast_director::vms::VmScheduler::default().migrations(CLOCK, &map).len(), planned);
+    }
+}

@@ -1,0 +1,273 @@
+//! Tests for VM placement and failover.
+
+use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms};
+use holdfast_cluster::*;
+use holdfast_director::HostIndex;
+use holdfast_director::{DecisionOutcome, Leader};
+use holdfast_types::*;
+
+fn starts(outcome: &DecisionOutcome) -> Vec<(&str, u16, Option<u16>)> {
+    outcome.started.iter().map(|s| (s.name.as_str(), s.node.0, s.failed_host.map(|n| n.0))).collect()
+}
+
+#[test]
+fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a", "b", "c", "d"], 400);
+    let mut leader = Leader::new(TERMS);
+    leader.observe_map(at(0), &map);
+    let seen = all_alive(&map, Format::KNOWN);
+    let decision = leader.decide(at(1), CLOCK, &map, &seen);
+    let outcome = apply_decision(&mut map, &decision);
+    let nodes: Vec<u16> = starts(&outcome).iter().map(|(_, node, _)| *node).collect();
+    assert_eq!(nodes.len(), 4);
+    assert!(
+        (1..=3).all(|node| nodes.iter().filter(|n| **n == node).count() <= 2),
+        "two fit a host: {nodes:?}"
+    );
+    let home = nodes[0];
+    let down = Command::NodeDown { node: NodeId(home), incarnation: map.nodes[&NodeId(home)].incarnation };
+    must_apply(&mut map, down);
+    leader.observe_map(at(2), &map);
+    let mut seen = seen;
+    seen.get_mut(&NodeId(home)).expect("it was seen").liveness = Liveness::Dead;
+    let early = leader.decide(at(2 + 9), CLOCK, &map, &seen);
+    assert_eq!(early.starts, [], "a host may come back");
+    let decision = leader.decide(at(2 + 10), CLOCK, &map, &seen);
+    let outcome = apply_decision(&mut map, &decision);
+    assert!(!outcome.started.is_empty());
+    assert!(
+        starts(&outcome).iter().all(|(_, node, gone)| *node != home && *gone == Some(home)),
+        "{outcome:?}"
+    );
+}
+
+#[test]
+fn the_vms_of_a_deliberately_stopped_daemon_fail_over_after_60_seconds() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    let node = NodeId(2);
+    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node, now: CLOCK });
+    let mut leader = Leader::new(TERMS);
+    let incarnation = map.nodes[&node].incarnation;
+    must_apply(&mut map, Command::NodeStopping { node, incarnation });
+    leader.observe_map(at(0), &map);
+    // The time that the daemon takes to hand over its segments does not count.
+    must_apply(&mut map, Command::NodeDown { node, incarnation });
+    leader.observe_map(at(5), &map);
+    let mut seen = all_alive(&map, Format::KNOWN);
+    seen.get_mut(&node).expect("it was seen").liveness = Liveness::Dead;
+    assert_eq!(leader.decide(Time(at(5 + 60).0 - 1), CLOCK, &map, &seen).starts, []);
+    let decision = leader.decide(at(5 + 60), CLOCK, &map, &seen);
+    let outcome = apply_decision(&mut map, &decision);
+    assert!(matches!(starts(&outcome)[..], [("a", 1 | 3, Some(2))]), "{outcome:?}");
+}
+
+#[test]
+fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    let node = NodeId(2);
+    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node, now: CLOCK });
+    let (run, incarnation) = (map.vms[&VmId(1)].run, map.nodes[&node].incarnation);
+    must_apply(&mut map, Command::NodeDown { node, incarnation });
+    let mut leader = Leader::new(TERMS);
+    leader.observe_map(at(0), &map);
+    let decision = leader.decide(at(100), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    apply_decision(&mut map, &decision);
+    assert_eq!((map.nodes[&node].state, map.vms[&VmId(1)].run), (NodeState::Up, run));
+}
+
+#[test]
+fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    let mut clock = 10_000;
+    let mut pauses = Vec::new();
+    for _ in 0..9 {
+        let waited = clock;
+        while HostIndex::new(&map).place(&map.vms[&VmId(1)], UnixSeconds(clock)).is_err() {
+            clock += 1;
+        }
+        pauses.push(clock - waited);
+        let now = UnixSeconds(clock);
+        must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node: NodeId(1), now });
+        let process = map.vms[&VmId(1)].run.expect("it was started").process;
+        let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
+        must_apply(&mut map, Command::VmEnded { vm: VmId(1), process, ended: ended.into() });
+    }
+    assert_eq!(pauses, [0, 0, 5, 10, 20, 40, 80, 160, 300]);
+    let said =
+        HostIndex::new(&map).place(&map.vms[&VmId(1)], UnixSeconds(clock)).expect_err("it waits").to_string();
+    assert!(said.starts_with("it exited 9 times"), "{said}");
+}
+
+#[test]
+fn starts_and_crashes_that_a_wrong_clock_dated_next_year_delay_no_vm() {
+    let mut map = cluster(1, 1, 1);
+    vms(&mut map, &["a", "b", "c", "d", "e"], 100);
+    let now = UnixSeconds(CLOCK.0 + 365 * 86_400);
+    let start = |vm| Command::StartVm { vm: VmId(vm), expect: None, node: NodeId(1), now };
+    (1..=4).for_each(|vm| must_apply(&mut map, start(vm)));
+    for _ in 0..3 {
+        must_apply(&mut map, start(5));
+        let process = map.vms[&VmId(5)].run.expect("it was started").process;
+        let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
+        must_apply(&mut map, Command::VmEnded { vm: VmId(5), process, ended: ended.into() });
+    }
+    let mut leader = Leader::new(TERMS);
+    leader.observe_map(at(0), &map);
+    let decision = leader.decide(at(1), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    assert_eq!(starts(&apply_decision(&mut map, &decision)), [("e", 1, None)]);
+}
+
+#[test]
+fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 1200);
+    let said = |map: &ClusterMap| {
+        HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).expect_err("it waits").to_string()
+    };
+    assert_eq!(said(&map), "no host has 1340 MiB of memory free for it and its QEMU");
+    for node in 1..=3 {
+        let facts = HostCapabilities {
+            lacks: "QEMU is not installed".into(),
+            memory_mib: 4000,
+            ..HostCapabilities::default()
+        };
+        must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
+    }
+    assert_eq!(said(&map), "no host can run virtual machines: QEMU is not installed");
+}
+
+#[test]
+fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &[], 0);
+    let network = Network { name: "lan".into(), bridge: "br0".into(), ..Network::default() };
+    must_apply(&mut map, Command::CreateNetwork(network.into()));
+    let interfaces = vec![Interface { network: "lan".into(), ..Interface::default() }.into()];
+    let vm = Vm {
+        definition: Definition { memory_mib: 400, interfaces, ..Definition::default() }.into(),
+        ..Vm::default()
+    };
+    let facts = |bridges: &[&str], why: &str, memory_mib| {
+        let no_bridge =
+            [("br0".to_owned(), why.to_owned())].into_iter().filter(|_| !why.is_empty()).collect();
+        let bridges = bridges.iter().map(|b| (*b).to_owned()).collect();
+        HostCapabilities { memory_mib, bridges, bridge_errors: no_bridge, ..HostCapabilities::default() }
+    };
+    let mut tell = |node, facts: HostCapabilities| {
+        must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
+        HostIndex::new(&map).place(&vm, CLOCK).map_err(|waits| waits.to_string())
+    };
+    assert_eq!(
+        tell(1, facts(&[], "eth0 has an address", 9000)),
+        Err("no host has network lan: on node 1 eth0 has an address".into())
+    );
+    assert_eq!(tell(2, facts(&["br0"], "", 2600)), Ok(NodeId(2)), "although others have more room");
+    assert_eq!(
+        tell(2, facts(&["br0"], "", 100)),
+        Err("no host with its networks has 532 MiB of memory free for it and its QEMU".into())
+    );
+}
+
+#[test]
+fn a_task_ends_with_the_run_of_its_daemon() {
+    let mut map = cluster(3, 3, 3);
+    must_apply(&mut map, Command::RaiseFormat { to: Format::KNOWN });
+    let disk = NewDisk {
+        name: "image-i".into(),
+        size: 1 << 20,
+        copies: 1,
+        pool: "default".into(),
+        ..NewDisk::default()
+    };
+    let task = NewTask {
+        description: "make image i".into(),
+        node: NodeId(2),
+        run: map.nodes[&NodeId(2)].incarnation,
+        ..NewTask::default()
+    };
+    must_apply(
+        &mut map,
+        Command::CreateImage(
+            NewImage { name: "i".into(), disk: disk.into(), task: task.into(), ..NewImage::default() }.into(),
+        ),
+    );
+    let mut leader = Leader::new(TERMS);
+    let seen = all_alive(&map, Format::KNOWN);
+    assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, []);
+    must_apply(
+        &mut map,
+        Command::NodeStarted { node: NodeId(2), boot_nonce: 99, address: "10.0.0.2".into() },
+    );
+    let seen = all_alive(&map, Format::KNOWN);
+    let decision = leader.decide(at(2), CLOCK, &map, &seen);
+    apply_decision(&mut map, &decision);
+    assert!(
+        map.images.is_empty() && map.tasks.values().all(|task| task.error.contains("node 2")),
+        "{:?}",
+        map.tasks
+    );
+}
+
+fn change_host(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
+    let mut facts = map.hosts[&NodeId(node)].clone();
+    change(facts.make_mut());
+    must_apply(map, Command::SetHostCapabilities { node: NodeId(node), facts });
+}
+
+fn place(map: &ClusterMap) -> Result<u16, String> {
+    HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).map(|node| node.0).map_err(|why| why.to_string())
+}
+
+#[test]
+fn a_host_keeps_memory_for_itself_and_each_qemu() {
+    let usable =
+        |memory_mib| holdfast_director::usable_mib(&HostCapabilities { memory_mib, ..Default::default() });
+    assert_eq!([2048, 16_384, 100_000].map(usable), [1024, 14_336, 90_000]);
+    assert_eq!([512, 65_536].map(holdfast_director::needed_mib), [645, 66_319]);
+}
+
+#[test]
+fn a_host_without_kvm_starts_no_vm_if_another_has_it() {
+    let mut map = cluster(2, 2, 1);
+    vms(&mut map, &["a"], 400);
+    change_host(&mut map, 1, |host| host.memory_mib = 90_000);
+    change_host(&mut map, 2, |host| host.kvm = true);
+    assert_eq!(place(&map), Ok(2));
+    change_host(&mut map, 2, |host| host.memory_mib = 100);
+    assert_eq!(place(&map), Err("no host with KVM has 532 MiB of memory free for it and its QEMU".into()));
+    must_apply(&mut map, Command::SetMaintenance { node: NodeId(2), on: true, now: CLOCK });
+    assert_eq!(place(&map), Err("no host with KVM can take it, and node 1 would have to emulate it".into()));
+    change_host(&mut map, 2, |host| host.kvm = false);
+    assert_eq!(place(&map), Ok(1), "a cluster without any KVM emulates");
+}
+
+#[test]
+fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
+    let mut map = cluster(1, 1, 1);
+    vms(&mut map, &["a"], 400);
+    let restart_with = |map: &mut ClusterMap, qemu: &str, change: VmChange| {
+        change_host(map, 1, |host| host.qemu = qemu.into());
+        must_apply(map, Command::ChangeVm { vm: VmId(1), change: change.into() });
+        place(map)?;
+        let expect = map.vms[&VmId(1)].run.map(|run| run.process);
+        must_apply(map, Command::StartVm { vm: VmId(1), expect, node: NodeId(1), now: CLOCK });
+        Ok::<_, String>(map.vms[&VmId(1)].hardware.clone())
+    };
+    let none = VmChange::default;
+    assert_eq!(restart_with(&mut map, "7.2.22", none()), Ok("7.2".into()));
+    assert_eq!(restart_with(&mut map, "8.2.0", none()), Ok("8.2".into()));
+    assert_eq!(
+        restart_with(&mut map, "10.0.2", VmChange { windows: Some(true), ..none() }),
+        Ok("8.2".into())
+    );
+    assert!(restart_with(&mut map, "7.2.22", none()).is_err_and(|why| why.contains("hardware of QEMU 8.2")));
+    assert_eq!(
+        restart_with(&mut map, "10.0.2", VmChange { upgrade_hardware: true, ..none() }),
+        Ok("10.0".into())
+    );
+    assert_eq!(restart_with(&mut map, "11.0.0", none()), Ok("10.0".into()));
+}

@@ -1,0 +1,479 @@
+//! Tests for flipped bits and unreadable blocks. The store must detect, report and repair the damage, and
+//! never return it as data.
+
+use crate::common::*;
+use holdfast_store::testing::{Cut, Rig};
+use holdfast_store::{DiskActivity, OpenError, StoreEvent};
+use holdfast_types::*;
+
+/// Returns the disk offset of block `n` of the only extent.
+fn place(rig: &Rig, n: u64) -> u64 {
+    let layout = holdfast_store::layout(rig.disk.size(), &small()).expect("it was formatted");
+    layout.extents.start + n * BLOCK_BYTES as u64
+}
+
+#[test]
+fn a_flipped_bit_is_found_told_and_healed() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 8));
+    rig.idle();
+    let at = place(&rig, 3);
+    rig.disk.flip_bit(at + 77, 2);
+    let bad = StoreOutcome::BadBlocks { blocks: vec![BlockIndex(3)] };
+    assert_eq!(rig.run(key(0), read(0, 8)), bad);
+    let StoreOutcome::Digest { blocks, .. } = rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) })
+    else {
+        panic!("no digest")
+    };
+    assert_eq!(blocks.len(), 8);
+    assert!(
+        matches!(blocks[3].content, BlockContent::Bad(_))
+            && matches!(blocks[2].content, BlockContent::Good(_))
+    );
+    let data = content(3, 1, 1);
+    let crc = holdfast_checksum::crc32c(&data);
+    let block = ImageBlock { block: BlockIndex(3), lsn: Lsn(1), crc, data: Some(data) };
+    let older = ImageBlock { lsn: Lsn(7), ..block.clone() };
+    assert_eq!(rig.run(key(0), StoreOrder::Heal { block: older }), StoreOutcome::Healed { replaced: false });
+    assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
+    rig.restart(Cut::LoseAll);
+    assert_eq!(joined(rig.run(key(0), read(0, 8))), content(0, 8, 1));
+}
+
+#[test]
+fn damage_in_the_journal_is_of_a_block_and_not_of_the_disk() {
+    for unreadable in [false, true] {
+        let mut rig = rig();
+        put(&mut rig, write(1, 1, 0, 4));
+        put(&mut rig, write(1, 2, 300, 1));
+        // After a restart, data that was not written back exists only in the journal.
+        rig.restart(Cut::LoseAll);
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(2) });
+        let places = places_of(&rig, &content(2, 1, 1));
+        let [in_journal] = places[..] else { panic!("in the journal and nowhere else: {places:?}") };
+        if unreadable {
+            rig.disk.faults.reads.insert(in_journal);
+        } else {
+            rig.disk.flip_bit(in_journal * BLOCK_BYTES as u64 + 9, 3);
+        }
+        rig.idle();
+        assert_eq!(rig.events, [StoreEvent::DamagedContent { segment: key(0), block: BlockIndex(2) }]);
+        let data = content(2, 1, 1);
+        for restarted in [false, true] {
+            assert_eq!(rig.run(key(0), read(0, 4)), StoreOutcome::BadBlocks { blocks: vec![BlockIndex(2)] });
+            assert_eq!(joined(rig.run(key(0), read(300, 1))), content(300, 1, 2));
+            if !restarted {
+                rig.restart(Cut::LoseAll);
+                rig.idle();
+            }
+        }
+        let block = ImageBlock {
+            block: BlockIndex(2),
+            lsn: Lsn(1),
+            crc: holdfast_checksum::crc32c(&data),
+            data: Some(data),
+        };
+        assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
+        assert_eq!(joined(rig.run(key(0), read(0, 4))), content(0, 4, 1));
+    }
+}
+
+/// Many read errors in the journal must fail the disk instead of being written back as damaged blocks. The
+/// device may be faulty while its medium is intact, so the journal is worth keeping.
+#[test]
+fn many_unreadable_journal_blocks_fail_the_disk() {
+    let mut rig = rig();
+    (1..=20).for_each(|lsn| put(&mut rig, write(1, lsn, lsn as u32, 1)));
+    rig.restart(Cut::LoseAll);
+    let places: Vec<u64> = (1..=20).flat_map(|n| places_of(&rig, &content(n as u32, 1, n))).collect();
+    assert_eq!(places.len(), 20);
+    rig.disk.faults.reads.extend(&places);
+    rig.order(key(0), StoreOrder::Commit { lsn: Lsn(20) });
+    rig.idle();
+    let failed =
+        |e: &StoreEvent| matches!(e, StoreEvent::DiskFailed { activity: DiskActivity::ReadBack, .. });
+    assert!(rig.events.iter().any(failed), "{:?}", rig.events);
+    // No data is lost once the device can be read again.
+    rig.disk.faults.reads.clear();
+    rig.restart(Cut::LoseAll);
+    rig.order(key(0), StoreOrder::Commit { lsn: Lsn(20) });
+    for n in 1..=20 {
+        assert_eq!(joined(rig.run(key(0), read(n as u32, 1))), content(n as u32, 1, n));
+    }
+}
+
+/// Returns the disk blocks of both slots of the only page in use, newer slot first.
+fn slots(rig: &Rig) -> [u64; 2] {
+    let blocks = rig.disk.size() / BLOCK_BYTES as u64;
+    let sequence = |n: &u64| u64::from_le_bytes(rig.disk.peek(*n)[24..32].try_into().expect("eight bytes"));
+    let mut slots: Vec<u64> = (0..blocks).filter(|n| rig.disk.peek(*n).starts_with(b"HFEXTENT")).collect();
+    slots.sort_by_key(|n| std::cmp::Reverse(sequence(n)));
+    slots.try_into().expect("one page was written")
+}
+
+/// Flips a bit at byte `at` of a page slot, in the block table or the header.
+fn damage(rig: &mut Rig, slot: u64, at: u64) {
+    rig.disk.flip_bit(slot * BLOCK_BYTES as u64 + at, 4);
+}
+
+#[test]
+fn a_damaged_page_makes_its_copy_incomplete_and_never_an_extent_of_zeros_or_of_old_blocks() {
+    // Each case is (writeback rounds, byte to damage in the page's newer slot). Byte 1500 is in the block
+    // table, byte 50 is in the header, and `None` makes the slot unreadable. After two rounds, the other slot
+    // holds an outdated page that must not be used.
+    for (rounds, at) in [(1, Some(1500)), (2, Some(1500)), (2, Some(50)), (2, None)] {
+        let mut rig = rig();
+        for lsn in 1..=rounds {
+            put(&mut rig, write(1, lsn, 0, lsn as u32));
+            rig.idle();
+        }
+        // Write one more journal batch. It records that the pages are durable, so recovery cannot mistake the
+        // damage for a torn write.
+        put(&mut rig, write(1, rounds + 1, 0, 1));
+        let [newer, older] = slots(&rig);
+        match at {
+            Some(at) => damage(&mut rig, newer, at),
+            None => drop(rig.disk.faults.reads.insert(newer)),
+        }
+        if rounds == 1 {
+            // After one round, both slots hold the same page, so damage to one is harmless. Check that, then
+            // damage the other slot too.
+            rig.restart(Cut::LoseAll);
+            assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
+            assert!(rig.events.is_empty(), "{:?}", rig.events);
+            damage(&mut rig, older, 1500);
+        }
+        for n in 0..3 {
+            rig.restart(Cut::LoseAll);
+            let state = rig.store.replica_state(key(0)).expect("the copy is there");
+            assert_eq!(state.incomplete_since, Some(Lsn(0)), "round {rounds}, start {n}");
+            let found = matches!(
+                rig.events[..],
+                [StoreEvent::PageDamaged { segment, extent: ExtentIndex(0), .. }] if segment == key(0)
+            );
+            assert_eq!(found, n == 0, "{:?}", rig.events);
+            let unreadable: Vec<u64> = Vec::from_iter((at.is_none() && n == 0).then_some(newer));
+            let report = rig.opened.clone().expect("it came to an end").expect("it opened");
+            assert_eq!(
+                report.unreadable,
+                unreadable.iter().map(|n| n * BLOCK_BYTES as u64).collect::<Vec<_>>()
+            );
+            rig.events.clear();
+            // Simulate a sector that becomes readable again when it is rewritten.
+            rig.disk.faults.reads.clear();
+            // Writeback may overwrite the damaged page, but the copy stays incomplete.
+            rig.order(key(0), StoreOrder::Commit { lsn: state.last.lsn });
+            rig.idle();
+            assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
+        }
+        // Act as the owner: resync the extent and mark the copy as complete.
+        let base = LogPosition::new(Epoch(1), Lsn(rounds + 1));
+        let reset = StoreOrder::Reset { base, sealed: Epoch(1) };
+        assert_eq!(rig.run(key(0), reset), StoreOutcome::Reset { since: Lsn(0) });
+        let image = |block: u32| {
+            let (lsn, data) = (Lsn(rounds), content(block, 1, rounds));
+            ImageBlock {
+                block: BlockIndex(block),
+                lsn,
+                crc: holdfast_checksum::crc32c(&data),
+                data: Some(data),
+            }
+        };
+        let blocks: Vec<ImageBlock> = (1..rounds as u32).map(image).collect();
+        rig.run(key(0), StoreOrder::InstallImage { blocks });
+        assert_eq!(
+            rig.run(key(0), StoreOrder::Complete { dedup: Default::default() }),
+            StoreOutcome::Completed
+        );
+        rig.idle();
+        rig.restart(Cut::LoseAll);
+        assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
+        assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, rounds + 1));
+        assert_eq!(
+            joined(rig.run(key(0), read(1, rounds as u32 - 1))),
+            content(1, rounds as u32 - 1, rounds)
+        );
+        assert!(rig.events.is_empty(), "{:?}", rig.events);
+    }
+}
+
+#[test]
+fn a_block_that_is_damaged_in_the_journal_is_healed_before_it_is_in_place() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 4));
+    rig.restart(Cut::LoseAll);
+    rig.order(key(0), StoreOrder::Commit { lsn: Lsn(1) });
+    let data = content(2, 1, 1);
+    let places = places_of(&rig, &data);
+    let [in_journal] = places[..] else { panic!("in the journal and nowhere else: {places:?}") };
+    rig.disk.flip_bit(in_journal * BLOCK_BYTES as u64 + 9, 3);
+    assert_eq!(rig.run(key(0), read(0, 4)), StoreOutcome::BadBlocks { blocks: vec![BlockIndex(2)] });
+    let crc = holdfast_checksum::crc32c(&data);
+    let block = ImageBlock { block: BlockIndex(2), lsn: Lsn(1), crc, data: Some(data) };
+    assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
+    assert_eq!(joined(rig.run(key(0), read(0, 4))), content(0, 4, 1));
+    rig.idle();
+    assert_eq!(joined(rig.run(key(0), read(0, 4))), content(0, 4, 1));
+    assert!(rig.events.is_empty(), "{:?}", rig.events);
+}
+
+#[test]
+fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
+    // Test all combinations: the page is damaged or unreadable, and either a read or a writeback round
+    // discovers this.
+    for (by_read, unreadable) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut rig = rig();
+        rig.call(|s, now, _| s.create_replica(now, key(1)));
+        put(&mut rig, write(1, 1, 0, 4));
+        rig.idle();
+        // Restart to empty the page cache.
+        rig.restart(Cut::LoseAll);
+        for slot in slots(&rig) {
+            if unreadable {
+                rig.disk.faults.reads.insert(slot);
+            } else {
+                damage(&mut rig, slot, 1500);
+            }
+        }
+        if by_read {
+            assert_eq!(rig.run(key(0), read(0, 4)), StoreOutcome::Refused(StoreRefusal::Incomplete));
+        }
+        put(&mut rig, write(1, 2, 1, 1));
+        rig.idle();
+        rig.disk.faults.reads.clear();
+        let lost =
+            |e: &StoreEvent| matches!(e, StoreEvent::PageDamaged { segment, .. } if *segment == key(0));
+        assert!(!rig.events.is_empty() && rig.events.iter().all(lost), "{:?}", rig.events);
+        rig.events.clear();
+        for n in 0..2 {
+            assert_eq!(
+                rig.run(key(0), read(0, 4)),
+                StoreOutcome::Refused(StoreRefusal::Incomplete),
+                "start {n}"
+            );
+            let digest = rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) });
+            let StoreOutcome::Digest { blocks, .. } = digest else { panic!("{digest:?}") };
+            // Despite the lost page, the blocks that are known from the log must be intact.
+            let has = |b: &BlockDigest| matches!(b.content, BlockContent::Good(_));
+            assert!(blocks.iter().all(has) && blocks.iter().any(|b| b.lsn == Lsn(2)), "{blocks:?}");
+            rig.restart(Cut::LoseAll);
+            let state = rig.store.replica_state(key(0)).expect("the copy is there");
+            assert_eq!(state.incomplete_since, Some(Lsn(0)));
+        }
+        assert!(rig.events.is_empty(), "it was mended on the disk: {:?}", rig.events);
+        assert_eq!(
+            rig.run(key(0), append(vec![write(1, 3, 0, 1)])),
+            StoreOutcome::Appended { last: LogPosition::new(Epoch(1), Lsn(3)) }
+        );
+    }
+}
+
+/// A disk of version 4 must open if one slot of a page is unreadable and the other is blank. Used pages fill
+/// both slots, so this page was unused. A disk of version 3 must be refused, because the unreadable slot may
+/// be the only one that was written.
+#[test]
+fn an_unreadable_slot_beside_a_blank_one_costs_nothing_unless_the_disk_is_of_an_earlier_formatting() {
+    for version in [4, 3] {
+        let mut rig = rig();
+        put(&mut rig, write(1, 1, 0, 4));
+        rig.idle();
+        let unused = slots(&rig).into_iter().max().expect("there are two") + 1;
+        [0, 1].into_iter().for_each(|n| as_version(&mut rig, n, version));
+        rig.disk.faults.reads.insert(unused);
+        rig.restart(Cut::KeepAll);
+        let opened = rig.opened.clone().expect("it came to an end");
+        if version == 3 {
+            assert_eq!(opened, Err(OpenError::Io(DiskFault::Io(61))));
+            continue;
+        }
+        let unreadable = opened.map(|report| report.unreadable);
+        assert_eq!(unreadable, Ok(vec![unused * BLOCK_BYTES as u64]));
+        assert_eq!(joined(rig.run(key(0), read(0, 4))), content(0, 4, 1));
+        assert!(rig.events.is_empty(), "{:?}", rig.events);
+    }
+}
+
+#[test]
+fn more_slots_than_a_few_that_cannot_be_read_refuse_the_disk() {
+    for (count, opens) in [(16, true), (17, false)] {
+        let mut rig = rig();
+        put(&mut rig, write(1, 1, 0, 4));
+        rig.idle();
+        let first = slots(&rig).into_iter().max().expect("there are two") + 1;
+        rig.disk.faults.reads.extend((0..count).map(|n| first + 2 * n));
+        rig.restart(Cut::KeepAll);
+        assert_eq!(matches!(rig.opened, Some(Ok(_))), opens, "{:?}", rig.opened);
+    }
+}
+
+#[test]
+fn an_unreadable_block_is_a_bad_block() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 4));
+    rig.idle();
+    let at = place(&rig, 2) / BLOCK_BYTES as u64;
+    rig.disk.faults.reads.insert(at);
+    let StoreOutcome::BadBlocks { blocks } = rig.run(key(0), read(0, 4)) else { panic!("nothing bad") };
+    assert!(blocks.contains(&BlockIndex(2)));
+    assert_eq!(joined(rig.run(key(0), read(0, 2))), content(0, 2, 1));
+}
+
+#[test]
+fn a_torn_tail_is_cut_and_damage_in_the_middle_is_refused() {
+    let mut rig = rig();
+    for lsn in 1..=5 {
+        put(&mut rig, write(1, lsn, 0, 1));
+    }
+    let ring = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal;
+    // Locate the batch of the third record. The journal starts with a one-block batch from formatting,
+    // followed by a two-block batch for each record.
+    let third = ring.start + 4096 + 2 * 8192;
+    rig.disk.flip_bit(third + 100, 0);
+    rig.restart(Cut::LoseAll);
+    assert_eq!(rig.opened, Some(Err(OpenError::JournalCorrupt { sequence: 4, offset: third })));
+    rig.disk.flip_bit(third + 100, 0);
+    let last = ring.start + 4096 + 4 * 8192;
+    rig.disk.flip_bit(last + 4096 + 5, 0);
+    rig.reopen();
+    let report = rig.opened.clone().expect("it came to an end").expect("it opened");
+    assert!(report.torn_tail_cut);
+    assert_eq!(rig.store.replica_state(key(0)).map(|s| s.last.lsn), Some(Lsn(4)));
+}
+
+#[test]
+fn damage_to_the_data_of_a_record_is_refused_unless_it_is_known_to_be_committed() {
+    for committed in [true, false] {
+        let mut rig = rig();
+        for lsn in 1..=4 {
+            assert!(matches!(
+                rig.run(key(0), append(vec![write(1, lsn, 0, 1)])),
+                StoreOutcome::Appended { .. }
+            ));
+            let known = if committed { Lsn(lsn) } else { Lsn(lsn.min(2)) };
+            rig.order(key(0), StoreOrder::Commit { lsn: known });
+        }
+        let ring = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal;
+        let third = ring.start + 4096 + 2 * 8192;
+        rig.disk.flip_bit(third + 4096 + 5, 0);
+        rig.restart(Cut::LoseAll);
+        if !committed {
+            // The disk must be refused, because this copy may have been part of the quorum that acknowledged
+            // the damaged record.
+            assert_eq!(rig.opened, Some(Err(OpenError::JournalCorrupt { sequence: 4, offset: third })));
+            continue;
+        }
+        let report = rig.opened.clone().expect("it came to an end").expect("it opened");
+        assert_eq!((report.records_replayed, report.torn_tail_cut), (4, false));
+        let log = rig.run(key(0), StoreOrder::ReadLog { after: Lsn(0), max_bytes: 1 << 20 });
+        assert_eq!(log, StoreOutcome::Log { records: (1..=2).map(|l| write(1, l, 0, 1)).collect() });
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(3) });
+        assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::BadBlocks { blocks: vec![BlockIndex(0)] });
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(4) });
+        assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 4));
+    }
+}
+
+/// A torn write or a media defect can make a block unreadable. When opening a disk, an unreadable block must
+/// cost no more than a flipped bit in that block.
+#[test]
+fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
+    let block = BLOCK_BYTES as u64;
+    let start = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal.start / block;
+    // Locate the batches of the third and the last record, as block numbers. The journal starts with a
+    // one-block batch from formatting, followed by a two-block batch for each record.
+    let (third, last) = (start + 1 + 4, start + 1 + 6);
+    let lost = OpenError::Io(DiskFault::Io(61));
+    let corrupt = OpenError::JournalCorrupt { sequence: 4, offset: third * block };
+    let cases: [(&str, &[u64], Result<u64, OpenError>); 10] = [
+        ("a superblock", &[0], Ok(4)),
+        ("the other one", &[1], Ok(4)),
+        ("both superblocks", &[0, 1], Err(lost)),
+        ("the header of the last batch", &[last], Ok(3)),
+        ("its data", &[last + 1], Ok(3)),
+        ("what a next batch was torn to", &[last + 2], Ok(4)),
+        ("what two next batches may be in", &[last + 2, last + 3], Err(lost)),
+        ("a place behind the log's end", &[last + 500], Ok(4)),
+        ("the header of a batch before the last", &[third], Err(corrupt)),
+        ("the data of a record that is committed", &[third + 1], Ok(4)),
+    ];
+    for (what, unreadable, expected) in cases {
+        let mut rig = rig();
+        for lsn in 1..=4 {
+            assert!(matches!(
+                rig.run(key(0), append(vec![write(1, lsn, lsn as u32, 1)])),
+                StoreOutcome::Appended { .. }
+            ));
+            rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn) });
+        }
+        rig.disk.faults.reads.extend(unreadable);
+        rig.restart(Cut::LoseAll);
+        let expected = match (rig.opened.clone().expect("it came to an end"), expected) {
+            (opened, Err(error)) => {
+                assert_eq!(opened, Err(error), "{what}");
+                continue;
+            }
+            (opened, Ok(last)) => {
+                let found = opened.map(|report| report.unreadable);
+                assert_eq!(found, Ok(vec![unreadable[0] * block]), "{what}");
+                last
+            }
+        };
+        assert_eq!(rig.store.replica_state(key(0)).map(|s| s.last.lsn), Some(Lsn(expected)), "{what}");
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(expected) });
+        for lsn in 1..=expected {
+            let holds = match lsn {
+                3 if unreadable == [third + 1] => StoreOutcome::BadBlocks { blocks: vec![BlockIndex(3)] },
+                _ => StoreOutcome::Read { data: vec![content(lsn as u32, 1, lsn)] },
+            };
+            assert!(rig.run(key(0), read(lsn as u32, 1)) == holds, "{what}: block {lsn}");
+        }
+    }
+}
+
+/// Losing either superblock at any time must lose no data. The other must have the latest boot nonce, cover
+/// all pages and point to an intact journal.
+#[test]
+fn a_superblock_that_is_lost_costs_nothing() {
+    const EXTENTS: u64 = 20;
+    for (count, lost) in (1..=100).step_by(3).flat_map(|count| [(count, 0), (count, 1)]) {
+        let mut rig = rig();
+        rig.restart(Cut::LoseAll);
+        let nonce = rig.store.identity().map(|i| i.boot_nonce);
+        rig.call(|s, now, _| s.create_replica(now, key(0)));
+        let block = |lsn: u64| (lsn % EXTENTS) as u32 * EXTENT_BLOCKS;
+        (1..=count).for_each(|lsn| put(&mut rig, write(1, lsn, block(lsn), 64)));
+        // Cut the power in the middle of writeback.
+        rig.call(|s, now, out| s.checkpoint(now, out));
+        (0..count % 32).for_each(|_| _ = rig.step());
+        rig.disk.flip_bit(lost * BLOCK_BYTES as u64 + 40, 1);
+        rig.restart(Cut::LoseAll);
+        let report = rig.opened.clone().expect("it came to an end");
+        let previous = report.map(|r| Some(r.previous_boot_nonce));
+        assert_eq!(previous, Ok(nonce), "superblock {lost} after {count} records");
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(count) });
+        for lsn in count.saturating_sub(EXTENTS - 1).max(1)..=count {
+            let found = rig.run(key(0), read(block(lsn), 64));
+            assert!(
+                joined(found) == content(block(lsn), 64, lsn),
+                "superblock {lost}, {lsn} of {count} records"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_bad_sector_is_one_damaged_block_also_on_a_copy_made_from_it() {
+    let (mut source, mut copy) = (rig(), rig());
+    put(&mut source, write(1, 1, 0, 8));
+    source.idle();
+    source.disk.faults.reads.insert(place(&source, 3) / BLOCK_BYTES as u64);
+    let image = source.run(key(0), StoreOrder::ReadImage { extent: ExtentIndex(0), since: Lsn(0) });
+    let StoreOutcome::Image { blocks, .. } = image else { panic!("{image:?}") };
+    let install = copy.order(key(0), StoreOrder::InstallImage { blocks });
+    let bad = StoreOutcome::BadBlocks { blocks: vec![BlockIndex(3)] };
+    assert_eq!(copy.run(key(0), read(0, 8)), bad, "before writeback");
+    assert_eq!(copy.outcomes[&install], StoreOutcome::Installed);
+    copy.restart(Cut::LoseAll);
+    assert_eq!(copy.run(key(0), read(0, 8)), bad);
+    assert_eq!(joined(copy.run(key(0), read(4, 4))), content(4, 4, 1));
+}

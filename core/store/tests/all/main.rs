@@ -1,0 +1,10 @@
+//! Tests of the store on a simulated disk.
+
+mod bulk;
+mod common;
+mod damage;
+mod discards;
+mod dropped_copies;
+mod power;
+mod space;
+mod store;

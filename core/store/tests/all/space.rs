@@ -1,0 +1,362 @@
+//! Tests for space reservations: how they are made, consumed, released and refused.
+
+use crate::common::*;
+use holdfast_checksum::crc32c;
+use holdfast_store::testing::{Cut, Rig};
+use holdfast_store::{StoreConfig, layout};
+use holdfast_types::*;
+
+const FULL: StoreOutcome = StoreOutcome::Refused(StoreRefusal::Full);
+const LATER: StoreOutcome = StoreOutcome::Refused(StoreRefusal::Later);
+
+fn reserve(extent: u32, after: u64) -> StoreOrder {
+    StoreOrder::ReserveSpace { extent: ExtentIndex(extent), after: Lsn(after) }
+}
+
+/// Fills all but `left` extents of the disk and returns the last LSN.
+fn fill(rig: &mut Rig, left: u32) -> u64 {
+    let count = rig.store.usage().extents_total as u32 - left;
+    for extent in 0..count {
+        put(rig, write(1, u64::from(extent) + 1, extent * EXTENT_BLOCKS, 1));
+    }
+    rig.idle();
+    u64::from(count)
+}
+
+#[test]
+fn reserved_space_is_available_only_to_its_record() {
+    let mut rig = rig();
+    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    let lsn = fill(&mut rig, 1);
+    assert_eq!(rig.store.usage().extents_for_new_data, 1);
+    assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.store.usage().extents_for_new_data, 0);
+    // A repeated request reuses the reservation.
+    assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(1), reserve(0, 0)), FULL);
+    assert_eq!(rig.run(key(1), append(vec![write(1, 1, 0, 1)])), FULL);
+    put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
+    rig.idle();
+    assert_eq!(rig.store.usage().extents_free, 0);
+    // An allocated extent needs no additional space.
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(101, lsn + 1)), FULL);
+}
+
+#[test]
+fn an_unused_reservation_is_released() {
+    let mut rig = rig();
+    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    let lsn = fill(&mut rig, 1);
+    assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    rig.now += Duration::from_secs(9);
+    assert_eq!(rig.run(key(1), reserve(0, 0)), FULL);
+    rig.now += Duration::from_secs(2);
+    assert_eq!(rig.run(key(1), reserve(0, 0)), StoreOutcome::SpaceReserved { spare: 0 });
+    // Dropping a copy releases its reservations.
+    rig.call(|s, now, out| s.drop_replica(now, key(1), out));
+    rig.settle();
+    assert_eq!(rig.store.usage().extents_for_new_data, 1);
+}
+
+#[test]
+fn an_older_record_does_not_use_up_what_is_kept_for_a_newer_one() {
+    let mut rig = rig();
+    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    let lsn = fill(&mut rig, 1);
+    // Simulate a lagging copy: the reservation for a write arrives before an older write and a discard of the
+    // same extent. These two records must not use up the reservation.
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 2)), StoreOutcome::SpaceReserved { spare: 0 });
+    put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
+    put(&mut rig, zero(1, lsn + 2, 100 * EXTENT_BLOCKS, EXTENT_BLOCKS));
+    rig.idle();
+    assert_eq!(rig.run(key(1), append(vec![write(1, 1, 0, 1)])), FULL);
+    put(&mut rig, write(1, lsn + 3, 100 * EXTENT_BLOCKS, 1));
+    rig.idle();
+    assert_eq!(rig.store.usage().extents_free, 0);
+}
+
+#[test]
+fn an_extent_emptied_while_room_was_kept_in_it_becomes_free_when_that_ends() {
+    let mut rig = rig();
+    let lsn = fill(&mut rig, 0);
+    assert_eq!(rig.run(key(0), reserve(0, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    put(&mut rig, zero(1, lsn + 1, 0, EXTENT_BLOCKS));
+    rig.idle();
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), FULL);
+    rig.now += Duration::from_secs(11);
+    rig.settle();
+    rig.idle();
+    assert_eq!(rig.store.usage().extents_free, 1);
+}
+
+#[test]
+fn space_about_to_be_freed_is_refused_with_later() {
+    let mut rig = rig();
+    let lsn = fill(&mut rig, 0);
+    assert_eq!(rig.run(key(0), reserve(100, lsn)), FULL);
+    // Append a discard without committing it. Its space will be free soon, so the refusal must change from
+    // `Full` to `Later`.
+    rig.run(key(0), append(vec![zero(1, lsn + 1, 0, EXTENT_BLOCKS)]));
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), LATER);
+    rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn + 1) });
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), LATER);
+    // The refusal itself starts writeback, so the space must become free without any timer firing.
+    rig.settle();
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), StoreOutcome::SpaceReserved { spare: 0 });
+}
+
+#[test]
+fn a_copy_is_said_to_be_gone_when_no_crash_brings_it_back() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 1));
+    let drop_it = |rig: &mut Rig| rig.call(|s, now, out| s.drop_replica(now, key(0), out));
+    drop_it(&mut rig);
+    drop_it(&mut rig);
+    assert_eq!(rig.dropped, [], "it is not on the disk yet");
+    rig.restart(Cut::LoseAll);
+    assert_eq!(rig.store.segments(), [key(0)]);
+    assert_eq!(rig.dropped, []);
+    drop_it(&mut rig);
+    rig.settle();
+    assert_eq!(rig.dropped, [key(0)]);
+    rig.restart(Cut::LoseAll);
+    assert_eq!(rig.store.segments(), []);
+    // Dropping the copy again must report `Dropped` again, for a caller that missed the first notification.
+    drop_it(&mut rig);
+    assert_eq!(rig.dropped, [key(0), key(0)]);
+}
+
+#[test]
+fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
+    let mut rig = rig();
+    for lsn in 1..=4 {
+        put(&mut rig, write(1, lsn, (lsn as u32 - 1) * EXTENT_BLOCKS, 1));
+    }
+    rig.now = rig.store.next_timer().expect("there is something to write back");
+    rig.call(|s, now, out| s.timer(now, out));
+    // Reset the log after the writeback round has started, but before it has allocated its four extents.
+    // Another copy then claims all free space.
+    let base = LogPosition::new(Epoch(1), Lsn(4));
+    rig.order(key(0), StoreOrder::Reset { base, sealed: Epoch(2) });
+    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    let all = rig.store.usage().extents_free as u32;
+    let records: Vec<Record> = (0..all).map(|n| write(1, u64::from(n) + 1, n * EXTENT_BLOCKS, 1)).collect();
+    rig.order(key(1), append(records));
+    rig.settle();
+    rig.order(key(1), StoreOrder::Commit { lsn: Lsn(u64::from(all)) });
+    rig.idle();
+    assert_eq!(rig.events, [], "the disk serves on");
+    for n in 0..all {
+        let block = n * EXTENT_BLOCKS;
+        assert_eq!(joined(rig.run(key(1), read(block, 1))), content(block, 1, u64::from(n) + 1));
+    }
+}
+
+/// Returns a block with data, as another copy sends it during a resync.
+fn image_block(block: u32, lsn: u64) -> ImageBlock {
+    let data = content(block, 1, lsn);
+    ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), crc: crc32c(&data), data: Some(data) }
+}
+
+#[test]
+fn a_replayed_write_that_was_discarded_reserves_no_space_for_new_data() {
+    let mut rig = rig();
+    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    let lsn = fill(&mut rig, 1);
+    let block = 100 * EXTENT_BLOCKS;
+    put(&mut rig, write(1, lsn + 1, block, 1));
+    rig.idle();
+    put(&mut rig, zero(1, lsn + 2, block, EXTENT_BLOCKS));
+    rig.idle();
+    // Another copy reuses the freed disk extent.
+    assert!(matches!(rig.run(key(1), append(vec![write(1, 1, 0, 1)])), StoreOutcome::Appended { .. }));
+    rig.order(key(1), StoreOrder::Commit { lsn: Lsn(1) });
+    rig.idle();
+    let image = StoreOrder::InstallImage { blocks: vec![image_block(block, lsn + 1)] };
+    for wants in [reserve(100, lsn + 2), append(vec![write(1, lsn + 3, block, 1)]), image] {
+        rig.restart(Cut::LoseAll);
+        assert_eq!(rig.run(key(0), wants.clone()), LATER, "{wants:?}");
+        // Requests that need no new space still succeed.
+        assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
+        assert_eq!(rig.run(key(0), wants.clone()), FULL, "written back, the log claims nothing: {wants:?}");
+    }
+    put(&mut rig, zero(1, lsn + 3, 0, EXTENT_BLOCKS));
+    put(&mut rig, write(1, lsn + 4, EXTENT_BLOCKS, 1));
+    rig.idle();
+    put(&mut rig, write(1, lsn + 5, block, 1));
+    rig.idle();
+    rig.restart(Cut::LoseAll);
+    assert_eq!(joined(rig.run(key(0), read(block, 1))), content(block, 1, lsn + 5));
+    assert_eq!(joined(rig.run(key(1), read(0, 1))), content(0, 1, 1));
+}
+
+#[test]
+fn promised_space_discarded_before_allocation_is_refused_with_later() {
+    let mut rig = rig();
+    let lsn = fill(&mut rig, 1);
+    put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
+    put(&mut rig, zero(1, lsn + 2, 100 * EXTENT_BLOCKS, EXTENT_BLOCKS));
+    assert_eq!(rig.run(key(0), reserve(101, lsn + 2)), LATER);
+    assert_eq!(rig.run(key(0), reserve(101, lsn + 2)), StoreOutcome::SpaceReserved { spare: 0 });
+}
+
+#[test]
+fn an_image_that_a_round_leaves_out_is_not_installed_before_it_is_in_place() {
+    let mut rig = rig();
+    let base = LogPosition::new(Epoch(1), Lsn(1));
+    rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(1) });
+    // Use up pages by writing and discarding extents, which keep their pages for tombstones. Stop when too
+    // few pages are free to install `all` new extents in one writeback round.
+    let all = rig.store.usage().extents_total as u32;
+    let pages = u64::from(layout(48 * MIB, &small()).expect("it was formatted so").pages());
+    let (mut lsn, mut extent) = (1, 0);
+    while rig.store.usage().pages_used + u64::from(all) <= pages {
+        for e in extent..extent + all {
+            lsn += 1;
+            put(&mut rig, write(1, lsn, e * EXTENT_BLOCKS, 1));
+        }
+        rig.idle();
+        for e in extent..extent + all {
+            lsn += 1;
+            put(&mut rig, zero(1, lsn, e * EXTENT_BLOCKS, EXTENT_BLOCKS));
+        }
+        rig.idle();
+        extent += all;
+    }
+    let images = extent..extent + all;
+    let orders: Vec<u64> = images
+        .clone()
+        .map(|e| {
+            let blocks = vec![image_block(e * EXTENT_BLOCKS, 1)];
+            rig.order(key(0), StoreOrder::InstallImage { blocks })
+        })
+        .collect();
+    // Run until the first `InstallImage` requests complete. Their data must survive the power cut below.
+    while !orders.iter().any(|o| rig.outcomes.contains_key(o)) {
+        if !rig.step() {
+            rig.idle();
+        }
+    }
+    let installed: Vec<u32> = images
+        .zip(&orders)
+        .filter(|(_, o)| rig.outcomes.get(o) == Some(&StoreOutcome::Installed))
+        .map(|(e, _)| e)
+        .collect();
+    assert!(installed.len() < all as usize, "the round had pages for all of them");
+    rig.restart(Cut::LoseAll);
+    // An incomplete copy refuses reads, so mark it as complete first.
+    let complete = StoreOrder::Complete { dedup: DedupState::default() };
+    assert_eq!(rig.run(key(0), complete), StoreOutcome::Completed);
+    for e in installed {
+        assert_eq!(joined(rig.run(key(0), read(e * EXTENT_BLOCKS, 1))), content(e * EXTENT_BLOCKS, 1, 1));
+    }
+}
+
+#[test]
+fn an_incomplete_copy_whose_discards_hold_all_pages_goes_on() {
+    let mut rig = rig();
+    let base = LogPosition::new(Epoch(1), Lsn(1));
+    rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(1) });
+    let all = rig.store.usage().extents_total as u32;
+    let mut lsn = 1;
+    for extent in (0..8).map(|n| n * all) {
+        for e in extent..extent + all {
+            lsn += 1;
+            put(&mut rig, write(1, lsn, e * EXTENT_BLOCKS, 1));
+        }
+        rig.idle();
+        for e in extent..extent + all {
+            lsn += 1;
+            put(&mut rig, zero(1, lsn, e * EXTENT_BLOCKS, EXTENT_BLOCKS));
+        }
+        rig.idle();
+    }
+    let blocks = vec![image_block(9 * all * EXTENT_BLOCKS, 1)];
+    let order = rig.order(key(0), StoreOrder::InstallImage { blocks });
+    rig.idle();
+    assert_eq!(rig.outcomes.get(&order), Some(&StoreOutcome::Installed));
+    assert_eq!(rig.store.usage().dirty_bytes, 0);
+}
+
+#[test]
+fn copies_that_hold_nothing_agree_whatever_they_know_of_the_discard() {
+    let mut rig = rig();
+    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    // Discard a never-written block on a complete copy (segment 0) and on a learner (segment 1). Only the
+    // learner records a tombstone, but their digests must still agree.
+    let base = LogPosition::new(Epoch(1), Lsn(1));
+    rig.run(key(1), StoreOrder::Reset { base, sealed: Epoch(1) });
+    put(&mut rig, record(1, 1, RecordBody::Start));
+    put(&mut rig, zero(1, 2, 0, 1));
+    rig.run(key(1), append(vec![zero(1, 2, 0, 1)]));
+    rig.order(key(1), StoreOrder::Commit { lsn: Lsn(2) });
+    rig.idle();
+    let digest = |rig: &mut Rig, n| match rig.run(key(n), StoreOrder::Digest { extent: ExtentIndex(0) }) {
+        StoreOutcome::Digest { blocks, .. } => blocks.first().copied(),
+        other => panic!("no digest: {other:?}"),
+    };
+    let nothing = BlockDigest { block: BlockIndex(0), lsn: Lsn(0), content: BlockContent::Absent };
+    assert_eq!(digest(&mut rig, 0), None);
+    let noted = digest(&mut rig, 1).expect("the discard is noted");
+    assert!(noted != nothing && noted.agrees(&nothing), "{noted:?}");
+    let data = BlockDigest { content: BlockContent::Good(1), ..noted };
+    assert!(!data.agrees(&noted) && !data.agrees(&BlockDigest { lsn: Lsn(1), ..data }));
+}
+
+#[test]
+fn a_writer_that_outruns_the_disk_does_not_fill_the_memory() {
+    let block = |lsn: u64| (lsn as u32 * 16) % (16 * EXTENT_BLOCKS);
+    // Test commits that arrive before (`early`) and after this copy has journalled the records. An early
+    // commit happens when other copies form the quorum.
+    for early in [true, false] {
+        let mut rig = rig();
+        let mut highest = 0;
+        for round in 0..48 {
+            // Append half a MiB at a time. This takes one journal write but eight in-place writes, so
+            // writeback falls behind.
+            let records = (1..=8).map(|n| round * 8 + n).map(|n| write(1, n, block(n), 16)).collect();
+            let appended = rig.order(key(0), append(records));
+            if early {
+                rig.order(key(0), StoreOrder::Commit { lsn: Lsn(round * 8 + 8) });
+            }
+            while !rig.outcomes.contains_key(&appended) {
+                assert!(rig.step(), "{:?}", rig.store.usage());
+            }
+            rig.order(key(0), StoreOrder::Commit { lsn: Lsn(round * 8 + 8) });
+            highest = highest.max(rig.store.usage().dirty_bytes);
+        }
+        let limit = rig.config.log_memory_bytes as u64;
+        assert!(highest > limit / 2 && highest <= limit, "{highest} bytes of content in memory");
+        // Data evicted from memory must be readable from the journal, after writeback and after a power cut.
+        for step in 0..3 {
+            for lsn in 129..=384 {
+                assert_eq!(joined(rig.run(key(0), read(block(lsn), 16))), content(block(lsn), 16, lsn));
+            }
+            if step == 0 { rig.idle() } else { rig.restart(Cut::LoseAll) }
+        }
+    }
+}
+
+#[test]
+fn no_extent_waits_for_others_that_are_written_all_the_time() {
+    let config = StoreConfig { journal_bytes: Some(64 * MIB), direct_from_blocks: u32::MAX, ..small() };
+    let mut rig = Rig::format(128 * MIB, config, 1);
+    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    // Keep rewriting thirty extents, which is more than one writeback round can take. Each of them must still
+    // be written back soon.
+    for round in 0.. {
+        let write = |lsn| write(1, lsn, lsn as u32 % 30 * EXTENT_BLOCKS, EXTENT_BLOCKS);
+        let lsn = 1 + round * 4;
+        let appended = rig.order(key(0), append((lsn..lsn + 4).map(write).collect()));
+        while !rig.outcomes.contains_key(&appended) {
+            assert!(rig.step(), "{:?}", rig.store.usage());
+        }
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn + 3) });
+        let usage = rig.store.usage();
+        if usage.extents_total - usage.extents_free == 30 {
+            break;
+        }
+        assert!(round < 20, "it waits: {usage:?}");
+    }
+}

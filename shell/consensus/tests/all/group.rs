@@ -1,0 +1,336 @@
+//! Tests for the Raft group: joins, forwarding, leader failure, restarts from disk, partitions, and lagging
+//! nodes.
+
+use crate::common::{Cluster, new_node, timings};
+use holdfast_cluster::{Command, CommandError, CommandResult};
+use holdfast_consensus::{MembershipStatus, ProposeError, Timings};
+use holdfast_types::*;
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+fn pool(name: impl Into<String>) -> Command {
+    Command::CreatePool { name: name.into() }
+}
+
+fn address(node: u16, n: u64) -> Command {
+    // Use `NodeStarted` as a test command because it is safe to retry, and each new nonce `n` changes the
+    // map.
+    Command::NodeStarted { node: NodeId(node), boot_nonce: n, address: format!("10.0.0.{node}") }
+}
+
+#[test]
+fn three_nodes_agree_on_what_a_follower_proposed() {
+    let cluster = Cluster::new(3, timings());
+    let leader = cluster.leader();
+    let follower = if leader == 1 { 2 } else { 1 };
+    assert_eq!(cluster.propose(follower, pool("fast")), Ok(CommandResult::Done));
+    let refused = CommandError::NameTaken { what: "pool".into(), name: "fast".into() };
+    assert_eq!(cluster.propose(follower, pool("fast")), Err(ProposeError::Rejected(refused)));
+    let version = cluster.map(leader).version;
+    for n in 1..=3 {
+        cluster.wait("the pool on every node", |c| {
+            (c.map(n).version >= version && c.map(n).pools.contains_key("fast")).then_some(())
+        });
+        assert_eq!(cluster.map(n), cluster.map(leader));
+    }
+    let node = &cluster.nodes[&NodeId(follower)];
+    let read = cluster.linearizable_map(follower);
+    assert!(read.version >= version);
+    assert_eq!(node.control.metrics().voters, [1, 2, 3].map(NodeId));
+}
+
+#[test]
+fn bootstrap_and_add_voter_may_be_repeated() {
+    let cluster = Cluster::new(2, timings());
+    let first = &cluster.nodes[&NodeId(1)];
+    let command = |id| Command::Bootstrap { cluster: ClusterId(id), name: "test".into(), first: new_node(1) };
+    assert_eq!(
+        first.runtime.block_on(first.control.bootstrap(command(7))),
+        Ok(CommandResult::Node(NodeId(1)))
+    );
+    let other = CommandError::AlreadyBootstrapped { have: ClusterId(7) };
+    assert_eq!(
+        first.runtime.block_on(first.control.bootstrap(command(8))),
+        Err(ProposeError::Rejected(other))
+    );
+    first.runtime.block_on(first.control.add_voter(NodeId(2), "10.0.0.2".into())).expect("it votes already");
+    first.runtime.block_on(first.control.remove_voter(NodeId(2))).expect("it can be removed");
+    first.runtime.block_on(first.control.remove_voter(NodeId(2))).expect("and again");
+    assert_eq!(first.control.metrics().voters, [NodeId(1)]);
+}
+
+#[test]
+fn a_killed_leader_is_replaced_and_nothing_answered_is_lost() {
+    let mut cluster = Cluster::new(3, timings());
+    let leader = cluster.leader();
+    for i in 0..20 {
+        cluster.propose(leader, pool(format!("before-{i}"))).expect("a pool");
+    }
+    cluster.kill(leader);
+    let started = Instant::now();
+    let other = *cluster.nodes.keys().next().expect("two are left");
+    cluster.propose(other.0, address(other.0, 77)).expect("the others elect a leader");
+    println!("a killed leader cost {:?}", started.elapsed());
+    // Use a linearizable read, because only the leader may have applied the acknowledged commands so far.
+    let map = cluster.linearizable_map(other.0);
+    assert!((0..20).all(|i| map.pools.contains_key(&format!("before-{i}"))));
+    cluster.start(leader);
+    let version = map.version;
+    cluster.wait("the killed node catches up", |c| (c.map(leader).version >= version).then_some(()));
+}
+
+#[test]
+fn a_leader_that_is_to_stop_hands_the_lead_over_and_changes_go_on_at_once() {
+    let mut cluster = Cluster::new(3, timings());
+    for n in 1..=3 {
+        // Mark the nodes as up, because only such nodes can receive the leadership.
+        cluster.propose(n, address(n, 7)).expect("a start");
+    }
+    let leader = cluster.leader();
+    let node = &cluster.nodes[&NodeId(leader)];
+    assert!(
+        node.runtime.block_on(node.control.hand_over_lead(&BTreeSet::new())),
+        "[timeout] nobody took the lead"
+    );
+    assert!(!node.control.is_leader(), "[timeout] it won another election");
+    let other = if leader == 1 { 2 } else { 1 };
+    cluster.kill(leader);
+    let started = Instant::now();
+    cluster.propose(other, address(other, 78)).expect("another node leads");
+    let took = started.elapsed();
+    println!("after the lead was handed over, a change took {took:?}");
+    // The proposal must take less than one lease period (`election_max`). Without the leadership transfer,
+    // replacing the killed leader would take at least that long.
+    assert!(took < timings().election_max, "[timeout] {took:?}");
+}
+
+#[test]
+fn a_node_that_does_not_lead_or_is_alone_hands_no_lead_over() {
+    let cluster = Cluster::new(2, timings());
+    let leader = cluster.leader();
+    let hands_over = |n: u16| {
+        let node = &cluster.nodes[&NodeId(n)];
+        node.runtime.block_on(node.control.hand_over_lead(&BTreeSet::new()))
+    };
+    assert!(!hands_over(3 - leader));
+    // The leader must not transfer its leadership either, because the map does not list the only other node
+    // as up.
+    assert!(!hands_over(leader));
+    assert_eq!(cluster.propose(1, pool("after")), Ok(CommandResult::Done));
+}
+
+#[test]
+fn all_nodes_killed_at_once_come_back_with_everything_answered() {
+    let mut cluster = Cluster::new(3, timings());
+    for i in 0..10 {
+        cluster.propose(1, pool(format!("p{i}"))).expect("a pool");
+    }
+    for n in 1..=3 {
+        cluster.kill(n);
+    }
+    for n in 1..=3 {
+        cluster.start(n);
+    }
+    cluster.leader();
+    for n in 1..=3 {
+        let map = cluster.linearizable_map(n);
+        assert!((0..10).all(|i| map.pools.contains_key(&format!("p{i}"))), "an answered pool is lost");
+    }
+    assert_eq!(cluster.propose(2, pool("after")), Ok(CommandResult::Done));
+}
+
+#[test]
+fn a_node_killed_in_the_middle_of_proposals_starts_from_its_disk() {
+    let mut cluster = Cluster::new(1, timings());
+    let control = cluster.nodes[&NodeId(1)].control.clone();
+    let answered = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    let (noted, runtime) = (answered.clone(), cluster.nodes[&NodeId(1)].runtime.handle().clone());
+    let stream = runtime.spawn(async move {
+        for i in 0.. {
+            if control.propose(pool(format!("p{i}"))).await.is_ok() {
+                noted.lock().expect("no panic").push(i);
+            }
+            if i > 5_000 {
+                break;
+            }
+        }
+    });
+    cluster.wait("some answers", |_| (answered.lock().expect("no panic").len() > 50).then_some(()));
+    drop(stream);
+    cluster.kill(1);
+    let answered = answered.lock().expect("no panic").clone();
+    cluster.start(1);
+    cluster.leader();
+    cluster.propose(1, pool("after")).expect("it goes on");
+    let map = cluster.map(1);
+    assert!(answered.iter().all(|i| map.pools.contains_key(&format!("p{i}"))), "an answered pool is lost");
+}
+
+#[test]
+fn a_minority_changes_nothing_and_the_majority_goes_on() {
+    let short = Timings { propose: Duration::from_secs(3), ..timings() };
+    let cluster = Cluster::new(3, short);
+    let leader = cluster.leader();
+    let others: Vec<u16> = (1..=3).filter(|n| *n != leader).collect();
+    others.iter().for_each(|n| cluster.cut(leader, *n));
+    let lonely = cluster.propose(leader, pool("minority"));
+    assert!(matches!(lonely, Err(ProposeError::Unknown | ProposeError::Unavailable)), "{lonely:?}");
+    let node = &cluster.nodes[&NodeId(leader)];
+    assert!(node.runtime.block_on(node.control.linearizable_map()).is_none(), "a minority reads nothing");
+    cluster.wait("the majority's leader", |c| {
+        others.iter().any(|n| c.nodes[&NodeId(*n)].control.is_leader()).then_some(())
+    });
+    cluster.propose(others[0], pool("majority")).expect("the majority goes on");
+    cluster.heal();
+    cluster
+        .wait("the cut-off node hears of it", |c| c.map(leader).pools.contains_key("majority").then_some(()));
+    // The pool that the old leader proposed while it was cut off must not exist. Its log entry never reached
+    // a majority and is truncated.
+    assert!(!cluster.map(leader).pools.contains_key("minority"));
+}
+
+#[test]
+fn a_node_that_missed_the_purged_log_gets_a_snapshot() {
+    let mut cluster = Cluster::new(3, Timings { snapshot_every: 20, ..timings() });
+    cluster.leader();
+    cluster.kill(3);
+    for i in 0..100 {
+        cluster.propose(1, pool(format!("p{i}"))).expect("two of three are enough");
+    }
+    let leader = cluster.leader();
+    let snapshot = cluster.wait("a snapshot", |c| {
+        c.nodes[&NodeId(leader)].control.metrics().snapshot.filter(|index| *index > 60)
+    });
+    cluster.start(3);
+    cluster.wait("everything", |c| (c.map(3).pools.len() == 101).then_some(()));
+    let metrics = cluster.nodes[&NodeId(3)].control.metrics();
+    assert!(metrics.snapshot >= Some(snapshot.min(60)), "it came by snapshot: {metrics:?}");
+    // The node must also recover from its own disk: first the snapshot, then the log.
+    cluster.kill(3);
+    cluster.start(3);
+    cluster.wait("everything again", |c| (c.map(3).pools.len() == 101).then_some(()));
+}
+
+/// Removes a node in the same order as the daemon: from the map, then from the Raft group.
+fn remove(cluster: &Cluster, by: u16, node: u16) {
+    let run = cluster.map(by).nodes[&NodeId(node)].incarnation;
+    cluster.propose(by, Command::NodeDown { node: NodeId(node), incarnation: run }).expect("it is down");
+    cluster.propose(by, Command::RemoveNode { node: NodeId(node) }).expect("it is removed");
+    let first = &cluster.nodes[&NodeId(by)];
+    first.runtime.block_on(first.control.remove_voter(NodeId(node))).expect("its vote is gone");
+    let has_left = first.runtime.block_on(first.control.has_left(NodeId(node), Duration::from_secs(60)));
+    assert!(has_left, "[timeout] node {node} is still a member");
+}
+
+#[test]
+fn a_dead_node_that_was_removed_has_no_vote_and_learns_of_it_when_it_is_back() {
+    let mut cluster = Cluster::new(4, timings());
+    cluster.kill(4);
+    remove(&cluster, 1, 4);
+    cluster.wait("three voters", |c| (c.nodes[&NodeId(1)].control.metrics().voters.len() == 3).then_some(()));
+    // Kill a second node. The proposal must still succeed, which is possible only if the removed node no
+    // longer counts as a voter.
+    let leader = cluster.leader();
+    cluster.kill(if leader == 3 { 2 } else { 3 });
+    assert_eq!(cluster.propose(1, pool("without-it")), Ok(CommandResult::Done));
+    cluster.start(4);
+    let removed = cluster.nodes[&NodeId(4)].control.membership_status();
+    cluster
+        .wait("the removed node knows", |_| (*removed.borrow() == MembershipStatus::Removed).then_some(()));
+    let answer = cluster.propose(4, pool("from-beyond"));
+    assert_eq!(answer, Err(ProposeError::Unavailable), "nothing of it is taken");
+    assert_eq!(cluster.propose(1, pool("after")), Ok(CommandResult::Done));
+    assert!(!cluster.map(1).pools.contains_key("from-beyond"));
+}
+
+#[test]
+fn a_removed_node_that_only_followed_is_told_when_it_asks() {
+    let mut cluster = Cluster::new(8, timings());
+    let followers = cluster.nodes[&NodeId(1)].control.metrics().learners;
+    assert_eq!(followers, [NodeId(8)], "more than seven do not vote");
+    cluster.wait("the follower has the group", |c| {
+        (c.nodes[&NodeId(8)].control.metrics().learners == followers).then_some(())
+    });
+    cluster.kill(8);
+    remove(&cluster, 1, 8);
+    cluster.start(8);
+    let node = &cluster.nodes[&NodeId(8)];
+    let removed = node.control.membership_status();
+    assert_eq!(*removed.borrow(), MembershipStatus::Member, "nobody has told it");
+    let mut turn = 0;
+    cluster.wait("somebody that was asked tells it", |_| {
+        node.runtime.block_on(node.control.ask_whether_removed(turn, Vec::new()));
+        turn += 1;
+        (*removed.borrow() == MembershipStatus::Removed).then_some(())
+    });
+}
+
+#[test]
+fn garbage_and_impostors_are_answered_and_change_nothing() {
+    let cluster = Cluster::new(1, timings());
+    let node = &cluster.nodes[&NodeId(1)];
+    // Wait until the whole log is applied before recording the metrics to compare. A newly elected leader's
+    // first entry may still be in flight.
+    let before = cluster.wait("all that was logged to be applied", |_| {
+        let metrics = node.control.metrics();
+        (metrics.is_leader && metrics.applied == metrics.last_log).then_some(metrics)
+    });
+    for garbage in [vec![], vec![1], vec![0xff; 100], vec![1; 9 << 20]] {
+        let answer = node.runtime.block_on(node.control.serve(NodeId(9), garbage.into()));
+        assert!(!answer.is_empty());
+    }
+    assert_eq!(node.control.metrics(), before);
+}
+
+/// Returns a cluster with two voters and a third node whose join was interrupted in joint consensus.
+fn with_an_interrupted_join() -> Cluster {
+    let mut cluster = Cluster::new(2, timings());
+    assert_eq!(cluster.propose(1, Command::AddNode(new_node(3))), Ok(CommandResult::Node(NodeId(3))));
+    cluster.start(3);
+    let node = &cluster.nodes[&NodeId(cluster.leader())];
+    let mut join = node.control.add_voter(NodeId(3), "10.0.0.3".into());
+    // Stop polling the join once joint consensus is reached, so that it never writes the final membership
+    // entry.
+    node.runtime.block_on(poll_fn(|context| match node.control.metrics().joint {
+        true => Poll::Ready(()),
+        false => join.as_mut().poll(context).map(|done| panic!("it was not interrupted: {done:?}")),
+    }));
+    drop(join);
+    cluster.propose(1, pool("both-halves")).expect("all three are there");
+    cluster
+}
+
+/// Asserts that the voter change is complete, and that the group commits without node 2. If the group were
+/// still in joint consensus, it would need both nodes 1 and 2.
+fn goes_on_without_one_of_the_first_two(mut cluster: Cluster) {
+    for n in 1..=3 {
+        let metrics = |c: &Cluster| c.nodes[&NodeId(n)].control.metrics();
+        cluster.wait("one set of voters", |c| (!metrics(c).joint).then_some(()));
+        assert_eq!(metrics(&cluster).voters, [1, 2, 3].map(NodeId));
+    }
+    cluster.kill(2);
+    cluster.propose(1, pool("two-of-three")).expect("a majority is there");
+}
+
+#[test]
+fn a_join_that_is_repeated_ends_what_an_interrupted_one_began() {
+    let cluster = with_an_interrupted_join();
+    let first = &cluster.nodes[&NodeId(1)];
+    first.runtime.block_on(first.control.add_voter(NodeId(3), "10.0.0.3".into())).expect("it votes");
+    goes_on_without_one_of_the_first_two(cluster);
+}
+
+#[test]
+fn the_leader_ends_a_join_that_nobody_repeats() {
+    let cluster = with_an_interrupted_join();
+    // Wait until the leader reports joint consensus, which a newly elected leader may not do at once. The
+    // wait cannot miss that state, because only `end_joint` below completes the change.
+    cluster.wait("half a change", |c| c.nodes[&NodeId(c.leader())].control.metrics().joint.then_some(()));
+    cluster.wait("the end of the change", |c| {
+        let leader = &c.nodes[&NodeId(c.leader())];
+        leader.runtime.block_on(leader.control.end_joint()).then_some(())
+    });
+    goes_on_without_one_of_the_first_two(cluster);
+}

@@ -1,0 +1,6 @@
+//! Tests of connections between nodes.
+
+mod activation;
+mod frames;
+mod relayed;
+mod strangers;

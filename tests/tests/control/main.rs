@@ -1,0 +1,14 @@
+//! Tests of the control plane and of the network between the nodes, with real daemons.
+
+mod activation;
+mod addresses;
+mod clocks;
+mod deaf;
+mod idle;
+mod load;
+mod node_backup;
+mod partition;
+mod quorum;
+mod raft_state_lost;
+mod recover;
+mod unwritable;

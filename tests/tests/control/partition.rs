@@ -1,0 +1,357 @@
+//! Tests network faults between hosts in separate namespaces: a broken path between two hosts, dropped large
+//! packets, a blocked port, 10% packet loss, and an isolated host. Packets are dropped silently, never
+//! rejected.
+
+use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::initiator::Protocol;
+use holdfast_tests::process::CpuWaits;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
+use holdfast_tests::writer::{Report, WritePlan, Writer};
+use holdfast_tests::{record_measurement, until};
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// Goal for the longest stall of a write that has to be rerouted. It equals the goal for an owner failure in
+/// `failover.rs`.
+const GOAL: Duration = Duration::from_secs(3);
+/// Goal for the highest latency among the `SMOOTH_WRITES` requests that are measured after a lossy path is
+/// bypassed. A lost packet delays a request by at least 200 ms, so a lower latency shows that none was lost.
+const LOSSLESS_GOAL: Duration = Duration::from_millis(200);
+const SMOOTH_WRITES: u64 = 1_000;
+/// Response time goal for an isolated host, which must reply without contacting other nodes.
+const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
+
+fn start() -> Cluster {
+    Cluster::with(Options { hosts: true, ..Options::new(3) })
+}
+
+/// Starts an NBD writer on every node and an iSCSI writer on each of `over_iscsi`. The writers use disjoint
+/// blocks and tolerate no errors.
+fn writers(cluster: &Cluster, over_iscsi: &[usize]) -> Vec<(usize, Writer)> {
+    let over = |protocol| {
+        move |n: usize| {
+            let mut plan = WritePlan::through(cluster, n);
+            plan.first = (n as u64 * 2 + protocol as u64) << 14;
+            plan.protocol = protocol;
+            (n, Writer::start(plan))
+        }
+    };
+    let over_nbd = (1..=cluster.size()).map(over(Protocol::Nbd));
+    over_nbd.chain(over_iscsi.iter().copied().map(over(Protocol::Iscsi))).collect()
+}
+
+fn wait_more(writers: &[(usize, Writer)], count: u64) {
+    writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
+}
+
+fn stop(writers: Vec<(usize, Writer)>) -> Vec<(usize, Report)> {
+    writers.into_iter().map(|(n, writer)| (n, writer.stop())).collect()
+}
+
+/// Verifies each writer's data through a different node, and asserts that all copies are identical.
+fn assert_intact(cluster: &Cluster, reports: &[(usize, Report)]) {
+    reports.iter().for_each(|(n, report)| report.assert_intact(cluster, &[n % cluster.size() + 1]));
+    cluster.assert_copies_equal();
+}
+
+/// Asserts that neither end of a broken path has declared the other dead since `waits` began.
+fn assert_neither_was_declared_dead(cluster: &Cluster, [one, other]: [usize; 2], waits: CpuWaits) {
+    cluster.assert_not_declared_dead(one, other, &waits);
+    cluster.assert_not_declared_dead(other, one, &waits);
+}
+
+/// Waits until every copy is in sync while two nodes communicate through a third. The cluster reports
+/// `degraded` in this state, because it depends on the relaying node.
+fn wait_in_sync(cluster: &Cluster) {
+    until("every copy is in sync", LIMIT, || cluster.has_health("degraded"));
+}
+
+/// Injects `cut` between the segment's owner and another node. I/O must continue with no node declared down,
+/// while the third node relays their traffic.
+fn check_relay(cut: Cut) {
+    let mut cluster = start();
+    let owner = cluster.owner(0);
+    let other = owner % 3 + 1;
+    let writers = writers(&cluster, &[1, 2, 3]);
+    wait_more(&writers, 200);
+    let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
+    let moment = Instant::now();
+    cluster.hosts().cut(other, &[owner], cut);
+    for (at, from) in [(owner, other), (other, owner)] {
+        until(&format!("node {at} relays to node {from}"), LIMIT, || {
+            cluster.metric(at, "holdfast_relayed_nodes") == 1.0
+        });
+    }
+    wait_more(&writers, 200);
+    let third = 6 - owner - other;
+    assert!(cluster.metric(third, "holdfast_relays") > 0.0, "node {third} carries nothing");
+    let (low, high) = (owner.min(other), owner.max(other));
+    let line = format!("nodes {low} and {high} cannot reach each other directly");
+    let says = |p: &Value| p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
+    until("the third node's status tells of the two", LIMIT, || {
+        cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
+    });
+    wait_in_sync(&cluster);
+    assert_neither_was_declared_dead(&cluster, [owner, other], waits);
+
+    cluster.hosts().heal(other);
+    for at in [owner, other] {
+        until(&format!("node {at} is reached directly"), LIMIT, || {
+            cluster.metric(at, "holdfast_relayed_nodes") == 0.0
+        });
+    }
+    wait_more(&writers, 200);
+    let reports = stop(writers);
+    for (n, report) in &reports {
+        let stall = report.longest_wait_since(moment);
+        record_measurement(
+            format!("longest stall when two nodes lose {cut:?} between them, through node {n}"),
+            stall,
+            GOAL,
+        );
+    }
+    assert_intact(&cluster, &reports);
+
+    // Relaying must also work when the fault exists before the daemon starts.
+    cluster.kill(other);
+    cluster.hosts().cut(other, &[owner], cut);
+    cluster.start_node(other);
+    wait_in_sync(&cluster);
+    let after = writers_through(&cluster, other);
+    wait_more(&after, 200);
+    assert_intact(&cluster, &stop(after));
+}
+
+fn writers_through(cluster: &Cluster, node: usize) -> Vec<(usize, Writer)> {
+    let mut plan = WritePlan::through(cluster, node);
+    plan.first = 8 << 14;
+    vec![(node, Writer::start(plan))]
+}
+
+#[test]
+fn two_hosts_that_do_not_reach_one_another_go_on_through_the_third() {
+    isolated(|| check_relay(Cut::All));
+}
+
+#[test]
+fn a_way_that_drops_large_packets_is_no_way() {
+    isolated(|| check_relay(Cut::Large));
+}
+
+#[test]
+fn a_port_that_is_blocked_between_two_hosts_is_gone_around() {
+    isolated(|| check_relay(Cut::DataPort));
+}
+
+/// Returns the number of packet loss problems that node `at` reports and that contain `says`.
+fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
+    let status = cluster.json(at, &["status"]);
+    let problems = status["problems"].as_array().expect("status lists problems");
+    let is_one = |p: &&str| p.starts_with("packet loss from node") && p.contains(says);
+    problems.iter().filter_map(|p| p["summary"].as_str()).filter(is_one).count()
+}
+
+#[test]
+fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
+    isolated(|| {
+        let cluster = start();
+        let owner = cluster.owner(0);
+        let other = owner % 3 + 1;
+        let third = 6 - owner - other;
+        let writers = writers(&cluster, &[other]);
+        wait_more(&writers, 200);
+        let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
+        let moment = Instant::now();
+        cluster.hosts().cut(owner, &[other], Cut::Loss);
+        cluster.hosts().cut(other, &[owner], Cut::Loss);
+        let relay = |n: f64| {
+            for at in [owner, other] {
+                until(&format!("node {at} relays to {n} nodes"), LIMIT, || {
+                    cluster.metric(at, "holdfast_relayed_nodes") == n
+                });
+            }
+        };
+        relay(1.0);
+        println!("loss between nodes {owner} and {other}: gone around after {:.3?}", moment.elapsed());
+        wait_more(&writers, 200);
+        let around = Instant::now();
+        wait_more(&writers, SMOOTH_WRITES);
+        let until_then = Instant::now();
+        until("the third node's status tells of both directions", LIMIT, || {
+            count_lossy_paths(&cluster, third, "is relayed through another node") == 2
+        });
+        assert_in_time(cluster.events("path-lossy").len() == 2, "each direction was found lossy once");
+        assert_neither_was_declared_dead(&cluster, [owner, other], waits);
+
+        // Make all paths to `other` lossy, as if its own cable were bad. Relaying no longer avoids the loss,
+        // so the nodes must return to the direct path.
+        let lossy_cable = Instant::now();
+        cluster.hosts().cut(third, &[other], Cut::Loss);
+        cluster.hosts().heal(other);
+        cluster.hosts().cut(other, &[owner, third], Cut::Loss);
+        relay(0.0);
+        until("status says that there is no other way", LIMIT, || {
+            count_lossy_paths(&cluster, third, "no other node reaches both without loss") == 4
+        });
+
+        for host in [owner, other, third] {
+            cluster.hosts().heal(host);
+        }
+        until("nobody loses packets", LIMIT, || count_lossy_paths(&cluster, third, "") == 0);
+        relay(0.0);
+        wait_more(&writers, 200);
+        cluster.wait_healthy();
+        let reports = stop(writers);
+        for (n, report) in &reports {
+            let smooth = report.longest_wait_between(around, until_then);
+            let (before, after) =
+                (report.longest_wait_between(moment, around), report.longest_wait_since(lossy_cable));
+            println!(
+                "a writer through node {n}: longest stall {before:.3?} before, with a bad cable {after:.3?}"
+            );
+            record_measurement(
+                format!("longest wait once a lossy way is gone around, through node {n}"),
+                smooth,
+                LOSSLESS_GOAL,
+            );
+        }
+        assert_intact(&cluster, &reports);
+    });
+}
+
+#[test]
+fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
+    isolated(|| {
+        let cluster = start();
+        let owner = cluster.owner(0);
+        let others: Vec<usize> = (1..=3).filter(|n| *n != owner).collect();
+        let writers = writers(&cluster, &[owner]);
+        wait_more(&writers, 200);
+        let moment = Instant::now();
+        cluster.hosts().cut(owner, &others, Cut::All);
+        for (_, writer) in writers.iter().filter(|(n, _)| *n != owner) {
+            writer.wait_more(200, LIMIT);
+        }
+        until("control knows that the owner is away", LIMIT, || {
+            cluster.json(others[0], &["status"])["nodes"][owner - 1]["state"] == "down"
+        });
+        // The isolated node must reply promptly with its local view and must not report itself healthy.
+        until("the one that is alone notices", LIMIT, || {
+            let status = cluster.json(owner, &["status"]);
+            status["control_quorum"] == false && status["unreachable_nodes"] == serde_json::json!(others)
+        });
+        let asked = Instant::now();
+        let (status, nodes) = (cluster.json(owner, &["status"]), cluster.json(owner, &["node", "ls"]));
+        record_measurement("two answers of a host that is alone", asked.elapsed(), LOCAL_REPLY_GOAL);
+        assert_eq!((&status["control_quorum"], &status["health"]), (&false.into(), &"stalled".into()));
+        for other in &others {
+            assert_eq!(nodes[other - 1]["state"], "down", "{nodes:#}");
+        }
+
+        let healed = Instant::now();
+        cluster.hosts().heal(owner);
+        wait_more(&writers, 200);
+        cluster.wait_healthy();
+        let reports = stop(writers);
+        for (n, report) in &reports {
+            // Subtract the outage for writers on the isolated host, because they must wait until it
+            // reconnects. The other writers wait only for a new owner.
+            let waited = report.longest_wait_since(moment);
+            let stall = if *n == owner { waited.saturating_sub(healed - moment) } else { waited };
+            let whose = if *n == owner { "there, once it is back" } else { "elsewhere" };
+            record_measurement(
+                format!("longest stall when the owner's host has no network, {whose}"),
+                stall,
+                GOAL,
+            );
+        }
+        assert_intact(&cluster, &reports);
+    });
+}
+
+#[test]
+fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_dead() {
+    isolated(|| {
+        let cluster = start();
+        let deaf = cluster.leader();
+        let others: Vec<usize> = (1..=3).filter(|n| *n != deaf).collect();
+        let writers = writers_through(&cluster, others[0]);
+        wait_more(&writers, 200);
+        let decisions = || cluster.events("directed").iter().filter(|event| event["node"] == deaf).count();
+        let (before, moment) = (decisions(), Instant::now());
+        cluster.hosts().cut(deaf, &others, Cut::IncomingControl);
+        let is_led_by_another = || {
+            let nodes = cluster.json(others[0], &["node", "ls"]);
+            others.iter().any(|n| nodes[n - 1]["leader"] == true)
+        };
+        until("another node leads", LIMIT, || {
+            assert_eq!(decisions(), before, "the deaf node judged the others");
+            is_led_by_another()
+        });
+        record_measurement(
+            "a leader that receives no heartbeats is replaced after",
+            moment.elapsed(),
+            2 * GOAL,
+        );
+        cluster.wait_event("leadership-transferred", "receives no heartbeats", "firewall");
+        cluster.wait_down(others[0], deaf);
+        cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M", "--copies", "2"]);
+        wait_more(&writers, 200);
+        assert_in_time(is_led_by_another(), "the new leader has kept the lead");
+        assert_eq!(decisions(), before, "the deaf node judged the others");
+        cluster.hosts().heal(deaf);
+        cluster.wait_healthy();
+        assert_intact(&cluster, &stop(writers));
+    });
+}
+
+fn start_five() -> Cluster {
+    Cluster::with(Options { hosts: true, ..Options::new(5) })
+}
+
+/// A firewall on one host drops the connections that one other host opens. The opposite direction works.
+#[test]
+fn a_one_way_partition_between_two_of_five_hosts_is_relayed_whichever_of_them_leads() {
+    isolated(|| {
+        let cluster = start_five();
+        let leader = cluster.leader();
+        let [follower, other] = [leader % 5 + 1, (leader + 1) % 5 + 1];
+        let writers = writers_through(&cluster, follower);
+        for (deaf, unheard) in [(leader, follower), (follower, leader), (follower, other)] {
+            let waits = CpuWaits::record((1..=5).map(|n| cluster.pid(n)).collect());
+            cluster.hosts().cut(deaf, &[unheard], Cut::IncomingControl);
+            until("both ends use a relay", LIMIT, || {
+                [deaf, unheard].iter().all(|n| cluster.metric(*n, "holdfast_relayed_nodes") > 0.0)
+            });
+            for node in [deaf, unheard] {
+                until("a change is made", LIMIT, || cluster.try_cli(node, &["token", "create"]).is_ok());
+            }
+            wait_more(&writers, 200);
+            assert_neither_was_declared_dead(&cluster, [deaf, unheard], waits);
+            cluster.hosts().heal(deaf);
+            cluster.wait_healthy();
+        }
+        assert_intact(&cluster, &stop(writers));
+    });
+}
+
+#[test]
+fn a_follower_that_receives_no_heartbeats_is_failed_over_and_disturbs_nobody() {
+    isolated(|| {
+        let cluster = start_five();
+        let leader = cluster.leader();
+        let deaf = leader % 5 + 1;
+        let others: Vec<usize> = (1..=5).filter(|n| *n != deaf).collect();
+        let writers = writers_through(&cluster, leader);
+        cluster.hosts().cut(deaf, &others, Cut::IncomingControl);
+        cluster.wait_down(leader, deaf);
+        cluster.cli(leader, &["volume", "create", "meanwhile", "--size", "64M"]);
+        wait_more(&writers, 500);
+        assert!(cluster.events("directed").iter().all(|event| event["node"] != deaf), "the deaf node led");
+        cluster.hosts().heal(deaf);
+        cluster.wait_healthy();
+        assert_in_time(cluster.leader() == leader, "there was no election");
+        assert_intact(&cluster, &stop(writers));
+    });
+}

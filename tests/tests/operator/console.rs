@@ -1,0 +1,176 @@
+//! Tests the web console in a real browser against real daemons. The console must update without a reload,
+//! enforce access control, and contact no other server.
+//!
+//! The tests need Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and are
+//! ignored by default. To run them:
+//! `HOLDFAST_BROWSER=chromium-headless-shell cargo nextest run -p holdfast-tests --test operator console:: --run-ignored all`
+
+use holdfast_tests::browser::Browser;
+use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{command, until};
+
+const COOKIE: &str = "__Host-holdfast";
+
+fn link(cluster: &Cluster, node: usize, role: &str) -> String {
+    let link = cluster.json(node, &["console", "--role", role]);
+    link["url"].as_str().expect("a link has a URL").to_owned()
+}
+
+/// Sends a request to a node and returns the HTTP status.
+fn status(cluster: &Cluster, node: usize, path: &str, arguments: &[&str]) -> String {
+    let url = format!("https://{}:7402{path}", cluster.address(node));
+    let plain = ["-ks", "-o", "/dev/null", "-w", "%{http_code}", &url];
+    command::succeed("curl", &[&plain[..], arguments].concat())
+}
+
+/// Asserts that the page contacted only `node`, obeyed the Content Security Policy and threw no exception.
+fn assert_same_origin(browser: &Browser, cluster: &Cluster, node: usize) {
+    let home = format!("://{}:7402/", cluster.address(node));
+    let foreign = |url: &&String| !url.contains(&home) && !url.starts_with("data:") && *url != "about:blank";
+    assert_eq!(browser.requested_urls().iter().find(foreign), None);
+    assert!(browser.requested_urls().len() > 20, "{:?}", browser.requested_urls());
+    let refused = |said: &&String| said.starts_with("security:") || said.contains("Content Security Policy");
+    assert_eq!(browser.errors().iter().find(refused), None);
+    assert_eq!(browser.errors().iter().find(|said| said.contains("exception")), None);
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_shows_what_happens_without_a_reload() {
+    let mut cluster = Cluster::start(3);
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "admin"));
+    browser.wait_text(&["All is well", "node-1", "node-2", "node-3"]);
+    browser.evaluate("window.isFirstPage = true; document.querySelector('nav a[href=\"/volumes\"]').click()");
+    browser.wait_text(&["New volume", VOLUME]);
+    cluster.cli(2, &["volume", "create", "archive", "--size", "1G"]);
+    browser.wait_text(&["archive"]);
+
+    browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
+    cluster.kill(3);
+    browser.wait_text(&["needs attention now", "node-3", "check its host", "Its segments and VMs fail over"]);
+    cluster.start_node(3);
+    cluster.wait_healthy();
+    browser.wait_text(&["All is well"]);
+
+    // When the serving node dies, the page marks its data as stale. It reconnects when the node is back.
+    cluster.kill(1);
+    browser.wait_text(&["Status unknown", "node-1 has not answered"]);
+    cluster.start_node(1);
+    browser.wait_text(&["All is well"]);
+    assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
+    assert_same_origin(&browser, &cluster, 1);
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn a_login_link_works_once_and_grants_only_its_role() {
+    let cluster = Cluster::start(3);
+    let mut browser = Browser::start();
+    let link = link(&cluster, 1, "viewer");
+    browser.open(&link);
+    browser.wait_text(&["All is well", "viewer"]);
+    browser.evaluate("document.querySelector('nav a[href=\"/volumes\"]').click()");
+    browser.wait_text(&[VOLUME]);
+    assert!(!browser.text().contains("New volume"), "a viewer sees no button that it may not use");
+    let write = "fetch('/v1/volumes', {method: 'POST', body: '{\"name\": \"mine\", \"size\": 4096}'}).then((answer) => answer.status)";
+    assert_eq!(browser.evaluate(write), 403);
+    assert_same_origin(&browser, &cluster, 1);
+
+    let cookie = browser.cookie(COOKIE).expect("it has a session");
+    assert_eq!(browser.evaluate("document.cookie"), "", "no script sees it");
+    browser.open(&link);
+    browser.wait_text(&["Not logged in", "has already been used"]);
+
+    // Every node accepts the session cookie. Forged cookies and cross-origin requests are rejected.
+    let with = |cookie: &str| format!("Cookie: {COOKIE}={cookie}");
+    let [ours, forged] = [with(&cookie), with(&cookie.replacen("viewer", "admin", 1))];
+    let origin = format!("Origin: https://{}:7402", cluster.address(2));
+    let thaw = ["-X", "POST", "-H", &ours, "-H"];
+    assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &ours]), "200");
+    assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &forged]), "401");
+    assert_eq!(
+        status(&cluster, 2, "/v1/login-links", &[&thaw[..], &["Origin: https://elsewhere.example"]].concat()),
+        "403"
+    );
+    // With the correct origin, the request is rejected because of the viewer role.
+    assert_eq!(status(&cluster, 2, "/v1/vms?dry_run=true", &[&thaw[..], &[&origin]].concat()), "403");
+    cluster.wait_event("browser-refused", "invalid console session", "");
+    cluster.wait_event("browser-refused", "a page from another site", "");
+    browser.open(&format!("https://{}:7402/", cluster.address(1)));
+    browser.wait_text(&["All is well", "viewer"]);
+    cluster.cli(1, &["token", "rotate"]);
+    browser.wait_text(&["You are not logged in"]);
+    until("the session is void", LIMIT, || status(&cluster, 2, "/v1/volumes", &["-H", &ours]) == "401");
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_pauses_and_resumes_rebalancing() {
+    let cluster = Cluster::start(1);
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "operator"));
+    for (before, verb) in [("balanced", "Pause"), ("paused", "Resume")] {
+        browser.wait_text(&[before]);
+        browser.evaluate("document.querySelector('[aria-label=\"Actions for default\"]').click()");
+        browser.wait_text(&[&format!("{verb} rebalancing")]);
+        browser.press("Enter", false);
+        browser.wait_text(&["the disks are about equally full", "No copy would move"]);
+        let button =
+            format!("[...document.querySelectorAll('button')].find((b) => b.innerText === '{verb}')");
+        browser.evaluate(&format!("{button}.click()"));
+        until("the dialog is closed", LIMIT, || !browser.text().contains("No copy would move"));
+    }
+    until("both changes are in the event log", LIMIT, || cluster.events("pool-rebalancing").len() == 2);
+    browser.wait_text(&["balanced"]);
+    assert_same_origin(&browser, &cluster, 1);
+}
+
+/// Waits for an enabled button with this text below the element `within`, and clicks it.
+fn click(browser: &mut Browser, within: &str, text: &str) {
+    let script = format!(
+        "[...document.querySelectorAll('{within} button:enabled')]
+            .filter((button) => button.innerText === '{text}').map((button) => button.click()).length"
+    );
+    until(&format!("{text} is clicked"), LIMIT, || browser.evaluate(&script) == 1);
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_undoes_writes_and_a_deletion() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    cluster.fill(VOLUME, 0..8, 1);
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "admin"));
+    browser.wait_text(&["All is well"]);
+    browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
+    click(&mut browser, "main", "Take snapshot…");
+    click(&mut browser, "dialog[open]", "Take snapshot");
+    browser.wait_text(&["is taken", "manual"]);
+
+    cluster.fill(VOLUME, 0..8, 2);
+    click(&mut browser, "main", "Roll back…");
+    browser.wait_text(&["The current data is kept"]);
+    // The node may not have noticed yet that the test's client has disconnected.
+    browser.evaluate("document.querySelector('dialog [name=force]').click()");
+    click(&mut browser, "dialog[open]", "Roll back");
+    browser.wait_text(&["before-rollback-"]);
+    until("the rollback is done", LIMIT, || {
+        let tasks = "fetch('/v1/tasks?q=roll&state=done').then((answer) => answer.json())";
+        browser.evaluate(tasks)["total"] == 1
+    });
+
+    click(&mut browser, "header.page", "Delete…");
+    browser.wait_text(&["up to 7 days"]);
+    click(&mut browser, "dialog[open]", "Delete");
+    browser.wait_text(&["is in the bin"]);
+    browser.open(&format!("https://{}:7402/bin", cluster.address(1)));
+    click(&mut browser, "main", "Restore…");
+    click(&mut browser, "dialog[open]", "Restore");
+    browser.wait_text(&["is restored", "The bin is empty"]);
+    cluster.assert_content(1, VOLUME, &[(0..8, 1)]);
+    assert_eq!(cluster.snapshots(VOLUME).len(), 2);
+    assert_same_origin(&browser, &cluster, 1);
+}

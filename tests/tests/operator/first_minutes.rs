@@ -1,0 +1,250 @@
+//! Tests a new user's first steps with `./x`: up, every printed client command, kill, start, down, up again
+//! and clean. Bad input must produce one line and exit code 2.
+
+use holdfast_tests::command::{json, mark_if_late};
+use holdfast_tests::hosts::isolated;
+use holdfast_tests::process::clusters_dir;
+use holdfast_tests::record::record_if_corrupt;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
+use holdfast_tests::{until, wait_for};
+use std::io::Write;
+use std::process::{Command, Output, Stdio};
+
+const X: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../x");
+/// Exit code of timeout(1) when it has ended its command.
+const TIMED_OUT: i32 = 124;
+/// The programs for which `./x up` prints example commands.
+const CLIENTS: [&str; 6] = ["iscsi-ls ", "nbdinfo ", "qemu-io ", "qemu-img ", "nbdcopy ", "fio "];
+
+/// Creates a command without cargo's package variables, as if run from a user's shell. If `./x` inherited
+/// them, cargo would rebuild the crates that watch them (such as `ring`) and their dependents.
+fn from_shell(program: &str) -> Command {
+    let of_the_package = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    let mut command = Command::new(program);
+    std::env::vars_os()
+        .filter(|(name, _)| name.to_str().is_some_and(of_the_package))
+        .for_each(|(name, _)| _ = command.env_remove(name));
+    command
+}
+
+fn x(arguments: &[&str]) -> Output {
+    from_shell(X).args(arguments).output().expect("./x runs (bash)")
+}
+
+fn works(arguments: &[&str]) -> String {
+    let output = x(arguments);
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = mark_if_late(String::from_utf8_lossy(&output.stderr).into_owned());
+    assert!(output.status.success(), "{arguments:?}: {said}{errors}");
+    said
+}
+
+#[test]
+fn bad_input_is_one_line_and_exit_code_2() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let foreign = folder.path().join("foreign");
+    std::fs::create_dir(&foreign)
+        .and_then(|()| std::fs::write(foreign.join("file"), "mine"))
+        .expect("a folder");
+    let foreign = foreign.to_string_lossy();
+    let empty = folder.path().join("empty");
+    let empty = empty.to_string_lossy();
+    let cases: &[&[&str]] = &[
+        &["nonsense"],
+        &["up", "--nodes", "0"],
+        &["up", "--nodes", "8"],
+        &["up", "--nodes", "three"],
+        &["up", "--nodes"],
+        &["up", "--size", "6X"],
+        &["up", "--size", "0"],
+        &["up", "--size", "1M"],
+        &["up", "--size", "1023M"],
+        &["up", "--size", "900T", "--dir", &empty],
+        &["up", "--nonsense"],
+        &["up", "surplus"],
+        &["up", "--dir", &foreign],
+        &["clean", "--dir", &foreign],
+        &["down", "--dir", &empty],
+        &["kill", "--dir", &empty],
+        &["kill", "9", "--dir", &empty],
+        &["kill", "two"],
+        &["start"],
+        &["status", "--nodes", "3"],
+        &["lint", "surplus"],
+        &["test", "surplus"],
+        &["upgrade"],
+        &["upgrade", "nothing-there"],
+        &["package", "surplus"],
+        &["package", "--test", "surplus"],
+    ];
+    for case in cases {
+        let output = x(case);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{case:?}: {said}");
+        assert_eq!(said.trim_end().lines().count(), 1, "{case:?}: {said}");
+        assert!(said.starts_with("x: "), "{case:?}: {said}");
+    }
+    let too_large = x(&["up", "--size", "900T", "--dir", &empty]);
+    let said = String::from_utf8_lossy(&too_large.stderr);
+    let wanted = format!("{:.1} GiB", 3.0 * 900.0 * 1024.0);
+    assert!(
+        said.contains(&wanted) && said.matches("GiB").count() >= 2,
+        "what is needed and what is there: {said}"
+    );
+    assert!(std::path::Path::new(&*foreign).join("file").exists(), "./x clean removed what is not its own");
+    assert!(!std::path::Path::new(&*empty).exists(), "a refused ./x up left a folder behind");
+}
+
+/// Guard that removes the cluster even if the test fails.
+struct CleanupGuard(String);
+
+impl Drop for CleanupGuard {
+    fn drop(&mut self) {
+        x(&["clean", "--dir", &self.0]);
+    }
+}
+
+/// Runs `./x up` on a terminal. The command must show the status until Ctrl-C and leave the cluster running.
+fn up_on_a_terminal(dir: &str, folder: &std::path::Path) {
+    let screen = folder.join("screen");
+    let shown = || std::fs::read_to_string(&screen).unwrap_or_default();
+    // Run `./x up` under script(1), which provides a terminal, forwards stdin and records the output. `exec`
+    // replaces the shell that script(1) starts. Otherwise Ctrl-C could kill that shell, even though `./x`
+    // handles the signal.
+    let mut terminal = from_shell("timeout");
+    terminal.args(["180", "script", "-qefc", &format!("exec {X} up --dir {dir}")]).arg(&screen);
+    terminal.stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut terminal = terminal.spawn().expect("timeout(1) runs");
+    let mut keys = terminal.stdin.take().expect("it is piped");
+    until("the state is shown, and shown anew", LIMIT, || {
+        let ended = terminal.try_wait().expect("it is our child");
+        assert_in_time(ended.is_none_or(|e| e.code() != Some(TIMED_OUT)), shown());
+        assert!(ended.is_none(), "./x up left by itself: {}", shown());
+        shown().matches("Ctrl-C to exit").count() > 1
+    });
+    keys.write_all(b"\x03").expect("the terminal reads");
+    let left = terminal.wait().expect("it is our child");
+    assert!(left.success() && shown().contains("The cluster keeps running"), "{left}: {}", shown());
+    let status = works(&["status", "--dir", dir]);
+    assert!(!status.contains("not running"), "{status}");
+}
+
+#[test]
+fn up_use_it_break_it_down_up_again_clean() {
+    isolated(first_minutes);
+}
+
+fn first_minutes() {
+    let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
+    let dir = folder.path().join("cluster").to_string_lossy().into_owned();
+    let cleaned = CleanupGuard(dir.clone());
+    let said = works(&["up", "--detach", "--size", "1G", "--dir", &dir]);
+    for node in 1..=3 {
+        let iscsi = format!("iscsi://127.0.0.{node}:3260/iqn.2026-11.io.holdfast:demo/0");
+        assert!(
+            said.contains(&iscsi) && said.contains(&format!("nbd://127.0.0.{node}:10809/demo")),
+            "{said}"
+        );
+    }
+    run_printed_commands(&said, folder.path());
+    let home = run_a_machine(&said, folder.path(), &dir);
+    works(&["kill", &home, "--dir", &dir]);
+    let other = wait_vm_running(&dir, Some(&home));
+    let living = if home == "1" { "127.0.0.2" } else { "127.0.0.1" };
+    run_printed_commands(&said.replace(&format!("127.0.0.{home}"), living), folder.path());
+    works(&["start", &home, "--dir", &dir]);
+    let generation = machine(&dir)["generation"].clone();
+    works(&["kill", &other, "--daemon", "--dir", &dir]);
+    assert_eq!(wait_vm_running(&dir, None), other);
+    assert_eq!(machine(&dir)["generation"], generation, "the machine has gone on without its daemon");
+    let status = works(&["status", "--dir", &dir]);
+    assert!(!status.contains("not running"), "{status}");
+    works(&["up", "--detach", "--dir", &dir]);
+    works(&["down", "--dir", &dir]);
+    assert!(!x(&["status", "--dir", &dir]).status.success(), "a stopped cluster has a status");
+    up_on_a_terminal(&dir, folder.path());
+    let kept = "qemu-io -f raw -c 'read -P 0x5a 1M 64k' nbd://127.0.0.3:10809/demo";
+    shell(kept, folder.path());
+    // The VM restarts automatically after the whole cluster was down.
+    wait_vm_running(&dir, None);
+    drop(cleaned);
+    assert!(!std::path::Path::new(&dir).exists(), "./x clean left something in {dir}");
+}
+
+#[test]
+fn up_takes_one_node_and_seven_with_as_many_copies_as_it_says() {
+    isolated(one_node_and_seven);
+}
+
+fn one_node_and_seven() {
+    for (nodes, copies, lost) in [(1, 1, None), (7, 3, Some("5"))] {
+        let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
+        let dir = folder.path().join("cluster").to_string_lossy().into_owned();
+        let _cleaned = CleanupGuard(dir.clone());
+        let said = works(&["up", "--detach", "--nodes", &nodes.to_string(), "--size", "1G", "--dir", &dir]);
+        assert!(said.contains(&format!("nbd://127.0.0.{nodes}:10809/demo")), "{said}");
+        assert!(!said.contains(&format!("nbd://127.0.0.{}:10809/demo", nodes + 1)), "{said}");
+        let volume = json(&["volume", "show", "demo", "--dir", &format!("{dir}/node1")]);
+        assert_eq!(volume["copies"], copies, "{volume}");
+        shell(
+            &format!("qemu-io -f raw -c 'write -P 0x37 1M 64k' nbd://127.0.0.{nodes}:10809/demo"),
+            folder.path(),
+        );
+        if let Some(lost) = lost {
+            works(&["kill", lost, "--dir", &dir]);
+        }
+        shell("qemu-io -f raw -c 'read -P 0x37 1M 64k' nbd://127.0.0.1:10809/demo", folder.path());
+    }
+}
+
+/// Runs the `vm run` command that `./x up` printed. Returns the node that hosts the VM.
+fn run_a_machine(said: &str, folder: &std::path::Path, dir: &str) -> String {
+    let line = said.lines().find(|line| line.contains(" vm run tiny web ")).expect("it is printed");
+    shell(&line.replace("--memory 256M --console", "--memory 128M"), folder);
+    wait_vm_running(dir, None)
+}
+
+/// Returns the output of `vm show web` from the first running node.
+fn machine(dir: &str) -> serde_json::Value {
+    let answers = |n: &u16| x(&["status", "--dir", dir]).status.success() && is_running(dir, *n);
+    let node = (1..=3).find(answers).expect("a node answers");
+    json(&["vm", "show", "web", "--dir", &format!("{dir}/node{node}")])
+}
+
+fn is_running(dir: &str, node: u16) -> bool {
+    std::os::unix::net::UnixStream::connect(format!("{dir}/node{node}/run/api.sock")).is_ok()
+}
+
+/// Waits until the VM is running on a node other than `not_on`, and returns that node.
+fn wait_vm_running(dir: &str, not_on: Option<&str>) -> String {
+    wait_for("the machine runs", LIMIT, || {
+        let vm = machine(dir);
+        let node = vm["node"].to_string();
+        (vm["state"] == "running" && Some(node.as_str()) != not_on).then_some(node)
+    })
+}
+
+/// Runs every client command that `./x up` printed. The command that writes the byte pattern 0x5a runs last,
+/// so that the test can still read that pattern later.
+fn run_printed_commands(said: &str, folder: &std::path::Path) {
+    let image = std::fs::File::create(folder.join("DISK.img")).expect("a file");
+    image.set_len(4 << 20).expect("a size");
+    let lines: Vec<&str> =
+        said.lines().map(str::trim).filter(|l| CLIENTS.iter().any(|c| l.starts_with(c))).collect();
+    assert_eq!(lines.len(), 7, "{said}");
+    let (patterns, others): (Vec<&str>, Vec<&str>) = lines.into_iter().partition(|l| l.contains("0x5a"));
+    for line in others.into_iter().chain(patterns) {
+        shell(&line.replace("--runtime=10", "--runtime=2").replace("--size=1G", "--size=64M"), folder);
+    }
+    std::fs::remove_file(folder.join("copy.img")).expect("nbdcopy made it");
+}
+
+fn shell(line: &str, folder: &std::path::Path) {
+    let output = Command::new("timeout").args(["120", "sh", "-c", line]).current_dir(folder).output();
+    let output = output.expect("timeout(1) and sh run");
+    let said =
+        format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    record_if_corrupt(&said);
+    assert_in_time(output.status.code() != Some(TIMED_OUT), format!("{line}\n{said}"));
+    assert!(output.status.success() && !said.contains("failed"), "{line}\n{}", mark_if_late(said));
+}

@@ -1,0 +1,15 @@
+//! Tests of what an operator uses: `./x`, the command line, the API, the console, alarms and metrics.
+
+mod advice;
+mod alarms;
+mod api;
+mod authentication;
+mod cli;
+mod console;
+mod documented;
+mod first_minutes;
+mod metrics_and_log;
+mod monitoring;
+mod recording;
+mod stats;
+mod why;

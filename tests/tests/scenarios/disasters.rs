@@ -1,0 +1,237 @@
+//! Measures how VMs survive host, disk and network failures. Five hosts in separate network namespaces run
+//! real guests that continuously write and verify their disks. The test prints the table used in
+//! docs/manual/high-availability.md.
+
+use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::powered::FaultyDisks;
+use holdfast_tests::process::Signal;
+use holdfast_tests::record::fail_run;
+use holdfast_tests::until;
+use holdfast_tests::vms::HeartbeatReader;
+use holdfast_tests::wait::LIMIT;
+use std::cell::{Cell, RefCell};
+use std::ops::RangeInclusive;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+const HOSTS: RangeInclusive<usize> = 1..=5;
+/// The VM whose downtime is measured. `OTHERS` run concurrently.
+const WATCHED: &str = "web";
+const OTHERS: [&str; 2] = ["mail", "db"];
+/// Time for which a guest must keep writing to count as recovered.
+const IN_SERVICE: Duration = Duration::from_secs(3);
+/// Duration of a network fault.
+const CUT_FOR: Duration = Duration::from_secs(30);
+const FROZEN_FOR: Duration = Duration::from_secs(60);
+
+/// A row of the result table.
+struct Row {
+    disaster: &'static str,
+    without_service: Duration,
+    moved: bool,
+    /// The explanation given by `holdfast why`.
+    explanation: String,
+}
+
+struct Fixture<'a> {
+    cluster: Cluster,
+    powered: &'a FaultyDisks,
+    rows: Vec<Row>,
+}
+
+impl Fixture<'_> {
+    fn home(&self) -> usize {
+        self.cluster.wait_vm_runs(WATCHED, None)
+    }
+
+    /// Returns a host other than `than`. The test reads the guest's disk through it while `than` has a fault.
+    fn other(&self, than: usize) -> usize {
+        than % HOSTS.end() + 1
+    }
+
+    /// Waits until the guest has recovered and returns the longest gap between its writes since `harm`. Fails
+    /// the run if the heartbeat goes backwards or reports corruption.
+    fn measure_downtime(&self, by: usize, harm: Instant) -> Duration {
+        let mut pulse = HeartbeatReader::connect(&self.cluster, by, WATCHED);
+        let mut last = pulse.latest().expect("it wrote before");
+        let (mut rose_at, mut longest, mut serves_since) = (harm, Duration::ZERO, None);
+        until("the machine is in service", LIMIT, || {
+            let beat = pulse.latest().expect("it wrote before");
+            if beat.count < last.count || beat.generation < last.generation || beat.corrupt_blocks > 0 {
+                fail_run(format!("the guest's disk is not its own: {last:?}, then {beat:?}"));
+            }
+            let still = rose_at.elapsed();
+            if beat.count > last.count {
+                longest = longest.max(still);
+                rose_at = Instant::now();
+                serves_since.get_or_insert(rose_at);
+            } else if still > IN_SERVICE {
+                serves_since = None;
+            }
+            last = beat;
+            serves_since.is_some_and(|since: Instant| since.elapsed() > IN_SERVICE)
+        });
+        longest
+    }
+
+    /// Injects a fault on the watched VM's host, measures the downtime, and reverts the fault.
+    fn disaster(
+        &mut self,
+        disaster: &'static str,
+        harm: impl FnOnce(&mut Self, usize),
+        make_good: impl FnOnce(&mut Self, usize),
+    ) {
+        let home = self.home();
+        let (by, began) = (self.other(home), Instant::now());
+        let since_ms = unix_ms();
+        harm(self, home);
+        let without_service = self.measure_downtime(by, began);
+        make_good(self, home);
+        self.cluster.wait_healthy();
+        for vm in [&OTHERS[..], &[WATCHED]].concat() {
+            until("every machine runs", LIMIT, || self.cluster.vm(vm)["state"] == "running");
+        }
+        // Check the guest's heartbeats again after the fault is reverted, in case an old QEMU process wakes
+        // up and corrupts the disk.
+        self.measure_downtime(by, Instant::now());
+        for vm in OTHERS {
+            let beat = HeartbeatReader::connect(&self.cluster, by, vm).latest().expect("it wrote before");
+            if beat.corrupt_blocks > 0 {
+                fail_run(format!("{vm} found a wrong disk after {disaster}: {beat:?}"));
+            }
+        }
+        let said = self.why_headline(by, since_ms);
+        println!("{disaster}: {without_service:.1?} without service: {said}");
+        self.rows.push(Row { disaster, without_service, moved: self.home() != home, explanation: said });
+    }
+
+    /// Returns the headline of `holdfast why` for the watched VM, ignoring anything before `since_ms`.
+    fn why_headline(&self, by: usize, since_ms: u64) -> String {
+        let account = self.cluster.json(by, &["why", &format!("vm:{WATCHED}")]);
+        let is_news = account["at_ms"].as_u64().is_some_and(|at| at >= since_ms);
+        let headline = account["headline"].as_str().filter(|_| is_news);
+        headline.unwrap_or("nothing happened to it").to_owned()
+    }
+
+    fn heal(&mut self) {
+        HOSTS.for_each(|host| self.cluster.hosts().heal(host));
+    }
+}
+
+fn unix_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.expect("it is after 1970").as_millis() as u64
+}
+
+fn others(host: usize) -> Vec<usize> {
+    HOSTS.filter(|other| *other != host).collect()
+}
+
+#[test]
+#[ignore = "takes a quarter of an hour: ./x disasters"]
+fn disasters() {
+    isolated(|| {
+        let powered = FaultyDisks::new();
+        let options = Options { nodes: *HOSTS.end(), hosts: true, ..powered.options() };
+        let mut stage = Fixture { cluster: Cluster::with(options), powered: &powered, rows: Vec::new() };
+        stage.cluster.add_image();
+        for vm in [&[WATCHED], &OTHERS[..]].concat() {
+            stage.cluster.run_vm(vm, &[]);
+            HeartbeatReader::connect(&stage.cluster, 1, vm).wait_newer_than(0);
+        }
+        run_all(&mut stage);
+        println!("\n| disaster | without service | runs on | `holdfast why` |\n| --- | --- | --- | --- |");
+        for Row { disaster, without_service, moved, explanation: said } in &stage.rows {
+            let place = if *moved { "another host" } else { "the same host" };
+            println!("| {disaster} | {:.1} s | {place} | {said} |", without_service.as_secs_f64());
+        }
+    });
+}
+
+fn run_all(stage: &mut Fixture<'_>) {
+    stage.disaster(
+        "the daemon is killed, and starts again",
+        |s, home| {
+            s.cluster.kill(home);
+            s.cluster.start_node(home);
+        },
+        |_, _| {},
+    );
+    stage.disaster(
+        "the daemon is stopped, and starts again, as for an upgrade",
+        |s, home| {
+            s.cluster.signal(home, Signal::Term);
+            s.cluster.wait_exit(home);
+            s.cluster.start_node(home);
+        },
+        |_, _| {},
+    );
+    stage.disaster(
+        "the host is cut from two of the others",
+        |s, home| s.cluster.hosts().cut(home, &others(home)[..2], Cut::All),
+        |s, _| s.heal(),
+    );
+    let disk_host = 1;
+    if stage.home() != disk_host {
+        stage.cluster.cli(2, &["vm", "migrate", WATCHED, "--to", "1"]);
+    }
+    let powered = stage.powered;
+    let hung = RefCell::default();
+    stage.disaster(
+        "the host's disk answers nothing",
+        |_, home| drop(hung.replace(Some(powered.hang(home)))),
+        |_, _| drop(hung.take()),
+    );
+    stage.disaster("QEMU is killed", |s, home| s.cluster.signal_vms(home, Signal::Kill), |_, _| {});
+    stage.disaster(
+        "the host is dead",
+        |s, home| s.cluster.cut_power(home),
+        |s, home| s.cluster.start_node(home),
+    );
+    let frozen_at = Cell::new(Instant::now());
+    stage.disaster(
+        "the host stands still for 60 s",
+        |s, home| {
+            frozen_at.set(Instant::now());
+            s.cluster.signal_vms(home, Signal::Stop);
+            s.cluster.signal(home, Signal::Stop);
+        },
+        |s, home| {
+            sleep(FROZEN_FOR.saturating_sub(frozen_at.get().elapsed()));
+            s.cluster.signal(home, Signal::Cont);
+            s.cluster.signal_vms(home, Signal::Cont);
+        },
+    );
+    let cut_at = Cell::new(Instant::now());
+    stage.disaster(
+        "the host is cut from all others for 30 s",
+        |s, home| {
+            cut_at.set(Instant::now());
+            s.cluster.hosts().cut(home, &others(home), Cut::All);
+        },
+        |s, _| {
+            sleep(CUT_FOR.saturating_sub(cut_at.get().elapsed()));
+            s.heal();
+        },
+    );
+    stage.disaster(
+        "no host reaches another for 30 s",
+        |s, _| {
+            HOSTS.for_each(|host| s.cluster.hosts().cut(host, &others(host), Cut::All));
+            sleep(CUT_FOR);
+            s.heal();
+        },
+        |_, _| {},
+    );
+    stage.disaster(
+        "the power of all hosts fails",
+        |s, _| {
+            HOSTS.for_each(|host| s.cluster.signal_vms(host, Signal::Kill));
+            s.cluster.kill_all();
+            HOSTS.for_each(|host| s.cluster.spawn(host));
+            HOSTS.for_each(|host| s.cluster.wait_responsive(host));
+        },
+        |_, _| {},
+    );
+}

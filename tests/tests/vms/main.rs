@@ -1,0 +1,14 @@
+//! Tests of virtual machines, with real daemons and QEMU guests.
+
+mod cancelled;
+mod lifecycle;
+mod migration;
+mod networks;
+mod vm_agent;
+mod vm_devices;
+mod vm_disks;
+mod vm_requests;
+mod vm_restarts;
+mod vm_snapshots;
+mod vm_stalls;
+mod vm_systemd;

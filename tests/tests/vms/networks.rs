@@ -1,0 +1,200 @@
+//! Tests VM networking with real guests on host bridges. Each host is a network namespace with its own
+//! virtual links.
+
+use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::process::{ChildGuard, Signal, binary};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{fail_run, until, wait_for};
+use serde_json::Value;
+use std::process::Command;
+
+fn cluster_of_hosts(nodes: usize) -> Cluster {
+    let cluster = Cluster::with(Options { hosts: true, ..Options::new(nodes) });
+    cluster.add_image();
+    cluster
+}
+
+/// Creates the bridge `br0` on a host, with `eth1` as its uplink.
+fn make_bridge(cluster: &Cluster, host: usize) {
+    cluster.hosts().ip(host, &["link", "add", "br0", "type", "bridge"]);
+    for device in ["eth1", "br0"] {
+        cluster.hosts().ip(host, &["link", "set", device, "up"]);
+    }
+    cluster.hosts().ip(host, &["link", "set", "eth1", "master", "br0"]);
+}
+
+/// Returns a host's network devices whose names start with `begin`.
+fn devices(cluster: &Cluster, host: usize, begin: &str) -> Vec<String> {
+    let all = cluster.hosts().ip(host, &["-brief", "link"]);
+    let names = all.lines().filter_map(|line| line.split(['@', ' ']).next());
+    names.filter(|name| name.starts_with(begin)).map(str::to_owned).collect()
+}
+
+/// Waits until guest `from` can ping guest `to`. Assigns both IP addresses on every attempt, because a guest
+/// that has just booted may still reconfigure its interface.
+fn wait_reached(cluster: &Cluster, from: &str, to: &str) {
+    until(&format!("{from} reaches {to}"), LIMIT, || {
+        cluster.type_into(to, 1, "ip address replace 10.9.0.2/24 dev eth0\n");
+        let ping = "ip address replace 10.9.0.1/24 dev eth0; ping -c 1 -W 2 10.9.0.2 >/dev/null && echo \"has\" reached it\n";
+        cluster.type_into(from, 1, ping).contains("has reached it")
+    });
+}
+
+#[test]
+fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_has_none() {
+    isolated(|| {
+        let mut cluster = cluster_of_hosts(3);
+        cluster.hosts().plug(&[1, 2], "eth1");
+        (1..=2).for_each(|host| make_bridge(&cluster, host));
+        cluster.cli(3, &["network", "add", "lan", "--bridge", "br0"]);
+        for vm in ["web", "db"] {
+            cluster.run_vm(vm, &["--network", "lan"]);
+        }
+        let (web, db) = (cluster.wait_vm_runs("web", None), cluster.wait_vm_runs("db", None));
+        assert_eq!(web + db, 3, "each is on one of the hosts with the bridge: {web}, {db}");
+        assert_eq!(cluster.vm("web")["interfaces"][0]["network"], "lan");
+        wait_reached(&cluster, "web", "db");
+
+        // Delete and recreate the bridge on the host of `web` while that guest is running. The guest must
+        // regain its network connection.
+        cluster.hosts().ip(web, &["link", "delete", "br0"]);
+        until("the host is known to lack it", LIMIT, || {
+            cluster.json(3, &["network", "show", "lan"])["nodes"].as_array().map(Vec::len) == Some(1)
+        });
+        make_bridge(&cluster, web);
+        wait_reached(&cluster, "web", "db");
+
+        assert!(
+            cluster.refused(1, &["network", "rm", "lan", "--yes"]).contains("is used by virtual machine")
+        );
+        // Kill the VM `db` while its host's daemon is down. The restarted daemon must remove the leftover tap
+        // device.
+        let tap = devices(&cluster, db, "hft");
+        cluster.kill(db);
+        cluster.signal_vms(db, Signal::Kill);
+        cluster.start_node(db);
+        until("its tap is taken away", LIMIT, || !devices(&cluster, db, "hft").contains(&tap[0]));
+        for vm in ["web", "db"] {
+            cluster.cli(1, &["vm", "rm", vm, "--yes", "--force"]);
+        }
+        until("no tap is left", LIMIT, || (1..=3).all(|host| devices(&cluster, host, "hft").is_empty()));
+        cluster.cli(1, &["network", "rm", "lan", "--yes"]);
+        assert_eq!(devices(&cluster, web, "br0"), ["br0"], "it is the host's own");
+    });
+}
+
+#[test]
+fn a_bridge_is_made_on_each_host_and_again_and_never_of_what_the_host_needs() {
+    isolated(|| {
+        let cluster = cluster_of_hosts(2);
+        cluster.hosts().plug(&[1, 2], "eth1");
+        let network = cluster.json(1, &["network", "add", "dmz", "--uplink", "eth1"]);
+        let bridge = network["bridge"].as_str().expect("control named it").to_owned();
+        let has_it = |host| {
+            let ports = cluster.hosts().ip(host, &["-brief", "link", "show", "master", &bridge]);
+            ports.contains("eth1")
+        };
+        until("each host has it", LIMIT, || {
+            let seen = cluster.json(1, &["network", "show", "dmz"]);
+            seen["nodes"].as_array().map(Vec::len) == Some(2)
+        });
+        assert!(has_it(1) && has_it(2));
+        cluster.hosts().ip(1, &["link", "delete", &bridge]);
+        until("it is back", LIMIT, || !devices(&cluster, 1, &bridge).is_empty() && has_it(1));
+
+        // Choose the device that carries the node's own address as a network's uplink. The node must not
+        // bridge that device, so a VM on this network must wait and report why.
+        cluster.cli(1, &["network", "add", "own", "--uplink", "net"]);
+        let make = ["vm", "run", "tiny", "web", "--memory", "128M", "--network", "own", "--stopped"];
+        cluster.cli(1, &make);
+        let _start = ChildGuard::spawn_quiet(
+            Command::new(binary()).args(["vm", "start", "web", "--dir"]).arg(cluster.dir(1)),
+        );
+        until("the machine says what it waits for", LIMIT, || {
+            let (vm, why) =
+                (cluster.vm("web"), "net has the host's own address 10.77.0.1: make a bridge yourself");
+            vm["state"] == "pending" && vm["reason"].as_str().is_some_and(|said| said.contains(why))
+        });
+        cluster.wait_healthy();
+
+        cluster.cli(1, &["network", "rm", "dmz", "--yes"]);
+        until("it is taken away", LIMIT, || (1..=2).all(|host| devices(&cluster, host, "hfb").is_empty()));
+        assert_eq!(devices(&cluster, 1, "eth1"), ["eth1"]);
+    });
+}
+
+/// Returns the number of frames that a guest has sent through `tap` to its host's bridge. A `tiny` guest sends
+/// a DHCP request every few seconds until it gets an answer, and these networks have no DHCP server.
+fn frames(cluster: &Cluster, host: usize, tap: &str) -> u64 {
+    let said = cluster.hosts().ip(host, &["-json", "-statistics", "link", "show", tap]);
+    let links: Value = serde_json::from_str(&said).expect("ip prints JSON");
+    links[0]["stats64"]["rx"]["packets"].as_u64().expect("ip prints counters")
+}
+
+/// Waits until a guest sends frames on one of `hosts`, ignoring the tap `except`. Returns its host and tap.
+fn wait_for_sender(cluster: &Cluster, hosts: &[usize], except: Option<&str>) -> (usize, String) {
+    wait_for(&format!("a guest sends on one of the hosts {hosts:?}"), LIMIT, || {
+        let taps = |host: &usize| {
+            let host = *host;
+            devices(cluster, host, "hft").into_iter().map(move |tap| (host, tap))
+        };
+        let mut all = hosts.iter().flat_map(taps);
+        all.find(|(host, tap)| Some(tap.as_str()) != except && frames(cluster, *host, tap) > 0)
+    })
+}
+
+/// Host 1 loses the cluster's network but keeps the guests' network. The VM with `--no-ha` is the control: it
+/// shows that a guest keeps sending without its disk, unless its host pauses it.
+#[test]
+fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_without_ha() {
+    isolated(|| {
+        let cluster = cluster_of_hosts(3);
+        cluster.hosts().plug(&[1, 2, 3], "eth1");
+        let wait_hosts_with_lan = |count| {
+            until(&format!("{count} hosts have the network"), LIMIT, || {
+                let lan = cluster.query_any(&["network", "show", "lan"]);
+                let hosts = |list: &str| lan[list].as_array().map_or(0, Vec::len);
+                (hosts("nodes"), hosts("missing")) == (count, 3 - count)
+            });
+        };
+        make_bridge(&cluster, 1);
+        cluster.cli(1, &["network", "add", "lan", "--bridge", "br0"]);
+        wait_hosts_with_lan(1);
+
+        // Only host 1 has the network so far, so a VM on it could not fail over.
+        let said = cluster.refused(1, &["vm", "run", "tiny", "web", "--memory", "128M", "--network", "lan"]);
+        assert!(said.contains("accept the risk with --overcommit"), "{said}");
+        cluster.run_vm("web", &["--network", "lan", "--overcommit"]);
+        let (_, old) = wait_for_sender(&cluster, &[1], None);
+        cluster.run_vm("pinned", &["--network", "lan", "--no-ha"]);
+        let (_, pinned) = wait_for_sender(&cluster, &[1], Some(&old));
+        (2..=3).for_each(|host| make_bridge(&cluster, host));
+        wait_hosts_with_lan(3);
+
+        cluster.hosts().cut(1, &[2, 3], Cut::All);
+        let (host, new) = wait_for_sender(&cluster, &[2, 3], None);
+        let count =
+            || (frames(&cluster, 1, &old), frames(&cluster, 1, &pinned), frames(&cluster, host, &new));
+        let before = count();
+        until("the new guest and the one without HA keep sending", LIMIT, || {
+            let now = count();
+            if now.0 != before.0 {
+                fail_run(format!(
+                    "two instances of a VM are on the network: {before:?} frames, then {now:?}"
+                ));
+            }
+            now.1 >= before.1 + 3 && now.2 >= before.2 + 3
+        });
+        let vm = wait_for("the VM is shown", LIMIT, || cluster.try_json(host, &["vm", "show", "pinned"]));
+        if vm["node"] != 1 {
+            fail_run(format!("a VM with --no-ha left its host: {vm}"));
+        }
+
+        // The returning host ends the old guest. The VM without HA keeps its process, and therefore its tap.
+        cluster.hosts().heal(1);
+        until("only the VM without HA is left on host 1", LIMIT, || {
+            devices(&cluster, 1, "hft") == [&*pinned]
+        });
+    });
+}

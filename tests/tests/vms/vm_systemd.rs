@@ -1,0 +1,110 @@
+//! Tests the promises about VMs that depend on systemd, on a host that runs the units of the package.
+
+use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::hosts::{self, isolated};
+use holdfast_tests::nbd::Client;
+use holdfast_tests::systemd::SystemdHost;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{fail_run, until};
+use std::net::TcpListener;
+use std::time::Duration;
+
+/// The addresses that QEMU's `user` network translates to the host's 127.0.0.1 and ::1.
+const GATEWAY: &str = "10.0.2.2";
+const GATEWAY_V6: &str = "fec0::2";
+/// The host's IPv6 address on the cluster's network.
+const HOST_V6: &str = "fd77::3";
+const NBD_PORT: u16 = 10809;
+/// The port of a service that listens on all addresses of the host.
+const SERVICE_PORT: u16 = 7000;
+/// The block of the guest's 64 MiB disk before its heartbeat. Nothing else writes there.
+const FAREWELL_BLOCK: u64 = (64 << 20) / 4096 - 2;
+/// Half the time for which the VMs of a stopped daemon are left alone.
+const AT_ONCE: Duration = Duration::from_secs(30);
+
+/// The promises share one guest, because booting it is the most expensive step.
+#[test]
+fn a_guest_cannot_reach_the_loopback_and_leaves_in_order_when_its_host_shuts_down() {
+    isolated(|| {
+        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
+        let mut host = SystemdHost::join(&mut cluster);
+        cluster.add_image();
+        cluster.run_vm("web", &["--disk", "64M"]);
+        until("the VM runs under systemd", LIMIT, || {
+            let migrate = ["vm", "migrate", "web", "--to", &host.node.to_string()];
+            cluster.wait_vm_runs("web", None) == host.node || cluster.try_cli(1, &migrate).is_ok()
+        });
+        check_loopback_is_closed(&cluster, &host);
+        check_only_own_disk_socket_is_visible(&host);
+        check_shutdown(&cluster, &mut host);
+    });
+}
+
+/// Returns true if the guest can open a TCP connection.
+fn guest_reaches(cluster: &Cluster, (address, port): (&str, u16)) -> bool {
+    let line = format!("nc -w 2 {address} {port} -e true && echo \"has\" connected\n");
+    cluster.type_into("web", 1, &line).contains("has connected")
+}
+
+fn check_loopback_is_closed(cluster: &Cluster, host: &SystemdHost) {
+    let unit = host.unit_of("web");
+    let command_line = host.succeed(&["systemctl", "show", "--property=ExecStart", &unit]);
+    assert!(
+        command_line.contains("restrict=off"),
+        "the daemon found that systemd cannot guard the loopback; this test needs a kernel with \
+         CONFIG_CGROUP_BPF: {command_line}"
+    );
+    cluster.hosts().ip(host.node, &["address", "add", &format!("{HOST_V6}/64"), "dev", "net", "nodad"]);
+    let loopback = hosts::loopback(host.node);
+    let listen = std::thread::spawn(move || {
+        hosts::enter(&loopback);
+        TcpListener::bind(("::", SERVICE_PORT))
+    });
+    let _service = listen.join().expect("the host exists").expect("the port is free");
+
+    for address in [&hosts::address(host.node), HOST_V6] {
+        let target = (address, SERVICE_PORT);
+        until(&format!("the guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
+    }
+    let forbidden = [(GATEWAY, NBD_PORT), (GATEWAY, SERVICE_PORT), (GATEWAY_V6, SERVICE_PORT)];
+    if let Some(target) = forbidden.iter().find(|target| guest_reaches(cluster, **target)) {
+        fail_run(format!("a guest reached its host's loopback through {target:?}"));
+    }
+
+    // Without the filter, the same attempts must succeed. Otherwise their failure would prove nothing.
+    host.succeed(&["systemctl", "set-property", "--runtime", &unit, "IPAddressDeny="]);
+    for target in forbidden {
+        until(&format!("an unfiltered guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
+    }
+}
+
+fn check_only_own_disk_socket_is_visible(host: &SystemdHost) {
+    let pid = host.succeed(&["systemctl", "show", "--value", "--property=MainPID", &host.unit_of("web")]);
+    let sockets = host.succeed(&["nsenter", "--mount", "--target", pid.trim(), "find", "/mnt", "-type", "s"]);
+    assert!(sockets.contains("/vm/disks.sock") && !sockets.contains("nbd.sock"), "{sockets}");
+}
+
+fn check_shutdown(cluster: &Cluster, host: &mut SystemdHost) {
+    // The guest takes a while to react to its power button, and then still needs its disk.
+    let script = format!(
+        "sleep 2; echo farewell | dd of=/dev/vda bs=4096 seek={FAREWELL_BLOCK} conv=sync,fsync; poweroff -f"
+    );
+    cluster.type_into("web", 1, &format!("printf '#!/bin/sh\\n{script}\\n' >/etc/acpi/PWRF/00000080\n"));
+    // Delay the daemon's questions to systemd, as on a busy host. The daemon is then told to stop before it
+    // knows why the guest has ended.
+    let slow = r#"mount -t tmpfs slow /usr/local/sbin && cd /usr/local/sbin &&
+        printf '#!/bin/sh\nsleep 0.5; exec /usr/bin/systemctl "$@"\n' >systemctl && chmod +x systemctl"#;
+    host.succeed(&["sh", "-c", slow]);
+    host.power_off();
+
+    until("the VM has ended with its host and is assigned to another", AT_ONCE, || {
+        let vm = cluster.vm("web");
+        let has_ended = vm["ended"]["node"] == host.node && vm["ended"]["cause"] == "stopped";
+        has_ended && vm["node"].is_u64() && vm["node"] != host.node
+    });
+    let mut disk = Client::connect(cluster.address(1), "web", LIMIT).expect("the export opens");
+    if !disk.read(FAREWELL_BLOCK * 4096, 4096).expect("a read").starts_with(b"farewell") {
+        fail_run("a guest could not shut down in order before its host did");
+    }
+    cluster.wait_vm_runs("web", Some(host.node));
+}
