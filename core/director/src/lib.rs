@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod candidacy;
 mod decision;
 mod disks;
 pub mod ha;
@@ -23,6 +24,7 @@ pub mod protection;
 pub mod schedules;
 pub mod vms;
 
+pub use candidacy::{Candidacy, is_majority};
 pub use decision::{Decision, DecisionOutcome};
 pub use disks::BALANCE_PAUSE;
 pub use hearing::{DeafnessTracker, LeaderSearch};

@@ -3,6 +3,7 @@
 use crate::codec;
 use crate::group::Group;
 use crate::network::{Peers, Transport};
+use crate::pre_vote::PreVotes;
 use crate::raft_types::{Raft, node_id, raft_id};
 use crate::recover::GroupGeneration;
 use crate::state_machine::StateMachine;
@@ -74,7 +75,7 @@ pub const MAX_VOTERS: usize = 7;
 const REPORT_STALL_AFTER: Duration = Duration::from_secs(2);
 /// Timeout for one chunk of a snapshot. A late chunk restarts the transfer, and the answer to the last one
 /// comes only when the whole snapshot is stored.
-const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between attempts to reach the leader.
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Number of failed attempts to reach the leader after which this node asks all voters whether they lead.
@@ -154,6 +155,7 @@ pub struct Control {
     pub(crate) writing: WriteMonitor,
     /// A counter of other nodes' requests that wait for Raft. Each holds a permit.
     queue: Arc<Semaphore>,
+    pub(crate) pre_votes: Arc<PreVotes>,
     /// The sender that publishes new cluster maps to the watch channel `peers.map`.
     pub(crate) map_sender: watch::Sender<Arc<ClusterMap>>,
 }
@@ -185,7 +187,11 @@ impl Control {
             let raft_config = Arc::new(raft_config(&timings).validate()?);
             let raft = Raft::new(raft_id(node), raft_config, peers.clone(), log, machine).await?;
             let queue = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
-            Ok(Self { node, raft, peers, timings, damage, writing, queue, map_sender: shown })
+            let pre_votes = Arc::new(PreVotes::new());
+            let control =
+                Self { node, raft, peers, timings, damage, writing, queue, pre_votes, map_sender: shown };
+            control.start_pre_votes();
+            Ok(control)
         }
         .boxed()
     }
@@ -251,16 +257,10 @@ impl Control {
         self.raft.metrics().borrow().state == ServerState::Leader
     }
 
-    /// Triggers an election when the leader is known to be dead. The voters still wait for its lease to
-    /// expire.
+    /// Starts an election at once. The voters still wait for the leader's lease to expire.
     pub(crate) async fn elect(&self) {
         // This fails only if Raft has stopped.
         let _ = self.raft.trigger().elect().await;
-    }
-
-    /// Sets whether this node stands for election when its leader is silent. It votes for others either way.
-    pub(crate) fn allow_candidacy(&self, allowed: bool) {
-        self.raft.runtime_config().elect(allowed);
     }
 
     /// Returns true if this node has a log, which means that it was admitted to a Raft group.
@@ -301,6 +301,7 @@ impl Control {
     /// Stops Raft on this node. All acknowledged changes are already on disk.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {
+            self.stop_pre_votes().await;
             // This fails only if Raft has already stopped.
             let _ = self.raft.shutdown().await;
         }
@@ -458,6 +459,7 @@ impl Control {
         if request.vote().is_some_and(|vote| vote.leader_id.node_id != raft_id(from)) {
             return Response::Fault(Fault::Impostor);
         }
+        self.note_leader(&request);
         let is_for_raft = request.vote().is_some();
         if is_for_raft && self.queued_requests() >= MAX_QUEUED_REQUESTS && self.write_stall_reason().is_some()
         {
@@ -484,6 +486,7 @@ impl Control {
                 self.elect().await;
                 Response::Electing
             }
+            Request::PreVote => self.answer_pre_vote(),
             for_leader => self.serve_as_leader(for_leader).await,
         }
     }
@@ -520,6 +523,7 @@ impl Control {
             | Request::Vote(_)
             | Request::Snapshot(_)
             | Request::Elect
+            | Request::PreVote
             | Request::Readmit { .. } => Response::Fault(Fault::Malformed),
         }
     }
@@ -571,6 +575,8 @@ fn raft_config(timings: &Timings) -> Config {
         heartbeat_interval: ms(timings.heartbeat),
         election_timeout_min: ms(timings.election_min),
         election_timeout_max: ms(timings.election_max),
+        // A won pre-vote switches elections on.
+        enable_elect: false,
         max_payload_entries: MAX_APPEND_ENTRIES,
         install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,

@@ -196,7 +196,7 @@ impl Director {
             self.watch_nodes();
             loop {
                 tokio::select! {
-                    _ = ticks.tick() => self.tick().await,
+                    _ = ticks.tick() => self.tick(),
                     fact = network.receive() => {
                         let is_beat = matches!(fact, HeartbeatEvent::Beat { .. });
                         self.on_heartbeat_event(fact);
@@ -205,7 +205,7 @@ impl Director {
                         // of once per peer.
                         if is_beat && self.ticked.elapsed() >= interval / 2 {
                             ticks.reset();
-                            self.tick().await;
+                            self.tick();
                         }
                     }
                     changed = self.map.changed() => {
@@ -288,7 +288,7 @@ impl Director {
         }
     }
 
-    async fn tick(&mut self) {
+    fn tick(&mut self) {
         let silence = self.ticked.elapsed();
         if silence >= Duration::from_nanos(self.config.detector.dead_after.0) {
             self.emit(DirectorEvent::Paused(silence));
@@ -312,10 +312,7 @@ impl Director {
             self.on_liveness_change(verdict);
             let dead_leader = self.control.leader() == Some(verdict.node);
             if verdict.liveness == Liveness::Dead && dead_leader && self.first_in_line() {
-                // The leader is dead, so start an election now instead of waiting for the random election
-                // timeout. This is safe even if the leader is alive, because the voters refuse to vote until
-                // its lease expires.
-                self.control.elect().await;
+                self.control.with_candidacy(|candidacy, _| candidacy.leader_died());
             }
         }
         let leads = self.control.is_leader();
@@ -358,7 +355,7 @@ impl Director {
         let (now, group) = (self.uptime(), self.control.metrics());
         let voters: Vec<Liveness> = group.voters.iter().map(|node| self.liveness(*node)).collect();
         self.hearing.tick(now, &voters, group.is_leader);
-        self.control.allow_candidacy(self.hearing.may_stand(now));
+        self.control.with_candidacy(|candidacy, _| candidacy.set_abstains(!self.hearing.may_stand(now)));
         if self.search.is_none() && self.hearing.wants_search(now) {
             let control = self.control.clone();
             self.search = Some(async move { control.search_leader().await }.boxed());

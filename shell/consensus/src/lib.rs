@@ -25,6 +25,7 @@ mod lead;
 mod members;
 mod network;
 mod planner;
+mod pre_vote;
 mod raft_types;
 mod recover;
 mod search;

@@ -55,6 +55,8 @@ pub(crate) enum Request {
     Map {
         than: u64,
     },
+    /// Asks whether the receiver has a leader. The question changes no term.
+    PreVote,
 }
 
 impl Request {
@@ -89,6 +91,9 @@ pub(crate) enum Response {
     Electing,
     /// The leader's map, encoded as in a snapshot. `None` if the leader has no newer version.
     Map(Option<Vec<u8>>),
+    PreVote {
+        has_leader: bool,
+    },
 }
 
 /// The reason why a request was rejected without being attempted.

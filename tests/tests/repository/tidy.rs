@@ -66,6 +66,7 @@ const LIVENESS_THREAD: &[&str] = &[
     "shell/consensus/src/heartbeat.rs",
     "shell/consensus/src/lead.rs",
     "shell/consensus/src/network.rs",
+    "shell/consensus/src/pre_vote.rs",
     "shell/net/src/listen.rs",
     "shell/net/src/relay.rs",
 ];

@@ -201,6 +201,24 @@ fn a_deaf_follower_does_not_stand_for_election() {
     assert_eq!(term(), before, "[timeout] there was an election");
 }
 
+/// The follower still hears a majority, so it is not deaf. Without a pre-vote it would raise its term at each
+/// election timeout, and depose the leader as soon as the link is back.
+#[test]
+fn a_follower_that_was_cut_off_from_the_leader_does_not_depose_it() {
+    let cluster = running(3);
+    let leader = cluster.leader();
+    let (cut_off, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let term = |n| cluster.nodes[&NodeId(n)].control.metrics().term;
+    let before = term(leader);
+    cluster.cut(leader, cut_off);
+    // Fifty heartbeats span several election timeouts.
+    (0..50).for_each(|_| cluster.wait_beat(cut_off, other));
+    cluster.heal();
+    cluster.propose(leader, Command::CreatePool { name: "after".into() }).expect("a majority");
+    cluster.wait("the follower has caught up", |c| c.map(cut_off).pools.contains_key("after").then_some(()));
+    assert_eq!([term(leader), term(cut_off)], [before; 2], "[timeout] there was an election");
+}
+
 /// The last running node is deaf, but must still be elected when a second node returns. The returning node
 /// sends no heartbeats until there is a leader, and its log is too short to win.
 #[test]

@@ -1,0 +1,115 @@
+//! Holds pre-votes, which openraft 0.9 lacks. Its election timer is switched on only while [`Candidacy`] allows it.
+
+use crate::Control;
+use crate::control::SNAPSHOT_CHUNK_TIMEOUT;
+use crate::raft_types::node_id;
+use crate::wire::{Request, Response};
+use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_director::{Candidacy, is_majority};
+use holdfast_types::{NodeId, Time};
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+/// The state of a node's pre-votes.
+pub(crate) struct PreVotes {
+    started: Instant,
+    candidacy: Mutex<Candidacy>,
+    task: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl PreVotes {
+    pub(crate) fn new() -> Self {
+        Self { started: Instant::now(), candidacy: Mutex::default(), task: Mutex::default() }
+    }
+}
+
+impl Control {
+    pub(crate) fn start_pre_votes(&self) {
+        let task = tokio::spawn(self.clone().hold_pre_votes());
+        *self.pre_votes.task.lock().unwrap_or_else(|e| e.into_inner()) = Some(task);
+    }
+
+    /// Ends the task, and waits until it has released its handle to the database.
+    pub(crate) async fn stop_pre_votes(&self) {
+        let task = self.pre_votes.task.lock().unwrap_or_else(|e| e.into_inner()).take();
+        if let Some(task) = task {
+            task.abort();
+            // The result only says that the task was aborted.
+            let _ = task.await;
+        }
+    }
+
+    /// Reads or changes the candidacy, and passes its verdict on to openraft.
+    pub(crate) fn with_candidacy<T>(&self, change: impl FnOnce(&mut Candidacy, Time) -> T) -> T {
+        let mut candidacy = self.pre_votes.candidacy.lock().unwrap_or_else(|e| e.into_inner());
+        let result = change(&mut candidacy, Time(self.pre_votes.started.elapsed().as_nanos() as u64));
+        self.raft.runtime_config().elect(candidacy.may_stand());
+        result
+    }
+
+    /// Records the request if it is a leader's.
+    pub(crate) fn note_leader(&self, request: &Request) {
+        let core = |duration: Duration| holdfast_types::Duration(duration.as_nanos() as u64);
+        if matches!(request, Request::Append(_) | Request::Snapshot(_)) {
+            self.with_candidacy(|candidacy, now| {
+                candidacy.leader_heard(now, core(self.timings().election_max));
+                if matches!(request, Request::Snapshot(chunk) if !chunk.done) {
+                    candidacy.chunk_expected(now, core(SNAPSHOT_CHUNK_TIMEOUT));
+                }
+            });
+        }
+    }
+
+    /// Answers the pre-vote of another node.
+    pub(crate) fn answer_pre_vote(&self) -> Response {
+        let since_majority = self.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
+        let leads =
+            self.is_leader() && since_majority.is_some_and(|since| since < self.timings().election_max);
+        let follows = self.with_candidacy(|candidacy, now| candidacy.remaining_lease(now)).is_some();
+        Response::PreVote { has_leader: leads || follows }
+    }
+
+    async fn hold_pre_votes(self) {
+        loop {
+            if let Some(lease) = self.with_candidacy(|candidacy, now| candidacy.remaining_lease(now)) {
+                sleep(Duration::from_nanos(lease.0)).await;
+                continue;
+            }
+            let is_won = !self.is_leader() && self.pre_vote().await;
+            if self.with_candidacy(|candidacy, now| candidacy.pre_vote_ended(now, is_won)) {
+                self.elect().await;
+            }
+            sleep(if self.is_leader() { self.timings().election_min } else { self.timings().heartbeat })
+                .await;
+        }
+    }
+
+    /// Returns true if this node is a voter, and a majority of the voters has no leader.
+    async fn pre_vote(&self) -> bool {
+        let membership = self.raft.metrics().borrow().membership_config.clone();
+        let sets = membership.membership().get_joint_config().iter();
+        let sets: Vec<BTreeSet<NodeId>> =
+            sets.map(|set| set.iter().copied().map(node_id).collect()).collect();
+        let mut others: BTreeSet<NodeId> = sets.iter().flatten().copied().collect();
+        if !others.remove(&self.node()) {
+            return false;
+        }
+        let ask = |node| async move {
+            let address = self.peers.address(node, &self.listed_address(node));
+            (node, self.peers.call(node, address, &Request::PreVote, self.timings().election_min).await)
+        };
+        let mut answers: FuturesUnordered<_> = others.into_iter().map(ask).collect();
+        let mut agreeing = BTreeSet::from([self.node()]);
+        while !is_majority(&agreeing, &sets) {
+            match answers.next().await {
+                Some((node, Ok(Response::PreVote { has_leader: false }))) => drop(agreeing.insert(node)),
+                Some(_) => {}
+                None => return false,
+            }
+        }
+        true
+    }
+}
