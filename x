@@ -14,6 +14,8 @@ readonly READY_SECONDS=60 HEALTHY_SECONDS=5 STOP_SECONDS=20
 # Ports that a node opens on its own loopback address: iSCSI, NBD, control traffic, data traffic, API, metrics.
 readonly PORTS="3260 10809 7400 7401 7402 7403"
 readonly DENY_VERSION=0.20.2 NEXTEST_VERSION=0.9.143
+# Interval between two lines of a build's progress, when the output is not a terminal.
+readonly PROGRESS_SECONDS=15
 readonly MARKER=.holdfast-demo
 readonly BUILD_PACKAGES="gcc libc6-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
@@ -22,6 +24,11 @@ readonly IMAGE=tiny
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
 readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime restic rclone openssh-server"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
+
+# Incremental data makes the first build slower, and a checkout is often built only once. Set this to 1 if you edit.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+# Compiles the workspace's crates with clippy, so that one pass lints and builds for both `up` and `test`.
+WITH_CLIPPY=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
 
 fail() { printf 'x: %s\n' "$1" >&2; exit "${2:-1}"; }
 bad() { fail "$1" 2; }
@@ -42,12 +49,14 @@ Demo cluster:
     --daemon         kill only the daemon and restart it, as systemd would
   start N          start node N again
   down, clean      stop the cluster; clean also deletes its data
-  These commands accept --dir D, the cluster's directory (default: ./.holdfast).
+  These commands accept --dir D, the cluster's directory (default: $HOLDFAST_DEMO_DIR, or ./.holdfast).
+  holdfast ARGS    run the holdfast command on a running node; ./holdfast ARGS is the same
 
 Development:
   test             check formatting, clippy and project conventions, then run the tests; lists those that it skips
   lint             check formatting, clippy, project conventions and dependencies
-  sim              run the simulator's tests with all seeds
+  sim              run the simulator's tests with all fixed seeds, and then new seeds
+    --minutes N      time for the new seeds (default: 2)
   fuzz [TARGET]    fuzz the parsers that face a network, and store the corpus: iscsi, nbd, frames, http (default: all)
     --minutes N      time for each target (default: 20)
   stalls           measure how long I/O and VMs stall after failures, and check that against the goals
@@ -71,7 +80,8 @@ USAGE
 
 # ---- arguments -------------------------------------------------------------------------------------------
 
-dir=.holdfast nodes= size= detach=no node= only_daemon=no
+dir=$root/.holdfast nodes= size= detach=no node= only_daemon=no
+[ -z "${HOLDFAST_DEMO_DIR:-}" ] || dir=$(cd "$called_from" && realpath -m -- "$HOLDFAST_DEMO_DIR")
 parse_cluster_arguments() {
     local verb=$1 wanted=$2
     shift 2
@@ -91,7 +101,6 @@ parse_cluster_arguments() {
         esac
         shift
     done
-    case $dir in /*) ;; *) dir=$root/$dir ;; esac
     case $dir in *[[:space:]]*) bad "the cluster's path must not contain spaces: $dir" ;; esac
     if [ -n "$nodes" ]; then
         [[ $nodes =~ ^[1-9][0-9]?$ ]] && [ "$nodes" -le $MAX_NODES ] || bad "--nodes takes 1 to $MAX_NODES, not '$nodes'"
@@ -158,11 +167,68 @@ install_toolchain() {
     cargo --version 2>/dev/null | grep -q " $want " || fail "$how"
 }
 
+# ---- building --------------------------------------------------------------------------------------------
+
 target_dir() { local t=${CARGO_TARGET_DIR:-$root/target}; case $t in /*) echo "$t" ;; *) echo "$root/$t" ;; esac; }
-# Prints the daemon's path: HOLDFAST_BIN if the tests set it, otherwise the release build.
-binary() { echo "${HOLDFAST_BIN:-$(target_dir)/release/holdfast}"; }
+# Prints the path of the demo's program: HOLDFAST_BIN if it is set, otherwise the build that the tests use too.
+binary() { echo "${HOLDFAST_BIN:-$(target_dir)/debug/holdfast}"; }
 build_failed() { fail "the build failed; see the output above"; }
-build_binary() { [ -n "${HOLDFAST_BIN:-}" ] || cargo build --release --locked -q -p holdfast || build_failed; }
+
+# Runs `cargo build` with the arguments after $1, which names the work. Shows the progress on standard output.
+build() {
+    local what=$1
+    shift
+    CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=200 cargo build --locked --color never "$@" 2>&1 |
+        stdbuf -oL tr '\r' '\n' | show_progress "$what" || build_failed
+}
+
+# Reads cargo's output. Passes its warnings and errors on, and turns the rest into one line that a terminal shows in
+# place, and a log every PROGRESS_SECONDS.
+show_progress() {
+    local began=$SECONDS shown=$SECONDS state=starting line part= status erase=
+    local steps='^ *Building \[.*\] ([0-9]+)/([0-9]+):? ?([^ ,]*)' fetching='^ *(Download|Updating|Fetch)'
+    local routine='^ *(Compiling |Finished |$)'
+    [ ! -t 1 ] || erase=$'\r\033[K'
+    elapsed() { printf '%d:%02d' $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)); }
+    say "Building $1"
+    while true; do
+        status=0
+        IFS= read -r -t 1 line || status=$?
+        [ $status != 1 ] || break
+        # After a timeout, the line may be incomplete.
+        if [ $status != 0 ]; then part+=$line line=; else line=$part$line part=; fi
+        line=${line//$'\033[K'/}
+        if [[ $line =~ $steps ]]; then
+            state="${BASH_REMATCH[1]} of ${BASH_REMATCH[2]} steps done, compiling ${BASH_REMATCH[3]}"
+        elif [[ $line =~ $fetching ]]; then
+            state="downloading libraries"
+        elif [[ $line == *"Blocking waiting for file lock"* ]]; then
+            state="waiting for another build"
+        elif [[ ! $line =~ $routine ]]; then
+            printf '%s' "$erase"
+            say "$line" >&2
+        fi
+        if [ -n "$erase" ]; then
+            printf '%s  %s  %.60s' "$erase" "$(elapsed)" "$state"
+        elif [ $((SECONDS - shown)) -ge $PROGRESS_SECONDS ]; then
+            shown=$SECONDS
+            say "  $(elapsed)  $state"
+        fi
+    done
+    printf '%s' "$erase"
+    [ $((SECONDS - began)) -lt $PROGRESS_SECONDS ] || say "  $(elapsed)  ended"
+}
+
+# Builds program $1 for the demo. Selecting the whole workspace gives each library the features that it has in the
+# tests, so `./x test` reuses all of this work.
+build_program() { [ -n "${HOLDFAST_BIN:-}" ] || build "$1" --workspace --bin "$1" "${WITH_CLIPPY[@]}"; }
+
+# Builds the fully optimised daemon, and makes it the one that tests and benchmarks run.
+use_release_build() {
+    build "holdfast (release)" --release -p holdfast
+    export HOLDFAST_BIN
+    HOLDFAST_BIN=$(target_dir)/release/holdfast
+}
 
 # ---- one node --------------------------------------------------------------------------------------------
 
@@ -288,8 +354,7 @@ up() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES
     install_toolchain
-    say "Building"
-    build_binary
+    build_program holdfast
     make_image
 
     say "Starting $have node$([ "$have" = 1 ] || echo s)"
@@ -303,6 +368,8 @@ up() {
     add_image
     wait_healthy
     how_to_use "$have"
+    # The cluster does not need this program, so it is built last.
+    build_program holdfast-diagnose
     if [ "$detach" = yes ] || [ ! -t 1 ]; then status_text; else watch_status; fi
 }
 
@@ -316,7 +383,10 @@ create_volume() {
 }
 
 image_file() { echo "$(target_dir)/images/$IMAGE.img"; }
-make_image() { images/$IMAGE/make.sh "$(target_dir)/images" || fail "the image $IMAGE could not be built; see the output above"; }
+make_image() {
+    [ -e "$(image_file)" ] || say "Building the guest image $IMAGE"
+    images/$IMAGE/make.sh "$(target_dir)/images" || fail "the image $IMAGE could not be built; see the output above"
+}
 
 # Retries until the nodes have reported their VM capabilities, shortly after they start.
 add_image() {
@@ -334,8 +404,9 @@ wait_healthy() {
 }
 
 how_to_use() {
-    local n last=$1 at="" iscsi=127.0.0.1 other=127.0.0.$1
-    [ "$dir" = "$root/.holdfast" ] || at=" --dir $dir"
+    local n last=$1 at="" iscsi=127.0.0.1 other=127.0.0.$1 cli=./holdfast
+    [ "$called_from" = "$root" ] || cli=$(printf %q "$root/holdfast")
+    [ "$dir" = "$root/.holdfast" ] || at=" --dir $dir" cli="HOLDFAST_DEMO_DIR=$dir $cli"
     say "" "Volume $VOLUME ($VOLUME_SIZE) is served by every node:"
     for ((n = 1; n <= last; n++)); do
         say "  iscsi://127.0.0.$n:3260/$IQN:$VOLUME/0    nbd://127.0.0.$n:10809/$VOLUME"
@@ -354,7 +425,7 @@ EOT
     cat <<EOT
 
 Run a virtual machine (Ctrl-] leaves its console):
-  $(binary) --dir $(node_dir 1) vm run $IMAGE web --memory 256M --console
+  $cli vm run $IMAGE web --memory 256M --console
 EOT
     if [ "$last" -gt 1 ]; then
         cat <<EOT
@@ -366,11 +437,11 @@ EOT
     cat <<EOT
 
   ./x status$at     ./x down$at  (keeps the data)     ./x clean$at  (removes it)
-  Manage the cluster: $(binary) --dir $(node_dir 1) status
+  Manage the cluster: $cli status
 EOT
     say "" "Open the web console (the browser warns once about the self-signed certificate):"
     holdfast 1 console | sed 's/^/  /'
-    say "  Another link: $(binary) --dir $(node_dir 1) console"
+    say "  Another link: $cli console"
     say ""
 }
 
@@ -415,6 +486,26 @@ status() {
     require_ours
     status_text
     answering_node >/dev/null
+}
+
+# Runs the command line. Without HOLDFAST_DIR or --dir, it talks to the first node whose daemon is running.
+run_holdfast() {
+    local n running= needs_cluster=yes
+    case ${1:-} in
+    diagnose | collect)
+        needs_cluster=no
+        if [ ! -x "$(binary)" ] || [ ! -x "$(binary)-diagnose" ]; then
+            # shellcheck disable=SC2086 # a list of words
+            { install_packages $BUILD_PACKAGES; install_toolchain; build_program holdfast; build_program holdfast-diagnose; } >&2
+        fi ;;
+    esac
+    [ -x "$(binary)" ] || fail "holdfast is not built; ./x up builds it"
+    case " $* " in *" --dir"* | *" --node"* | *" --help "* | *" -h "* | " help "* | *" --version "* | "  ") needs_cluster=no ;; esac
+    for n in $(node_numbers); do if daemon_pid "$n" >/dev/null; then running=${running:-$n}; fi; done
+    local program; program=$(binary)
+    cd "$called_from"
+    [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || say "x: no node of the demo cluster is running; ./x up starts it" >&2
+    HOLDFAST_DIR=${HOLDFAST_DIR:-$(node_dir "${running:-1}")} exec "$program" "$@"
 }
 
 kill_node() {
@@ -473,18 +564,19 @@ lint() {
     install_packages $BUILD_PACKAGES libiscsi-dev
     install_toolchain
     check_format
-    say "clippy"
-    cargo clippy --workspace --all-targets --locked -q -- -D warnings || fail "$CLIPPY_FAILED"
+    build_and_lint
     check_habits
     deny
 }
 
-# Compiles the workspace's crates with clippy, so that one pass both lints and builds. These are options instead of
-# environment variables, because the tests call `./x up`, which builds without clippy.
-WITH_CLIPPY=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
-export CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
-
-CLIPPY_FAILED="clippy found something, or the tree does not build; see the output above"
+# Builds every target. Warnings fail only here, so that they cannot keep `./x up` from starting.
+build_and_lint() {
+    local warnings
+    build "all tests, with clippy" --workspace --all-targets "${WITH_CLIPPY[@]}"
+    # cargo repeats the warnings of a build that is up to date.
+    warnings=$(cargo build --workspace --all-targets --locked -q --color never "${WITH_CLIPPY[@]}" 2>&1)
+    ! grep -q '^warning' <<<"$warnings" || fail "clippy found something; see the output above"
+}
 
 check_format() {
     say "rustfmt"
@@ -547,8 +639,7 @@ build_tests() {
     install_toolchain
     install_nextest
     check_format
-    say "clippy, and the build of the tests"
-    cargo build --workspace --all-targets --locked -q "${WITH_CLIPPY[@]}" || fail "$CLIPPY_FAILED"
+    build_and_lint
     # shellcheck disable=SC2086 # a list of words
     install_packages $VM_PACKAGES
     say "guest images"
@@ -589,12 +680,11 @@ keep_what_failed() {
     while mountpoint -q "$at"; do umount -l "$at"; done
 }
 
-# Runs the simulator with seeds that no earlier run has used. HOLDFAST_NEW_SEEDS_SECONDS=0 turns this off.
+# Runs the simulator for $1 seconds, with seeds that no earlier run has used.
 try_new_seeds() {
-    local seconds=${HOLDFAST_NEW_SEEDS_SECONDS:-120} report status=0
-    [ "$seconds" != 0 ] || return 0
-    say "" "Simulating new seeds for $seconds s"
-    report=$("$(target_dir)/debug/holdfast-sim" --mixed --seed "$(date +%s)000" --seconds "$seconds") || status=1
+    local report status=0
+    say "" "Simulating new seeds for $1 s"
+    report=$("$(target_dir)/release/holdfast-sim" --mixed --seed "$(date +%s)000" --seconds "$1") || status=1
     grep -E '^(FAILED|[0-9]+ runs)' <<<"$report" | cut -c -200
     [ $status != 0 ] || return 0
     sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$report" >>bin/sim/tests/failed_seeds.txt
@@ -633,11 +723,11 @@ run_tests() {
     check_habits
     clusters_in_memory
     log=$(mktemp)
-    cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
+    # Without a seed, property tests would try other inputs in each run.
+    PROPTEST_RNG_SEED=1 cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
         --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(scenarios)' 2>&1 | tee "$log" || failed=1
     skipped_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
-    try_new_seeds || failed=1
     read -r passed broken < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
     flaky=$(sed 's/\x1b\[[0-9;]*m//g' "$log" | grep -E '^ *FLAKY ' | sort -u || true)
@@ -645,7 +735,7 @@ run_tests() {
     # A failed build or a crashed runner reports no failed test, so count it as one.
     if [ $failed = 1 ] && [ "$broken" = 0 ]; then broken=1; fi
     say "" "Skipped tests, each with the way to run it:" "$skipped" \
-        "Also not run: the package's tests (./x package --test) and most of the simulator's fixed seeds (./x sim)."
+        "Also not run: the package's tests (./x package --test) and most of the simulator's seeds (./x sim)."
     say "" "Measurements taken while other tests ran (./x stalls measures in isolation and enforces the goals):"
     sort -u "$HOLDFAST_RECORD/figures" 2>/dev/null || true
     if [ -s "$HOLDFAST_RECORD/wrong" ]; then
@@ -663,10 +753,7 @@ run_tests() {
 stalls() {
     [ $# = 0 ] || bad "stalls takes no arguments"
     build_tests
-    unset HOLDFAST_BIN
-    build_binary
-    HOLDFAST_BIN=$(binary)
-    export HOLDFAST_BIN
+    use_release_build
     local modules failed=0
     # Run every test module that measures something. Ignored tests, such as those of `./x console`, stay out.
     modules=$(grep -l record_measurement tests/tests/*/*.rs | xargs basename -s .rs | paste -sd '|')
@@ -682,10 +769,7 @@ stalls() {
 disasters() {
     [ $# = 0 ] || bad "disasters takes no arguments"
     build_tests
-    unset HOLDFAST_BIN
-    build_binary
-    HOLDFAST_BIN=$(binary)
-    export HOLDFAST_BIN
+    use_release_build
     cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'test(/^disasters::/)'
 }
 
@@ -693,10 +777,8 @@ disasters() {
 snapshots() {
     [ $# = 0 ] || bad "snapshots takes no arguments"
     build_tests
-    unset HOLDFAST_BIN
-    build_binary
-    HOLDFAST_BIN=$(binary)
-    export HOLDFAST_BIN HOLDFAST_SNAPSHOT_ROUNDS=8
+    use_release_build
+    export HOLDFAST_SNAPSHOT_ROUNDS=8
     cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 \
         -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|backup)::/)'
     # The measurements run without nextest, whose time limits are too short for them.
@@ -719,9 +801,8 @@ console() {
     install_packages $BROWSER
     (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install the packages in console/package-lock.json"
     build_tests
-    unset HOLDFAST_BIN
-    build_binary
-    HOLDFAST_BIN=$(binary) HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
+    use_release_build
+    HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
         cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'test(/^console_rules::/)'
 }
 
@@ -745,10 +826,7 @@ soak() {
         shift
     done
     build_tests
-    unset HOLDFAST_BIN
-    build_binary
-    HOLDFAST_BIN=$(binary)
-    export HOLDFAST_BIN
+    use_release_build
     # The test runs without nextest, whose time limits are too short for it.
     cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios soak:: -- --ignored --nocapture
 }
@@ -757,7 +835,7 @@ scale() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES >&2
     install_toolchain
-    cargo build --release --locked -q -p holdfast-scale || build_failed
+    build "holdfast-scale (release)" --release -p holdfast-scale >&2
     exec "$(target_dir)/release/holdfast-scale" "$@"
 }
 
@@ -766,15 +844,13 @@ bench() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev >&2
     install_toolchain
-    build_binary
-    HOLDFAST_BIN=$(binary)
-    export HOLDFAST_BIN
+    [ -n "${HOLDFAST_BIN:-}" ] || use_release_build >&2
     exec cargo run --release --locked -q -p holdfast-bench -- "$@"
 }
 
 build_diagnose() {
     install_toolchain
-    cargo build --release --locked -q -p holdfast-diagnose || build_failed
+    build "holdfast-diagnose (release)" --release -p holdfast-diagnose >&2
 }
 
 make_package() {
@@ -783,10 +859,8 @@ make_package() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES dpkg-dev
     install_toolchain
-    say "Building"
-    unset HOLDFAST_BIN
     # Build separately, as the other commands do. A joint build would unify features and force them to rebuild.
-    build_binary
+    use_release_build
     build_diagnose
     say "Packing"
     package=$(packaging/build.sh "$(target_dir)") || fail "the package could not be built; see the output above"
@@ -814,9 +888,15 @@ bench_diagnose() {
 }
 
 sim() {
+    local minutes=2
+    if [ $# -gt 0 ]; then
+        [ $# = 2 ] && [ "$1" = --minutes ] && [[ $2 =~ ^[1-9][0-9]{0,4}$ ]] || bad "sim takes --minutes and a number, such as --minutes 60"
+        minutes=$2
+    fi
     install_toolchain
-    export HOLDFAST_SIM_SEARCH=1
-    exec cargo test --release --locked -p holdfast-sim -p holdfast-cluster -- "$@"
+    # This also builds the simulator's program.
+    HOLDFAST_SIM_SEARCH=1 cargo test --release --locked -p holdfast-sim -p holdfast-cluster
+    try_new_seeds $((minutes * 60))
 }
 
 fuzz() {
@@ -848,6 +928,7 @@ up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | s
 fuzz) fuzz "$@" ;;
 diagnose-score) diagnose_score "$@" ;;
 package) make_package "$@" ;;
+holdfast) run_holdfast "$@" ;;
 kill) kill_node "$@" ;;
 start) start_node "$@" ;;
 test) run_tests "$@" ;;

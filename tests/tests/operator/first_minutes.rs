@@ -6,7 +6,7 @@ use holdfast_tests::hosts::isolated;
 use holdfast_tests::process::clusters_dir;
 use holdfast_tests::record::record_if_corrupt;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
-use holdfast_tests::{until, wait_for};
+use holdfast_tests::{succeed, until, wait_for};
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
@@ -72,6 +72,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
         &["status", "--nodes", "3"],
         &["lint", "surplus"],
         &["test", "surplus"],
+        &["sim", "surplus"],
         &["upgrade"],
         &["upgrade", "nothing-there"],
         &["package", "surplus"],
@@ -169,6 +170,53 @@ fn first_minutes() {
     wait_vm_running(&dir, None);
     drop(cleaned);
     assert!(!std::path::Path::new(&dir).exists(), "./x clean left something in {dir}");
+}
+
+/// Returns the commands in a section of the README.
+fn readme_commands(heading: &str) -> Vec<&'static str> {
+    let mut sections = include_str!("../../../README.md").split("\n## ");
+    let section = sections.find(|section| section.starts_with(heading)).expect("the README has the section");
+    section.lines().filter_map(|line| line.strip_prefix("    ")).collect()
+}
+
+#[test]
+fn the_commands_of_the_readme_work_as_printed() {
+    isolated(|| {
+        let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
+        let dir = folder.path().join("cluster").to_string_lossy().into_owned();
+        let _cleaned = CleanupGuard(dir.clone());
+        for program in ["x", "holdfast"] {
+            let original = std::path::Path::new(X).with_file_name(program);
+            std::os::unix::fs::symlink(original, folder.path().join(program)).expect("a link");
+        }
+        // The result must not depend on this host's logs.
+        let logs = folder.path().join("logs");
+        std::fs::create_dir(&logs).expect("a folder");
+        std::fs::write(logs.join("syslog"), "Jan  2 03:04:05 kvm1 cron[7]: (CRON) INFO (pidfile fd = 3)\n")
+            .expect("a log");
+        succeed("mount", &["--bind", &logs.to_string_lossy(), "/var/log"]);
+        let run = |line: &str| {
+            // Ctrl-] leaves a VM's console, and the other commands do not read it.
+            let script = format!("printf '\\035' | {}", line.replace("./x up", "./x up --size 1G"));
+            let mut command = from_shell("sh");
+            command.args(["-c", &script]).current_dir(folder.path()).env("HOLDFAST_DEMO_DIR", &dir);
+            let output = command.output().expect("sh runs");
+            let said =
+                mark_if_late(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned());
+            // `diagnose` exits with 1 if the logs show no cause.
+            assert_eq!(output.status.code(), Some(line.contains(" diagnose ").into()), "{line}\n{said}");
+        };
+        let commands = [readme_commands("Try it"), readme_commands("Diagnose an incident")].concat();
+        assert_eq!(commands.len(), 9, "{commands:?}");
+        for line in commands {
+            if line.starts_with("./x down") {
+                run("./x kill 1");
+                run("./holdfast node ls");
+            }
+            run(line);
+        }
+        assert!(folder.path().join("host1.tar.gz").exists());
+    });
 }
 
 #[test]

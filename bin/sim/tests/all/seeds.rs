@@ -521,7 +521,7 @@ fn a_healing_that_is_not_due_changes_nothing() {
     assert!(world.check_history().is_ok(), "{}", Checker::Linearizability);
 }
 
-/// Replays the `--mixed` seeds that have failed before. `./x test` appends to the list.
+/// Replays the `--mixed` seeds that have failed before. `./x sim` appends to the list.
 #[test]
 fn seeds_that_once_failed_pass() {
     for seed in include_str!("../failed_seeds.txt").lines() {
