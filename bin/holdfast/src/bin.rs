@@ -11,7 +11,7 @@ use holdfast_api::size::show;
 /// List and restore deleted volumes and virtual machines
 #[derive(Subcommand)]
 pub enum Bin {
-    /// List the deleted objects; each stays for 7 days, or until a disk is nearly full
+    /// List the deleted objects; each stays for 7 days
     #[command(after_help = "Examples:
   holdfast bin ls")]
     Ls,

@@ -2,13 +2,13 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::output;
+use crate::{output, value};
 use clap::{ArgGroup, Subcommand};
 use holdfast_api::pools;
 use holdfast_api::rebalancing::{CopyMove, DiskFill, Rebalancing};
 use holdfast_api::size::show;
 
-/// Inspect and rebalance pools, the groups of disks on which volumes are placed
+/// Inspect and manage pools, the groups of disks on which volumes are placed
 #[derive(Subcommand)]
 pub enum Pool {
     /// List pools
@@ -39,6 +39,25 @@ volume has fewer copies meanwhile. Nothing moves while a host is down or copies 
         #[arg(long, group = "action")]
         resume: bool,
     },
+    /// Allow or forbid deleting the bin and older scheduled snapshots when a disk is short of space
+    #[command(group = ArgGroup::new("action").required(true), after_help = "Examples:
+  holdfast pool reclaim --after 10m
+  holdfast pool reclaim default --off
+
+This is off by default: the alarm space-reclaimable lists what could be deleted, and a full disk
+refuses writes. When it is on, a guest that rewrites its whole disk, as ransomware does, can cause
+the deletion of the snapshots that would undo it.")]
+    Reclaim {
+        /// Pool name
+        #[arg(default_value = "default")]
+        pool: String,
+        /// Delete when a disk has been short of space for this long, such as 10m
+        #[arg(long, group = "action", value_name = "TIME", value_parser = seconds)]
+        after: Option<u32>,
+        /// Delete nothing early
+        #[arg(long, group = "action")]
+        off: bool,
+    },
 }
 
 impl Pool {
@@ -59,8 +78,30 @@ impl Pool {
                 let plan = context.call(|c| async move { c.set_rebalancing(&pool, pause).await })?;
                 output::done(context.json(), &plan, &state_text(&plan))
             }
+            Pool::Reclaim { pool, after, .. } => {
+                let pool = context.call(|c| async move { c.set_reclaim(&pool, after).await })?;
+                let name = output::printable(&pool.name);
+                let text = match pool.reclaim_after_seconds {
+                    None => format!("Pool {name} deletes nothing early."),
+                    Some(_) => format!(
+                        "Pool {name} deletes the bin and older scheduled snapshots {} of shortage on a disk.",
+                        reclaim_text(&pool)
+                    ),
+                };
+                output::done(context.json(), &pool, &text)
+            }
         }
     }
+}
+
+fn seconds(text: &str) -> Result<u32, String> {
+    u32::try_from(value::duration(text)?.as_secs())
+        .map_err(|_| "the time is too long; use --off instead".into())
+}
+
+fn reclaim_text(pool: &pools::Pool) -> String {
+    pool.reclaim_after_seconds
+        .map_or("off".into(), |seconds| format!("after {}", value::duration_text(seconds.into())))
 }
 
 fn state_text(plan: &Rebalancing) -> String {
@@ -99,16 +140,16 @@ fn plan_text(plan: &Rebalancing) -> String {
     format!("{}\n\n{disks}\n\n{moves} Nothing was changed.", state_text(plan))
 }
 
-pub const COLUMNS: [&str; 9] =
-    ["POOL", "DISKS", "SIZE", "USED", "FREE", "PROVISIONED", "VOLUMES", "BALANCE", "FULL ON"];
+pub const COLUMNS: [&str; 10] =
+    ["POOL", "DISKS", "SIZE", "USED", "FREE", "PROVISIONED", "VOLUMES", "BALANCE", "RECLAIM", "FULL ON"];
 
-pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 9]> {
+pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 10]> {
     let row = |p: &pools::Pool| {
         let [size, used, free, provisioned] = [p.size, p.used, p.free, p.provisioned].map(show);
         let (disks, volumes, balance) =
             (p.disks.to_string(), p.volumes.to_string(), output::api_name(&p.balance));
         let full = output::or_dash(p.full_ms.map(|ms| format!("{:.10}", output::time(ms))));
-        [p.name.clone(), disks, size, used, free, provisioned, volumes, balance, full]
+        [p.name.clone(), disks, size, used, free, provisioned, volumes, balance, reclaim_text(p), full]
     };
     pools.iter().map(row).collect()
 }

@@ -54,14 +54,13 @@ impl ScheduleOptions {
 /// Describes a schedule, such as `every 1d at 02:00 UTC, keeping 7 daily`.
 pub fn text(schedule: Schedule) -> String {
     let Schedule { every_seconds: every, offset_seconds: offset, keep, keep_daily, keep_weekly } = schedule;
-    let (unit, seconds) =
-        value::TIME_UNITS.into_iter().rfind(|(_, seconds)| every % seconds == 0).unwrap_or(('s', 1));
-    let at =
-        (offset > 0 || unit == 'd').then(|| format!(" at {:02}:{:02} UTC", offset / 3600, offset / 60 % 60));
+    let interval = value::duration_text(every);
+    let at = (offset > 0 || interval.ends_with('d'))
+        .then(|| format!(" at {:02}:{:02} UTC", offset / 3600, offset / 60 % 60));
     let rules = [(keep, "latest"), (keep_daily, "daily"), (keep_weekly, "weekly")].into_iter();
     let rules: Vec<String> =
         rules.filter(|(count, _)| *count > 0).map(|(count, rule)| format!("{count} {rule}")).collect();
-    format!("every {}{unit}{}, keeping {}", every / seconds, at.unwrap_or_default(), rules.join(" and "))
+    format!("every {interval}{}, keeping {}", at.unwrap_or_default(), rules.join(" and "))
 }
 
 /// Confirms that the schedule of `what` was set or removed.

@@ -98,6 +98,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "use a duration like 90s, 30m, 2h or 1d".to_owned())
 }
 
+/// Formats seconds as [`duration`] reads them, in the largest unit that fits exactly.
+pub fn duration_text(seconds: u64) -> String {
+    let (unit, length) =
+        TIME_UNITS.into_iter().rfind(|(_, length)| seconds.is_multiple_of(*length)).unwrap_or(('s', 1));
+    format!("{}{unit}", seconds / length)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

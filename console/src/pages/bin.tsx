@@ -54,7 +54,7 @@ export function Bin() {
           { title: "Deleted", by: (entry) => entry.deleted_ms, show: (entry) => <Age at={entry.deleted_ms} />, right: true },
           { title: "Expires", by: (entry) => entry.expires_ms, show: (entry) => time(entry.expires_ms), right: true, wide: true },
         ]} />
-      <p class="empty">Deleted volumes and VMs stay here for 7 days, or until a disk is nearly full.</p>
+      <p class="empty">Deleted volumes and VMs stay here for 7 days.</p>
     </>
   );
 }

@@ -53,6 +53,7 @@ pub enum Code {
     CertificateExpiring,
     #[serde(alias = "disk-fills-up")]
     DiskFilling,
+    SpaceReclaimable,
     #[serde(alias = "alarms-untold")]
     NotificationsFailing,
     CopiesDamaged,
@@ -86,7 +87,7 @@ pub struct CodeInfo {
 }
 
 impl Code {
-    pub const ALL: [Code; 42] = [
+    pub const ALL: [Code; 43] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -118,6 +119,7 @@ impl Code {
         Code::ClockSkew,
         Code::CertificateExpiring,
         Code::DiskFilling,
+        Code::SpaceReclaimable,
         Code::NotificationsFailing,
         Code::CopiesDamaged,
         Code::BlocksUnreadable,
@@ -379,6 +381,15 @@ impl Code {
                 "Once it is full, writes of new data fail.",
                 "add a disk, or discard unused data (fstrim in the guest)",
             ),
+            Code::SpaceReclaimable => (
+                "space-reclaimable",
+                Warning,
+                "A disk is short of space, and snapshots or the bin hold some of it",
+                "Once the disk is full, writes of new data fail, and so do all writes to volumes with snapshots.",
+                "add a disk, or delete what you no longer need with `holdfast bin rm` or `holdfast volume snapshot \
+                 VOLUME NAME --rm`; if a guest suddenly rewrites its whole disk, examine it before you delete its \
+                 snapshots",
+            ),
             Code::NotificationsFailing => (
                 "notifications-failing",
                 Warning,
@@ -472,6 +483,7 @@ impl Code {
             | Code::HaDisarmed
             | Code::CertificateExpiring
             | Code::DiskFilling
+            | Code::SpaceReclaimable
             | Code::DiskFailing
             | Code::RollbackUnfinished
             | Code::BackupOverdue

@@ -41,6 +41,7 @@ mod replace;
 mod schedule;
 mod scrub;
 mod segments;
+mod shortage;
 mod siblings;
 mod snapshots;
 mod vm;
@@ -77,6 +78,7 @@ pub use replace::{
 pub use schedule::{Retention, Schedule};
 pub use scrub::due_for_scrub;
 pub use segments::Segments;
+pub use shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use siblings::SiblingSessions;
 pub use snapshots::{NewSnapshot, Rollback, SnapshotCommand, Subject};
 pub use vm::*;

@@ -98,6 +98,8 @@ pub struct ClusterMap {
     pub paused_pools: BTreeSet<String>,
     /// Evidence against the disks that have shown signs of failing.
     pub wear: BTreeMap<DiskId, Growing<DiskWear>>,
+    /// The largest recovery points on each disk that is short of space. Use [`ClusterMap::reclaimable_on`].
+    pub reclaimable: BTreeMap<DiskId, Vec<crate::Reclaimable>>,
     /// The origin and the snapshots of each volume that is a clone or has had a snapshot.
     pub lineages: BTreeMap<VolumeId, Growing<Lineage>>,
     /// Rollbacks that are in progress or were interrupted.
@@ -220,6 +222,8 @@ pub enum DiskState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pool {
     pub name: String,
+    /// Time for which a disk must be short of space before recovery points are deleted. `None` means never.
+    pub reclaim_after_seconds: Option<u32>,
 }
 
 /// A virtual disk.

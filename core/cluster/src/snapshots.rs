@@ -1,9 +1,10 @@
 //! Commands and queries for snapshots, clones and rollbacks (docs/replication.md §5).
 
-use crate::{ClusterMap, NewTask, Schedule, TaskId, UnixSeconds, Vm};
+use crate::{ClusterMap, NewTask, Reclaimable, Schedule, TaskId, UnixSeconds, Vm};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_types::{
-    Growing, SEGMENT_BYTES, SegmentId, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VmId, VolumeId,
+    DiskId, Growing, SEGMENT_BYTES, SegmentId, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VmId,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +59,10 @@ pub enum SnapshotCommand {
     RestoreFromBin { entry: u64, name: String },
     /// Deletes an entry of the bin permanently.
     DeleteFromBin { entry: u64 },
+    /// Lists the recovery points that hold space on a disk which is short of it. An empty list ends the report.
+    ReportReclaimable { disk: DiskId, items: Vec<Reclaimable> },
+    /// Sets [`crate::Pool::reclaim_after_seconds`].
+    SetReclaim { pool: String, after_seconds: Option<u32> },
 }
 
 impl SnapshotCommand {
@@ -69,6 +74,8 @@ impl SnapshotCommand {
                 | Self::Abort { .. }
                 | Self::SetSchedule { .. }
                 | Self::DeleteFromBin { .. }
+                | Self::ReportReclaimable { .. }
+                | Self::SetReclaim { .. }
         )
     }
 }

@@ -27,7 +27,7 @@ pub struct Decision {
     pub unplaced: Vec<Unplaced>,
     /// VMs that the batch starts.
     pub starts: Vec<PlannedStart>,
-    /// The deletions that the batch makes because a disk is nearly full, each with a description.
+    /// The deletions that the batch makes because a disk is short of space, each with a description.
     pub reclaimed: Vec<(SnapshotCommand, String)>,
 }
 

@@ -21,6 +21,7 @@ mod leader;
 pub mod migration;
 pub mod outage;
 pub mod protection;
+mod reclaim;
 pub mod schedules;
 pub mod vms;
 

@@ -6,9 +6,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
-    ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, NodeState,
+    ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, NodeState, Reclaimable,
     ReplacementReason, Symptom, Unplaced, plan_replacements, segments_to_salvage, unmovable_copies,
 };
+
+/// Number of recovery points that a problem names.
+const MAX_NAMED: usize = 5;
 
 pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     let state = map.disks.values().filter_map(|disk| {
@@ -40,7 +43,33 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
                 .advice("check whether the disks are overloaded or share an overloaded device")
         }
     });
-    state.chain(slow).chain(map.wear.keys().filter_map(|disk| failing(map, map.disks.get(disk)?)))
+    let short = map.reclaimable.keys().filter_map(|disk| short_of_space(map, map.disks.get(disk)?));
+    state
+        .chain(slow)
+        .chain(short)
+        .chain(map.wear.keys().filter_map(|disk| failing(map, map.disks.get(disk)?)))
+}
+
+/// Returns the problem of a disk on which deleting snapshots or entries of the bin would free needed space.
+fn short_of_space(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
+    let items = map.reclaimable_on(disk);
+    let describe =
+        |item: &&Reclaimable| Some(format!("{} ({})", map.describe_point(&item.point)?, size(item.bytes)));
+    let mut list: Vec<String> = items.iter().take(MAX_NAMED).filter_map(describe).collect();
+    if let Some(others) = items.get(MAX_NAMED..).filter(|others| !others.is_empty()) {
+        list.push(format!("{} more ({})", others.len(), size(others.iter().map(|item| item.bytes).sum())));
+    }
+    let what =
+        format!("has {} left; deleting these would free space there: {}", size(disk.free), list.join(", "));
+    (!list.is_empty()).then(|| problem(Code::SpaceReclaimable, disk, what))
+}
+
+fn size(bytes: u64) -> String {
+    match bytes {
+        ..0x10_0000 => format!("{} KiB", bytes >> 10),
+        0x10_0000..0x4000_0000 => format!("{} MiB", bytes >> 20),
+        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
+    }
 }
 
 /// Returns the problem of a disk that still serves, but seems about to fail.

@@ -24,7 +24,7 @@ pub struct BinEntry {
     pub size: u64,
     /// Deletion time.
     pub deleted_ms: u64,
-    /// Time of the permanent deletion. A nearly full disk causes it earlier.
+    /// Time of the permanent deletion. A pool that allows early deletion may cause it sooner.
     pub expires_ms: u64,
 }
 

@@ -24,7 +24,7 @@ use crate::joining::{JoinAnswer, JoinRequest, Joining, Peer, Token};
 use crate::list::{List, ListQuery};
 use crate::login::{ConsoleUser, CreateLoginLink, Links, LoginLink, WebLogins};
 use crate::nodes::{DeclareLost, Node, NodeDetail, NodeState, Nodes};
-use crate::pools::{Pool, Pools};
+use crate::pools::{Pool, Pools, SetReclaim};
 use crate::tasks::Task;
 use crate::token::{AdminToken, JoinToken, Secret, from_hex};
 use crate::volumes::{
@@ -381,6 +381,11 @@ impl Disks for Fake {
 impl Pools for Fake {
     fn pools(&self, query: ListQuery) -> Answer<'_, List<Pool>> {
         answer(query.page(self.some_pools(), 12, |pool| pool.name.clone()))
+    }
+    fn set_reclaim(&self, pool: String, request: SetReclaim) -> Answer<'_, Pool> {
+        let found = self.some_pools().into_iter().find(|other| other.name == pool);
+        let changed = found.map(|pool| Pool { reclaim_after_seconds: request.after_seconds, ..pool });
+        answer(changed.ok_or_else(|| ApiError::not_found("pool", &pool)))
     }
 }
 

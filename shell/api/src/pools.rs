@@ -2,7 +2,7 @@
 
 use crate::backend::Answer;
 use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint};
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 use crate::rebalancing::BalanceState;
@@ -36,23 +36,46 @@ pub struct Pool {
     /// State of the automatic rebalancing.
     #[serde(default)]
     pub balance: BalanceState,
+    /// Time for which a disk must be short of space before the bin and older scheduled snapshots are deleted; null
+    /// if they are never deleted early.
+    pub reclaim_after_seconds: Option<u32>,
+}
+
+/// A request to allow or forbid early deletion in a pool.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetReclaim {
+    /// Time for which a disk must be short of space first; null turns early deletion off.
+    pub after_seconds: Option<u32>,
 }
 
 const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =
     Endpoint::get("/v1/pools", "List pools, sorted by name");
+const SET_RECLAIM: Endpoint<String, Empty, SetReclaim, Pool> = Endpoint::put(
+    "/v1/pools/{pool}/reclaim",
+    Role::Admin,
+    "Allow or forbid deleting the bin and older scheduled snapshots when a disk is short of space",
+);
 
 /// Operations on pools.
 pub trait Pools {
     fn pools(&self, query: ListQuery) -> Answer<'_, List<Pool>>;
+    fn set_reclaim(&self, pool: String, request: SetReclaim) -> Answer<'_, Pool>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(&POOLS, |ask| async move { ask.node.pools(ask.query).await })
+    routes
+        .on(&POOLS, |ask| async move { ask.node.pools(ask.query).await })
+        .on(&SET_RECLAIM, |ask| async move { ask.node.set_reclaim(ask.path, ask.body).await })
 }
 
 impl Client {
     /// Fetches all pages of [`Pools::pools`].
     pub async fn pools(&self) -> Result<Vec<Pool>, ApiError> {
         self.all_pages(&POOLS).await
+    }
+    /// See [`Pools::set_reclaim`].
+    pub async fn set_reclaim(&self, pool: &str, after_seconds: Option<u32>) -> Result<Pool, ApiError> {
+        self.send(&SET_RECLAIM, pool.into(), &SetReclaim { after_seconds }).await
     }
 }

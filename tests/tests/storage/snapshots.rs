@@ -300,7 +300,13 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
     };
     let left = cluster.metric(1, "holdfast_extents_for_new_data");
     assert!(version > 2 && left < 50.0, "write {version} was refused with {left} MiB left");
-    cluster.wait_event("space-reclaimed", "scratch was deleted from the bin", "");
+    until("the alarm lists what could be deleted", LIMIT, || {
+        let alarms = cluster.run(1, "alarm ls");
+        alarms.contains("bin entry scratch (8 MiB)") && alarms.contains("snapshot demo@v1 (48 MiB)")
+    });
+    assert!(cluster.run(1, "bin ls").contains("scratch"), "nothing is deleted without consent");
+    cluster.run(1, "pool reclaim --after 5s");
+    cluster.wait_event("space-reclaimed", "bin entry scratch was deleted", "");
     cluster.run(2, "volume snapshot demo full");
     for node in 1..=3 {
         (1..version).for_each(|v| cluster.assert_content(node, &format!("demo@v{v}"), &[(0..blocks, v)]));

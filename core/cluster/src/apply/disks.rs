@@ -158,6 +158,7 @@ pub(super) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     map.disks.remove(&disk);
     map.evacuating.remove(&disk);
     map.wear.remove(&disk);
+    map.reclaimable.remove(&disk);
     forget_tombstones(map, |copy| copy.disk == disk);
     Ok((SingleResult::Done, Changed::Yes))
 }

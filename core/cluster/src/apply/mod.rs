@@ -20,6 +20,7 @@ mod nodes;
 mod rollback;
 mod segments;
 mod sessions;
+mod shortage;
 pub(crate) mod snapshots;
 mod tasks;
 mod tokens;

@@ -27,7 +27,7 @@ pub(super) fn bootstrap(map: &mut ClusterMap, cluster: ClusterId, name: String, 
     check_name("node", &first.name)?;
     check_path("address", &first.address)?;
     *map = ClusterMap { cluster, name, next_node: 1, next_volume: 1, ..ClusterMap::default() };
-    map.pools.insert(DEFAULT_POOL.into(), Pool { name: DEFAULT_POOL.into() });
+    map.pools.insert(DEFAULT_POOL.into(), Pool { name: DEFAULT_POOL.into(), reclaim_after_seconds: None });
     let admitted = admit(map, first);
     assert_eq!(admitted, id, "the first node has number 1");
     Ok((SingleResult::Node(id), Changed::Yes))
@@ -151,6 +151,7 @@ pub(super) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
     map.nodes.remove(&node);
     map.disks.retain(|_, d| d.node != node);
     map.evacuating.retain(|disk| map.disks.contains_key(disk));
+    map.reclaimable.retain(|disk, _| map.disks.contains_key(disk));
     map.wear.retain(|disk, _| map.disks.contains_key(disk));
     map.hosts.remove(&node);
     map.maintenance.remove(&node);

@@ -4,7 +4,7 @@
 //! pass through one gateway. Other clients get it only when every segment is fenced.
 
 use super::volumes::{self, NewVolume};
-use super::{Changed, Outcome, bin, check_limit, check_name, rollback, vms};
+use super::{Changed, Outcome, bin, check_limit, check_name, rollback, shortage, vms};
 use crate::{
     ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, NewSnapshot, Schedule,
     SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume,
@@ -36,6 +36,10 @@ pub(super) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
         SnapshotCommand::MoveToBin { subject, now } => bin::add(map, subject, now),
         SnapshotCommand::RestoreFromBin { entry, name } => bin::restore(map, entry, &name),
         SnapshotCommand::DeleteFromBin { entry } => Ok(bin::delete(map, entry)),
+        SnapshotCommand::ReportReclaimable { disk, items } => shortage::report(map, disk, items),
+        SnapshotCommand::SetReclaim { pool, after_seconds } => {
+            shortage::set_reclaim(map, pool, after_seconds)
+        }
     }
 }
 

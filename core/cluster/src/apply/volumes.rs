@@ -31,7 +31,7 @@ pub(super) fn create_pool(map: &mut ClusterMap, name: String) -> Outcome {
         return Err(CommandError::NameTaken { what: "pool".into(), name });
     }
     check_limit("pools", map.pools.len(), MAX_POOLS)?;
-    map.pools.insert(name.clone(), Pool { name });
+    map.pools.insert(name.clone(), Pool { name, reclaim_after_seconds: None });
     Ok((SingleResult::Done, Changed::Yes))
 }
 

@@ -4,7 +4,7 @@ use crate::common::*;
 use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::schedules::due_backup_job;
-use holdfast_types::{NodeId, SnapshotId, SnapshotKind, VolumeId};
+use holdfast_types::{NodeId, SnapshotId, SnapshotKind, SnapshotNumber, SnapshotUsage, VolumeId};
 
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
@@ -52,26 +52,103 @@ fn a_snapshot_whose_node_has_died_is_aborted_and_releases_the_writers() {
     assert!(map.snapshot(id).is_none() && map.writers[&id.volume].generation == generation);
 }
 
-#[test]
-fn a_filling_disk_costs_automatic_snapshots_in_order_and_never_a_manual_one() {
-    let (mut map, mut leader) = (start(), Leader::new(TERMS));
-    let all = [
-        ("mine", SnapshotKind::Manual),
-        ("base", SnapshotKind::Backup),
-        ("old", SnapshotKind::Scheduled),
-        ("new", SnapshotKind::Scheduled),
-    ];
-    (1..).zip(all).for_each(|(now, (name, kind))| drop(take(&mut map, name, kind, now)));
-    let mut seconds = 0;
-    let mut left_at = |free_percent: u64| {
-        map.disks.values_mut().for_each(|disk| disk.free = disk.size / 100 * free_percent);
-        for _ in 0..4 {
-            seconds += 5;
-            decide(&mut leader, &mut map, seconds);
+/// A cluster whose volume has snapshots of each kind, and a clock.
+struct Filling {
+    map: ClusterMap,
+    leader: Leader,
+    seconds: u64,
+}
+
+impl Filling {
+    const ALL: &str = "mine base empty old middle new";
+
+    fn new(after_seconds: Option<u32>) -> Self {
+        let mut map = start();
+        let kinds =
+            [SnapshotKind::Manual, SnapshotKind::Backup].into_iter().chain([SnapshotKind::Scheduled; 4]);
+        // The wall clock runs backwards, which must not change the order.
+        for (now, (name, kind)) in (1..10).rev().zip(Self::ALL.split(' ').zip(kinds)) {
+            take(&mut map, name, kind, now);
         }
-        names(&map).join(" ")
-    };
-    assert_eq!([left_at(9), left_at(7), left_at(4)], ["mine base old new", "mine base new", "mine"]);
+        let pool = DEFAULT_POOL.into();
+        must_apply(&mut map, Command::Snapshot(SnapshotCommand::SetReclaim { pool, after_seconds }));
+        Self { map, leader: Leader::new(TERMS), seconds: 0 }
+    }
+
+    fn disk(&self) -> Disk {
+        self.map.disks.values().next().expect("there is a disk").clone()
+    }
+
+    /// Reports that each snapshot, except `empty`, holds 2 % of the first disk.
+    fn measure(&mut self) {
+        let disk = self.disk();
+        assert_eq!(self.map.segments_with_recovery_points(disk.id).len(), 1);
+        let usage = self.map.lineages[&VolumeId(1)].snapshots.iter().map(|snapshot| {
+            let exclusive = if snapshot.name == "empty" { 0 } else { (disk.size / 50 / 4096) as u32 };
+            (VolumeId(1), SnapshotUsage { snapshot: snapshot.number, blocks: u32::MAX, exclusive })
+        });
+        let items = self.map.sum_reclaimable(&usage.collect::<Vec<_>>());
+        must_apply(
+            &mut self.map,
+            Command::Snapshot(SnapshotCommand::ReportReclaimable { disk: disk.id, items }),
+        );
+    }
+
+    /// Returns the snapshots that are left after `seconds` with this much free space on the first disk.
+    fn left_after(&mut self, seconds: u64, free_percent: u64) -> String {
+        let Disk { id: disk, size, .. } = self.disk();
+        must_apply(&mut self.map, Command::DiskFree { disk, size, free: size / 100 * free_percent });
+        for _ in 0..seconds / 5 {
+            self.seconds += 5;
+            decide(&mut self.leader, &mut self.map, self.seconds);
+        }
+        names(&self.map).join(" ")
+    }
+}
+
+#[test]
+fn a_full_disk_costs_no_snapshot_unless_its_pool_allows_that() {
+    let mut cluster = Filling::new(None);
+    cluster.measure();
+    assert_eq!(cluster.left_after(HOUR, 0), Filling::ALL);
+    assert_eq!(cluster.map.reclaimable_on(&cluster.disk()).len(), 5);
+}
+
+#[test]
+fn a_disk_that_reports_nothing_reclaimable_costs_no_snapshot() {
+    assert_eq!(Filling::new(Some(60)).left_after(HOUR, 0), Filling::ALL);
+}
+
+#[test]
+fn short_dips_of_the_free_space_cost_no_snapshot() {
+    let mut cluster = Filling::new(Some(60));
+    cluster.measure();
+    for (seconds, free_percent) in [(50, 1), (5, 9), (50, 1), (600, 9)] {
+        assert_eq!(cluster.left_after(seconds, free_percent), Filling::ALL);
+    }
+}
+
+#[test]
+fn a_lasting_shortage_costs_only_older_scheduled_snapshots_that_hold_space() {
+    let mut cluster = Filling::new(Some(60));
+    cluster.measure();
+    assert_eq!(cluster.left_after(70, 7), "mine base empty middle new", "one deletion is enough");
+    assert_eq!(
+        cluster.left_after(240, 7),
+        "mine base empty middle new",
+        "the disk gets time to free the space"
+    );
+    assert_eq!(cluster.left_after(HOUR, 0), "mine base empty new");
+}
+
+#[test]
+fn a_snapshot_that_gets_a_clone_after_its_measurement_is_kept() {
+    let mut cluster = Filling::new(Some(60));
+    cluster.measure();
+    let origin = SnapshotId { volume: VolumeId(1), number: SnapshotNumber(4) };
+    let clone = SnapshotCommand::Clone { origin, name: "clone".into(), now: UnixSeconds(0) };
+    must_apply(&mut cluster.map, Command::Snapshot(clone));
+    assert_eq!(cluster.left_after(HOUR, 0), "mine base empty old new");
 }
 
 #[test]

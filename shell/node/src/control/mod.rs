@@ -247,6 +247,7 @@ pub async fn run(
     tasks.spawn(scrub::run(shared.clone()));
     tasks.spawn(snapshots::schedules::take_snapshots(shared.clone()));
     tasks.spawn(snapshots::schedules::start_backup_jobs(shared.clone()));
+    tasks.spawn(snapshots::shortage::report(shared.clone()));
     tasks.spawn(api::serve(shared.clone()));
     tasks.spawn(vms::run(shared.clone()));
     tasks.spawn(vms::networks::maintain_bridges(shared.clone()));

@@ -119,6 +119,7 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
             provisioned: volumes().map(|v| v.size * u64::from(v.copies)).sum(),
             volumes: volumes().count() as u32,
             balance: rebalancing::state(map, name).0,
+            reclaim_after_seconds: map.pools[name].reclaim_after_seconds,
         }
     };
     map.pools.keys().map(pool).collect()

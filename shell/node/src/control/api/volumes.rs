@@ -8,14 +8,15 @@ use crate::control::{snapshots, unix_seconds, view};
 use holdfast_api::backend::Answer;
 use holdfast_api::bin::Deleted;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::pools::{Pool, Pools};
+use holdfast_api::pools::{Pool, Pools, SetReclaim};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::{
     CreateVolume, DeleteVolume, ResizeVolume, Session, Volume, VolumeDetail, Volumes,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, Subject, TaskWork,
+    ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, SnapshotCommand, Subject,
+    TaskWork,
 };
 use holdfast_health::SegmentHealth;
 use holdfast_types::{NodeId, VolumeId};
@@ -220,6 +221,17 @@ impl Pools for NodeBackend {
             let mut pools = view::pools(&map);
             view::add_forecasts(&self.0, &map, &mut pools);
             query.page(pools, map.version, |pool| pool.name.clone())
+        })
+    }
+    fn set_reclaim(&self, pool: String, request: SetReclaim) -> Answer<'_, Pool> {
+        Box::pin(async move {
+            let SetReclaim { after_seconds } = request;
+            let command = SnapshotCommand::SetReclaim { pool: pool.clone(), after_seconds };
+            self.propose(Command::Snapshot(command)).await?;
+            let rule = after_seconds.map_or("off".into(), |seconds| format!("on, after {seconds} s"));
+            self.audit("pool-reclaim", format!("early deletion in pool {pool} was turned {rule}"));
+            let found = view::pools(&*self.newest_map().await).into_iter().find(|other| other.name == pool);
+            found.ok_or_else(|| ApiError::not_found("pool", &pool))
         })
     }
 }

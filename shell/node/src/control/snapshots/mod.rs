@@ -6,6 +6,7 @@ mod clones;
 pub(super) mod queries;
 pub(super) mod rollback;
 pub(super) mod schedules;
+pub(super) mod shortage;
 
 use super::api::{NodeBackend, api_error, unexpected_result};
 use super::node_requests::{NodeAnswer, NodeRequest};

@@ -8,7 +8,8 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ClusterMap;
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{
-    BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, VolumeId,
+    BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, SnapshotNumber,
+    SnapshotUsage, VolumeId,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,6 +36,17 @@ impl Queries {
     }
 }
 
+fn ask_segment(
+    shared: &Shared,
+    segment: SegmentId,
+    query: SnapshotQuery,
+) -> oneshot::Receiver<Option<SnapshotAnswer>> {
+    let (number, (send, answer)) = (NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+    shared.snapshot_queries.lock().insert(number, send);
+    shared.data.input(Input::QuerySnapshots { number, segment, query });
+    answer
+}
+
 /// Asks each segment in the first `bytes` of a volume. Returns the answers in order, or `None` if one is missing.
 async fn ask(
     shared: &Shared,
@@ -43,12 +55,7 @@ async fn ask(
     query: SnapshotQuery,
 ) -> Option<Vec<SnapshotAnswer>> {
     shared.data.input(Input::Map(shared.map()));
-    let ask = |index| {
-        let (number, (send, answer)) = (NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        shared.snapshot_queries.lock().insert(number, send);
-        shared.data.input(Input::QuerySnapshots { number, segment: SegmentId { volume, index }, query });
-        answer
-    };
+    let ask = |index| ask_segment(shared, SegmentId { volume, index }, query);
     let mut answers =
         stream::iter(0..bytes.div_ceil(SEGMENT_BYTES) as u32).map(ask).buffered(MAX_CONCURRENT_QUERIES);
     let mut all = Vec::new();
@@ -105,4 +112,22 @@ pub(super) async fn usage(
         }
     }
     Some(all)
+}
+
+/// Returns the usage of the snapshots in the segments. Asks one at a time, and skips those that do not answer.
+pub(super) async fn segment_usage(
+    shared: &Shared,
+    segments: Vec<SegmentId>,
+) -> Vec<(VolumeId, SnapshotUsage)> {
+    let mut all = Vec::new();
+    for segment in segments {
+        if let Ok(Some(SnapshotAnswer::Usage(parts))) =
+            ask_segment(shared, segment, SnapshotQuery::Usage).await
+        {
+            let holds_space =
+                |part: &SnapshotUsage| part.exclusive > 0 || part.snapshot == SnapshotNumber::LIVE;
+            all.extend(parts.into_iter().filter(holds_space).map(|part| (segment.volume, part)));
+        }
+    }
+    all
 }

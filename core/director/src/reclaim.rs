@@ -1,0 +1,86 @@
+//! Deletes recovery points early, on a disk that is short of space, if its pool allows that (decision 0064).
+
+use alloc::collections::BTreeMap;
+use alloc::{format, string::String, vec::Vec};
+use holdfast_cluster::{ClusterMap, Disk, RecoveryPoint, SnapshotCommand};
+use holdfast_types::{DiskId, Duration, SnapshotId, SnapshotKind, Time, VolumeId};
+
+/// Minimum time between two rounds of deletions for one disk. The disk frees the space in the background.
+const FREEING_TIME: Duration = Duration::from_secs(300);
+
+/// The leader's timers for disks that are short of space.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reclaimer {
+    /// For each such disk, the start of its current wait, and the minimum length of that wait.
+    waits: BTreeMap<DiskId, (Time, Duration)>,
+}
+
+impl Reclaimer {
+    /// Returns the deletions that are due, each with a description for the event log.
+    pub fn plan(&mut self, now: Time, map: &ClusterMap) -> Vec<(SnapshotCommand, String)> {
+        let before = core::mem::take(&mut self.waits);
+        let mut chosen: BTreeMap<&RecoveryPoint, &Disk> = BTreeMap::new();
+        for disk in map.reclaimable.keys().filter_map(|id| map.disks.get(id)) {
+            let is_current = map.nodes.get(&disk.node).is_some_and(|node| node.state.is_responsive());
+            let Some(seconds) = reclaim_after(map, &disk.pool).filter(|_| is_current) else { continue };
+            let points = choose(map, disk);
+            if points.is_empty() {
+                continue;
+            }
+            let mut wait = before.get(&disk.id).copied().unwrap_or((now, Duration::default()));
+            if now.since(wait.0) >= wait.1.max(Duration::from_secs(seconds.into())) {
+                chosen.extend(points.into_iter().map(|point| (point, disk)));
+                wait = (now, FREEING_TIME);
+            }
+            self.waits.insert(disk.id, wait);
+        }
+        chosen.into_iter().filter_map(|(point, disk)| deletion(map, point, disk)).collect()
+    }
+}
+
+fn reclaim_after(map: &ClusterMap, pool: &str) -> Option<u32> {
+    map.pools.get(pool)?.reclaim_after_seconds
+}
+
+/// Returns the oldest recovery points that may be deleted, as many as end the disk's shortage.
+fn choose<'a>(map: &'a ClusterMap, disk: &Disk) -> Vec<&'a RecoveryPoint> {
+    let mut items = map.reclaimable_on(disk);
+    items.retain(|item| is_expendable(map, &item.point));
+    // Order by map version, which no clock can change.
+    items.sort_by_key(|item| match &item.point {
+        RecoveryPoint::BinEntry(version) => Some(*version),
+        RecoveryPoint::Snapshot(ids) => map.snapshot(*ids.first()?).map(|s| s.generation.version()),
+    });
+    let mut free = disk.free;
+    let needed = items.into_iter().take_while(|item| {
+        let is_needed = disk.shortfall(free) > 0;
+        free = free.saturating_add(item.bytes);
+        is_needed
+    });
+    needed.map(|item| &item.point).collect()
+}
+
+/// Returns true for an entry of the bin, and for a scheduled snapshot that is not the latest one. The pools of all
+/// its volumes must allow the deletion.
+fn is_expendable(map: &ClusterMap, point: &RecoveryPoint) -> bool {
+    let allows = |id: &VolumeId| map.volumes.get(id).is_some_and(|v| reclaim_after(map, &v.pool).is_some());
+    let has_successor = |id: &SnapshotId| {
+        let listed = map.lineages.get(&id.volume).into_iter().flat_map(|lineage| lineage.listed());
+        let mut scheduled = listed.filter(|snapshot| snapshot.kind == SnapshotKind::Scheduled);
+        scheduled.any(|snapshot| snapshot.number == id.number) && scheduled.next().is_some()
+    };
+    map.volumes_in(point).iter().all(allows)
+        && match point {
+            RecoveryPoint::BinEntry(_) => true,
+            RecoveryPoint::Snapshot(ids) => ids.iter().all(has_successor),
+        }
+}
+
+fn deletion(map: &ClusterMap, point: &RecoveryPoint, disk: &Disk) -> Option<(SnapshotCommand, String)> {
+    let command = match point {
+        RecoveryPoint::BinEntry(entry) => SnapshotCommand::DeleteFromBin { entry: *entry },
+        RecoveryPoint::Snapshot(ids) => SnapshotCommand::Delete { snapshots: ids.clone() },
+    };
+    let (what, path, node) = (map.describe_point(point)?, &disk.path, disk.node);
+    Some((command, format!("{what} was deleted, because disk {path} of node {node} is short of space")))
+}
